@@ -145,6 +145,7 @@ fn service(
         stack: Some(StackMember { stack: stack.into(), key }),
         mode,
         container,
+        endpoint_mode: if update.is_some() { model::EndpointMode::Vip } else { model::EndpointMode::Container },
         update,
         singleton,
         network: NetworkMode::Networks(vec![attachment]),

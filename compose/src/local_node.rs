@@ -31,14 +31,10 @@ pub async fn resolve_networks(session: &Session, stack: &mut Stack) -> Result<()
     let local_networks: BTreeSet<String> = local_networks.filter_map(|network| Some(network.network?.name)).collect();
     stack.external_networks.retain(|name| !local_networks.contains(name));
     for service in &mut stack.services {
-        let key = service.key().to_owned();
         let NetworkMode::Networks(attachments) = &mut service.network else { continue };
         for attachment in attachments.iter_mut().filter(|attachment| local_networks.contains(&attachment.network)) {
             if !stack.networks.iter().any(|network| network.name == attachment.network) {
                 attachment.local = true;
-                // The managers register the service name only on networks that they manage, so add it as a container
-                // alias here.
-                attachment.aliases.push(key.clone());
             }
         }
     }

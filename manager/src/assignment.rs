@@ -271,7 +271,10 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
         let (network, internal, bypasses_host) = (found.id, found.spec.internal, found.spec.bypasses_host());
         let vips = service.endpoint.vips.iter().filter(|vip| vip.network == network).map(|vip| vip.address);
         let vips = if service.spec.endpoint_mode == EndpointMode::Vip { vips.collect() } else { Vec::new() };
-        Some(EndpointNetwork { network, vips, aliases: attachment.aliases.clone(), internal, bypasses_host })
+        let hostname = service.spec.container.hostname.iter();
+        let hostname = hostname.filter(|_| service.spec.endpoint_mode == EndpointMode::Container);
+        let aliases = attachment.aliases.iter().chain(hostname).cloned().collect();
+        Some(EndpointNetwork { network, vips, aliases, internal, bypasses_host })
     });
     let mut version = service.meta.version;
     let backend = |task: &Task| {
@@ -290,8 +293,7 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
     }
 }
 
-/// Returns the port as it is sent to nodes. A service pinned to one node, such as a Compose service, publishes in host
-/// mode.
+/// Returns the port as it is sent to nodes. A service that is pinned to one node publishes in host mode.
 fn effective_port(service: &Service, port: &PortSpec) -> PortSpec {
     let mode = if service.spec.placement.node.is_some() { PublishMode::Host } else { port.mode };
     PortSpec { mode, ..port.clone() }

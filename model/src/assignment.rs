@@ -123,7 +123,7 @@ impl ServiceEndpoint {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointNetwork {
     pub network: NetworkId,
-    /// The service's VIPs on the network. Empty in `dnsrr` mode.
+    /// The service's VIPs on the network. Empty unless the mode is `vip`.
     pub vips: Vec<IpAddr>,
     /// Additional DNS names of the service on the network.
     pub aliases: Vec<String>,
@@ -150,8 +150,8 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// Returns the backend for a task with a running container. The backend receives no traffic if the container is
-    /// paused, about to stop or not healthy.
+    /// Returns the backend for a task with a running container. Unless the container has its own endpoint, it
+    /// receives no traffic while it is paused, about to stop or not healthy.
     pub fn from_task(task: &Task) -> Option<Self> {
         let container = task.status.container.as_ref().filter(|_| task.status.state == TaskState::Running)?;
         let stopping = task.desired > TaskState::Running || task.intent.stopped;
@@ -163,7 +163,7 @@ impl Backend {
             name: task.name.clone(),
             node: task.node?,
             attachments: container.attachments.clone(),
-            is_serving: task.status.is_serving() && !stopping,
+            is_serving: task.spec.has_own_endpoint || task.status.is_serving() && !stopping,
         })
     }
 }

@@ -30,7 +30,7 @@ pub struct ServiceSpec {
     pub network: NetworkMode,
     /// Published ports.
     pub ports: Vec<PortSpec>,
-    /// Whether the service name resolves to a VIP or to the addresses of all tasks.
+    /// How clients reach the tasks by name and on published ports.
     pub endpoint_mode: EndpointMode,
     /// The policy that selects a task for a new connection.
     pub balancing: LoadBalancingPolicy,
@@ -71,6 +71,12 @@ impl ServiceSpec {
             || self.placement.node != after.placement.node
             || self.force_update != after.force_update
             || self.singleton != after.singleton
+            || self.container_ports() != after.container_ports()
+    }
+
+    /// Returns the ports that each container publishes for itself, or `None` if the ports belong to the service.
+    pub fn container_ports(&self) -> Option<&[PortSpec]> {
+        (self.endpoint_mode == EndpointMode::Container).then_some(&self.ports)
     }
 
     /// Returns whether the service uses rolling updates and keeps a task history, as in Swarm.
@@ -190,15 +196,18 @@ impl Default for ServiceMode {
     }
 }
 
-/// The way in which DNS resolves a service name.
+/// The way in which clients reach the tasks of a service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EndpointMode {
     /// The name resolves to one VIP, which is load-balanced in the kernel.
     #[default]
     Vip,
-    /// The name resolves to the addresses of all tasks (DNS round-robin).
+    /// The name resolves to the addresses of all healthy tasks (DNS round-robin).
     Dnsrr,
+    /// As in Docker Compose, each container has its own DNS names and published ports for as long as it runs. Health
+    /// checks do not affect traffic, and connections are not drained (ADR 53).
+    Container,
 }
 
 /// The policy that selects a task for a new connection to a service's VIPs or published ports.

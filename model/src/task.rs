@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Attachment, ContainerId, ContainerSpec, Health, Meta, NetworkMode, NodeId, ServiceId, TaskId, Timestamp};
+use crate::{
+    Attachment, ContainerId, ContainerSpec, EndpointMode, Health, Meta, NetworkMode, NodeId, PortSpec, ServiceId,
+    ServiceSpec, TaskId, Timestamp,
+};
 
 /// The lifecycle state of a task. It only moves forward. The numbers are those of SwarmKit's `TaskState` and leave gaps
 /// for new states.
@@ -165,6 +168,22 @@ impl Task {
 pub struct TaskSpec {
     pub container: ContainerSpec,
     pub network: NetworkMode,
+    /// Whether the container has its own DNS names and published ports, like a standalone container
+    /// ([`EndpointMode::Container`]). Otherwise it is a backend of its service's load balancer.
+    pub has_own_endpoint: bool,
+    /// The ports that the container publishes. Empty unless it has its own endpoint.
+    pub ports: Vec<PortSpec>,
+}
+
+impl From<&ServiceSpec> for TaskSpec {
+    fn from(service: &ServiceSpec) -> Self {
+        Self {
+            container: service.container.clone(),
+            network: service.network.clone(),
+            has_own_endpoint: service.endpoint_mode == EndpointMode::Container,
+            ports: service.container_ports().unwrap_or_default().to_vec(),
+        }
+    }
 }
 
 /// A user's `stop`, `start` and `restart` requests for a task's container. They do not replace the container.

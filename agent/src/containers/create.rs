@@ -123,7 +123,7 @@ impl ContainerManagerInner {
             };
             record.attachments =
                 self.executor.networks().allocate_addresses(&record, &state.entries.held_addresses(id))?;
-            self.executor.networks().set_default_host_ip(&record.network, &mut record.ports)?;
+            self.executor.networks().set_default_host_ip(&mut record)?;
             check_families(&record)?;
             self.choose_ports(&state, id, &mut record.ports)?;
             let volumes = self.executor.volumes();
@@ -170,7 +170,7 @@ impl ContainerManagerInner {
             name: task.name.clone(),
             spec,
             network: task.spec.network.clone(),
-            ports: Vec::new(),
+            ports: task.spec.ports.clone(),
             auto_remove: false,
             publish_all: false,
             volumes_from: volumes_from::sources(&task.spec.container.mounts),

@@ -17,7 +17,7 @@ const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 impl ContainerRecord {
     /// Returns whether the container's connections are drained before it receives its stop signal.
     pub fn drains(&self) -> bool {
-        self.task.is_some() && matches!(self.network, NetworkMode::Networks(_))
+        self.is_balanced() && matches!(self.network, NetworkMode::Networks(_))
     }
 }
 

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::ContainerId;
 use model::event::EventType;
-use model::{ContainerId, PortSpec};
 
 use super::create::{complete_record, policy, volumes_pending_removal};
-use super::state::{Entry, State};
+use super::ports::has_dynamic_ports;
+use super::state::Entry;
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
@@ -18,13 +19,6 @@ use crate::{Error, Result, clock};
 
 /// The maximum time that the state machine timer sleeps between deadline checks.
 const MAX_SLEEP: Duration = Duration::from_secs(3600);
-
-/// How long a start waits for the previous run to release its ports.
-const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-
-fn has_dynamic_ports(record: &ContainerRecord) -> bool {
-    record.ports.iter().any(|port| port.choose_from.is_some())
-}
 
 impl ContainerManagerInner {
     /// Applies an event to a container's state machine and spawns the resulting actions.
@@ -171,26 +165,11 @@ impl ContainerManagerInner {
             self.emit_volume_events("create", &created);
             entry.machine.set_policy(policy);
             entry.record.attachments = self.executor.networks().allocate_addresses(&entry.record, &held)?;
+            self.executor.networks().set_default_host_ip(&mut entry.record)?;
             entry.record.clone()
         };
         self.db.save_with_volumes(&record, &self.executor.volumes().for_container(&record));
         self.executor.prepare(&record, image).await
-    }
-
-    /// Assigns free host ports to the container's dynamically published ports.
-    pub(super) fn choose_ports(&self, state: &State, id: ContainerId, ports: &mut [PortSpec]) -> Result<()> {
-        let others = state.entries.values().filter(|entry| entry.record.id != id);
-        let of = |runs| others.clone().filter(move |it| it.has_addresses() == runs).flat_map(|it| &it.record.ports);
-        self.executor.networks().choose_ports(ports, of(true), of(false))
-    }
-
-    /// Waits until the container's previous run has released its dynamic host ports, which would otherwise appear to be
-    /// in use by another process.
-    async fn await_port_release(&self, id: ContainerId, generation: u64) {
-        if generation > 1 && self.state.lock().entries.get(&id).is_some_and(|entry| has_dynamic_ports(&entry.record)) {
-            drop(self.executor.networks().lock(id).lock().await);
-            self.executor.networks().wait_attempted(PORT_RELEASE_TIMEOUT).await;
-        }
     }
 
     /// Refreshes a container's addresses and dynamic ports before a start, and returns the updated record. Since the

@@ -13,6 +13,7 @@ mod index;
 mod name_generator;
 mod networks;
 mod ops;
+mod ports;
 mod shared_namespaces;
 mod state;
 mod static_ip;

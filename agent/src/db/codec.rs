@@ -86,16 +86,19 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         network: Some(network.into()),
         ports: ports.into_iter().map(Into::into).collect(),
         auto_remove,
-        task: task.map(|TaskRef { task, service, slot, spec_version, volumes_since, fence: fencing_token }| {
-            wire::TaskRef {
-                task: task.to_string(),
-                service: service.to_string(),
-                slot,
-                spec_version,
-                volumes_since,
-                fencing_token,
-            }
-        }),
+        task: task.map(
+            |TaskRef { task, service, slot, spec_version, volumes_since, fence: fencing_token, has_own_endpoint }| {
+                wire::TaskRef {
+                    task: task.to_string(),
+                    service: service.to_string(),
+                    slot,
+                    spec_version,
+                    volumes_since,
+                    fencing_token,
+                    has_own_endpoint,
+                }
+            },
+        ),
         image_id,
         args,
         labels,
@@ -139,6 +142,7 @@ pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerReco
                     spec_version: task.spec_version,
                     volumes_since: task.volumes_since,
                     fence: task.fencing_token,
+                    has_own_endpoint: task.has_own_endpoint,
                 })
             })
             .transpose()?,

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::conflicts::containers_on_excluded_networks;
 use super::doctor::check_conntrack;
 use super::incremental::incremental_plan;
+use super::names::dns_tables;
 use super::rejected::describe_rejections;
 use super::state::Phase;
 use super::status::{ApplyResult, NetworkStatus};
@@ -181,7 +182,7 @@ impl ApplyLoop {
             // A conflict over one address or port must not prevent the rest of the plan from being applied.
             let (mut containers, denied) = describe_rejections(inputs, &node_plan.sanitize());
             containers.extend(containers_on_excluded_networks(inputs));
-            Ok((Arc::new(node_plan), plan::dns_tables(inputs), containers, denied, from))
+            Ok((Arc::new(node_plan), dns_tables(inputs), containers, denied, from))
         });
         let (node_plan, names, containers, denied, from) = match planned.await {
             Ok(planned) => planned,

@@ -38,7 +38,7 @@ impl NetworkController {
         let on = |(id, active): (&ContainerId, &Arc<Sandbox>)| {
             let attached = |on: &SandboxAttachment| StandaloneEndpoint {
                 network: on.network,
-                names: [active.name.clone(), id.short()].into_iter().chain(on.aliases.iter().cloned()).collect(),
+                names: [&active.name, &id.short()].into_iter().chain(active.own_names(on)).cloned().collect(),
                 addresses: on.addresses.clone(),
             };
             let shared = active.attachments.iter().filter(|on| state.assigned.networks.contains_key(&on.network));

@@ -8,7 +8,8 @@ use model::PortSpec;
 use net::plan::{NetworkPlan, NodePlan};
 use net::resolve::Tables;
 
-use super::plan::{Inputs, Sandbox, Sandboxes, add_containers, attach, empty_zones, standalone_ports};
+use super::names::{add_containers, empty_zones};
+use super::plan::{Inputs, Sandbox, Sandboxes, attach, standalone_ports};
 
 /// Returns the attachments, ports and DNS records of the containers added between `before` and `now`. `networks` are
 /// the networks of the previous plan. Returns `None` if anything else has changed.
@@ -26,8 +27,8 @@ pub fn incremental_plan(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inp
     }
     let mut part = NodePlan::empty(now.key.clone());
     for (id, sandboxes) in &added {
-        // A task also changes its service's load balancer, which needs a full pass.
-        if sandboxes.service.is_some() {
+        // A change to a service's load balancer needs a full pass.
+        if sandboxes.is_balanced {
             return None;
         }
         for on in &sandboxes.attachments {
@@ -89,7 +90,8 @@ mod tests {
     use model::{ContainerId, EndpointMode, Protocol, PublishMode};
     use proptest::prelude::*;
 
-    use super::super::plan::{dns_tables, plan};
+    use super::super::names::dns_tables;
+    use super::super::plan::plan;
     use super::super::tests::{endpoint, port, sandbox, with_inputs};
     use super::*;
 

@@ -14,6 +14,7 @@ mod incremental;
 pub mod ip_allocator;
 mod local;
 mod mesh;
+mod names;
 pub mod plan;
 mod ports;
 mod rejected;
@@ -256,7 +257,7 @@ impl NetworkController {
 
     /// Returns a container's published ports, including the host port chosen for each.
     pub fn published_ports(&self, record: &ContainerRecord) -> Vec<PortSpec> {
-        match record.task {
+        match record.task.filter(|_| record.is_balanced()) {
             None => record.ports.clone(),
             Some(owner) => {
                 let assigned = self.assignments();
@@ -271,17 +272,20 @@ impl NetworkController {
     /// # Errors
     /// Fails if there are ports but all networks bypass the host (macvlan, ipvlan), since such networks cannot publish
     /// ports.
-    pub fn set_default_host_ip(&self, network: &NetworkMode, ports: &mut [PortSpec]) -> Result<()> {
-        let networks = self.resolve(network, true)?;
+    pub fn set_default_host_ip(&self, record: &mut ContainerRecord) -> Result<()> {
+        if record.ports.is_empty() {
+            return Ok(());
+        }
+        let networks = self.resolve(&record.network, record.task.is_none())?;
         let bypasses_host = |(_, network): &(_, ResolvedNetwork)| network.link.link.parent().is_some();
-        if let Some((_, first)) = networks.first().filter(|_| !ports.is_empty() && networks.iter().all(bypasses_host)) {
+        if let Some((_, first)) = networks.first().filter(|_| networks.iter().all(bypasses_host)) {
             let reason =
                 "cannot publish ports: containers on this network are reached directly at their addresses on the parent interface's network; omit --publish"
                     .into();
             return Err(Error::Network { name: first.name.clone(), reason });
         }
         let Some(address) = networks.first().and_then(|(_, network)| network.link.host_binding) else { return Ok(()) };
-        ports.iter_mut().for_each(|port| port.host_ip = port.host_ip.or(Some(address)));
+        record.ports.iter_mut().for_each(|port| port.host_ip = port.host_ip.or(Some(address)));
         Ok(())
     }
 
@@ -428,13 +432,15 @@ impl NetworkController {
         };
         Sandbox {
             name: record.name.clone(),
+            hostname: record.spec.hostname.clone(),
+            is_balanced: record.is_balanced(),
             task: record.task.map(|owner| owner.task),
             service: record.task.map(|owner| owner.service),
             generation,
             netns: self.paths.netns(record.id, generation),
             ready: false,
             attachments: record.attachments.iter().zip(interface_names(&given)).filter_map(on).collect(),
-            ports: if record.task.is_none() { record.ports.clone() } else { Vec::new() },
+            ports: record.ports.clone(),
             dns: record.spec.dns.clone(),
             host_access: plan::host_access(&record.spec.extra_hosts),
         }
@@ -449,7 +455,9 @@ impl NetworkController {
             false => service_ports(&state.assigned, &state.sandboxes, state.node).collect(),
         };
         for port in &active.ports {
-            let others = state.sandboxes.iter().filter(|(id, _)| **id != record.id);
+            // The replicas of a service may share a port, which then balances connections across them.
+            let is_replica = |other: &Sandbox| active.service.is_some() && other.service == active.service;
+            let others = state.sandboxes.iter().filter(|(id, other)| **id != record.id && !is_replica(other));
             let mut container_bound = others.flat_map(|(_, other)| other.ports.iter().map(|port| (&other.name, port)));
             let container = container_bound.find(|(_, other)| ports_conflict(port, other));
             let holder = container.map(|(name, _)| format!("container {name}")).or_else(|| {

@@ -1,4 +1,4 @@
-//! Computes the node's network plan and DNS tables from assignments and running containers. Pure.
+//! Computes the node's network plan from assignments and running containers. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -6,19 +6,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use model::{
-    Assignments, Backend, ContainerId, EndpointMode, HostAddress, HostEntry, LocalNetwork, MacAddress,
-    NetworkAssignment, NetworkDriver, NetworkId, NodeId, PortSpec, Protocol, PublishMode, ServiceEndpoint,
-    StandaloneEndpoint, TaskId, WireGuardEndpoint, addresses_conflict,
+    Assignments, Backend, ContainerId, HostAddress, HostEntry, LocalNetwork, MacAddress, NetworkAssignment,
+    NetworkDriver, NetworkId, NodeId, PortSpec, Protocol, PublishMode, ServiceEndpoint, TaskId, WireGuardEndpoint,
+    addresses_conflict,
 };
 use net::peers::{Ingress, Mesh, Peer, assign_zones};
 use net::plan::{
     AttachmentPlan, Family, HostAccess, IngressPlan, MAX_BACKENDS, MeshPlan, NetworkPlan, NodeKey, NodePlan, PortPlan,
     VipPlan,
 };
-use net::resolve::{DnsClient, Tables, Zone};
 
 use super::BRIDGE;
-use super::remote_names::remote_containers;
 use super::resolved::ResolvedNetwork;
 
 /// The containers that currently have a network namespace. The entries are reference-counted, which makes comparing two
@@ -30,6 +28,10 @@ pub type Sandboxes = BTreeMap<ContainerId, Arc<Sandbox>>;
 pub struct Sandbox {
     /// The container's name.
     pub name: String,
+    /// The container's hostname, unless it is the default.
+    pub hostname: Option<String>,
+    /// Whether the container is a backend of its service's load balancer, which then owns its aliases and ports.
+    pub is_balanced: bool,
     /// The container's task, or `None` for a standalone container.
     pub task: Option<TaskId>,
     /// The container's service, or `None` for a standalone container.
@@ -41,7 +43,7 @@ pub struct Sandbox {
     /// Whether the namespace has been created.
     pub ready: bool,
     pub attachments: Vec<SandboxAttachment>,
-    /// The published ports of a standalone container, each with its host port set.
+    /// The ports that the container itself publishes, each with its host port set.
     pub ports: Vec<PortSpec>,
     /// Upstream DNS servers for external names. If empty, the host's servers are used.
     pub dns: Vec<IpAddr>,
@@ -130,7 +132,7 @@ impl Inputs<'_> {
         self.assigned.networks.values().filter(|network| network.name != BRIDGE)
     }
 
-    fn networks(&self) -> impl Iterator<Item = ResolvedNetwork> {
+    pub(super) fn networks(&self) -> impl Iterator<Item = ResolvedNetwork> {
         let assigned = std::iter::once(self.bridge).chain(self.assigned_networks()).map(ResolvedNetwork::from);
         let all = assigned.chain(self.local.values().map(ResolvedNetwork::from));
         all.filter(|network| !self.excluded.contains_key(&network.id))
@@ -140,7 +142,7 @@ impl Inputs<'_> {
         self.networks().find(|network| network.id == id).and_then(|network| network.plan())
     }
 
-    fn is_internal(&self, id: NetworkId) -> bool {
+    pub(super) fn is_internal(&self, id: NetworkId) -> bool {
         let own = self.local.get(&id).map(|network| network.internal);
         own.or_else(|| self.assigned.networks.get(&id).map(|network| network.internal)).unwrap_or(false)
     }
@@ -238,7 +240,7 @@ pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, 
     }
 }
 
-fn addresses_on(backend: &Backend, network: NetworkId) -> impl Iterator<Item = IpAddr> + '_ {
+pub(super) fn addresses_on(backend: &Backend, network: NetworkId) -> impl Iterator<Item = IpAddr> + '_ {
     let on = backend.attachments.iter().filter(move |attachment| attachment.network == network);
     on.flat_map(|attachment| attachment.addresses.iter().copied())
 }
@@ -277,7 +279,7 @@ fn port_key(port: &PortSpec) -> Option<PortKey> {
     Some((port.protocol, port.published?, port.host_ip))
 }
 
-/// Returns the ports published by standalone containers on this node, each with the container's name.
+/// Returns the ports that containers on this node publish for themselves, each with the container's name.
 pub fn standalone_port_owners<'a>(inputs: &Inputs<'a>) -> BTreeMap<PortKey, &'a str> {
     let keys = |active: &'a Arc<Sandbox>| {
         active.ports.iter().filter_map(port_key).map(|key| (key, active.name.as_str())).collect::<Vec<_>>()
@@ -342,17 +344,17 @@ fn local_targets(active: &Sandbox, port: &PortSpec, plan: &NodePlan, inputs: &In
     })
 }
 
-/// Plans the published ports of standalone containers.
+/// Plans the ports that containers publish for themselves.
 pub(super) fn standalone_ports(plan: &NodePlan, inputs: &Inputs<'_>) -> BTreeMap<PortKey, PortPlan> {
     let mut published = BTreeMap::new();
     for active in inputs.sandboxes.values().filter(|active| active.ready) {
+        let service = active.service.and_then(|service| inputs.assigned.endpoints.get(&service));
         for port in &active.ports {
             let Some(key) = port_key(port) else { continue };
-            published
-                .entry(key)
-                .or_insert_with(|| empty_port_plan(key))
-                .backends
-                .extend(local_targets(active, port, plan, inputs));
+            let port_plan = published.entry(key).or_insert_with(|| empty_port_plan(key));
+            port_plan.backends.extend(local_targets(active, port, plan, inputs));
+            port_plan.snat |= port.snat;
+            port_plan.affinity |= service.is_some_and(|service| service.balancing.affinity);
         }
     }
     published
@@ -446,111 +448,4 @@ fn backend_address(
     let is_internal = |id: &NetworkId| known(*id).is_some_and(|on| on.internal) || inputs.is_internal(*id);
     let network = networks().find(|id| !is_internal(id)).or_else(|| networks().next())?;
     address_on(backend, network, family)
-}
-
-/// Builds the node's DNS tables: all records, and the networks on which each container may resolve names.
-pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
-    let mut tables = empty_zones(&inputs.networks().filter_map(|network| network.plan()).collect::<Vec<_>>());
-    // If a container holds a service's VIP, the service name resolves to its task addresses instead.
-    let attachments = inputs.sandboxes.values().flat_map(|active| &active.attachments);
-    let held: BTreeSet<IpAddr> = attachments.flat_map(|on| on.addresses.iter().copied()).collect();
-    for endpoint in inputs.assigned.endpoints.values() {
-        add_service(&mut tables, endpoint, &held);
-    }
-    for StandaloneEndpoint { network, names, addresses } in &remote_containers(inputs.assigned) {
-        let Some(zone) = tables.zones.get_mut(network) else { continue };
-        for &address in addresses {
-            names.iter().for_each(|name| zone.add(name, address));
-            if let Some(name) = names.first() {
-                zone.set_reverse(address, &format!("{name}.{}", zone.network.clone()));
-            }
-        }
-    }
-    add_containers(&mut tables, inputs);
-    tables
-}
-
-/// Returns DNS tables with an empty zone for each network.
-pub(super) fn empty_zones(networks: &[NetworkPlan]) -> Tables {
-    let mut tables = Tables::default();
-    for network in networks {
-        let mut subnets = network.subnets.iter().map(|side| side.subnet);
-        if let Some(first) = subnets.next() {
-            tables.zones.insert(network.id, Zone::new(network.name.clone(), first, subnets.next()));
-        }
-    }
-    tables
-}
-
-pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
-    for (id, active) in inputs.sandboxes {
-        for SandboxAttachment { network, addresses, aliases, .. } in &active.attachments {
-            let Some(zone) = tables.zones.get_mut(network) else { continue };
-            for &address in addresses {
-                zone.add(&active.name, address);
-                zone.add(&id.short(), address);
-                // A task's aliases belong to its service and must resolve only to tasks that accept traffic, so they
-                // are not added here.
-                if active.task.is_none() || inputs.local.contains_key(network) {
-                    aliases.iter().for_each(|alias| zone.add(alias, address));
-                }
-                zone.set_reverse(address, &format!("{}.{}", active.name, zone.network.clone()));
-            }
-        }
-        if active.ready && !active.attachments.is_empty() {
-            let client = dns_client(inputs, tables, active);
-            tables.clients.insert(*id, client);
-        }
-    }
-}
-
-fn dns_client(inputs: &Inputs<'_>, tables: &Tables, active: &Sandbox) -> DnsClient {
-    let networks: Vec<_> = active.attachments.iter().map(|on| on.network).collect();
-    let links = active.attachments.iter().flat_map(|on| &on.links);
-    let links = links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone()));
-    // Forwarding a DNS query counts as external access. A container without external access may therefore only use DNS
-    // servers on its own networks.
-    let has_egress = networks.iter().any(|network| !inputs.is_internal(*network));
-    let is_on_own_network =
-        |address| networks.iter().filter_map(|id| tables.zones.get(id)).any(|zone| zone.contains(address));
-    let servers = active.dns.iter().filter(|address| has_egress || is_on_own_network(**address));
-    let servers: Vec<_> = servers.map(|address| SocketAddr::new(*address, 53)).collect();
-    DnsClient {
-        netns: active.netns.clone(),
-        forward: has_egress || !servers.is_empty(),
-        links: links.collect(),
-        servers,
-        networks,
-    }
-}
-
-fn add_service(tables: &mut Tables, endpoint: &ServiceEndpoint, held: &BTreeSet<IpAddr>) {
-    let key = endpoint.stack.as_ref().map_or(&endpoint.name, |member| &member.key);
-    for on in &endpoint.networks {
-        let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
-        let names: BTreeSet<&String> = on.aliases.iter().chain([key, &endpoint.name]).collect();
-        let vips = || on.vips.iter().filter(|vip| !held.contains(*vip));
-        let has_vip = |family| vips().any(|vip| Family::of(*vip) == family);
-        let on_network = |backend| addresses_on(backend, on.network).map(move |address| (backend, address));
-        for (backend, address) in endpoint.backends.iter().flat_map(on_network) {
-            zone.add(&backend.name, address);
-            zone.set_reverse(address, &format!("{}.{}", backend.name, zone.network.clone()));
-            zone.add_task(key, address);
-            if key != &endpoint.name {
-                zone.add_task(&endpoint.name, address);
-            }
-            let resolves_to_task = !has_vip(Family::of(address)) || endpoint.mode == EndpointMode::Dnsrr;
-            if backend.is_serving && resolves_to_task {
-                names.iter().for_each(|name| zone.add(name, address));
-            }
-        }
-        for port in &endpoint.ports {
-            let Some(name) = &port.name else { continue };
-            names.iter().for_each(|service| zone.add_port(service, name, port.protocol, port.target));
-        }
-        for address in vips().filter(|_| endpoint.mode == EndpointMode::Vip) {
-            names.iter().for_each(|name| zone.add(name, *address));
-            zone.set_reverse(*address, &format!("{key}.{}", zone.network.clone()));
-        }
-    }
 }

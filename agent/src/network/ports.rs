@@ -1,4 +1,4 @@
-//! Host port allocation for standalone containers.
+//! Host port allocation for containers that publish their own ports.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};

@@ -11,9 +11,8 @@ use net::resolve::{LookupResult, QueryType, lookup};
 use super::attachments::remote_conflict;
 use super::claims;
 use super::conflicts::{containers_on_excluded_networks, overlapping_local};
-use super::plan::{
-    Inputs, Sandbox, SandboxAttachment, dns_tables, interface_names, plan, ports_conflict, service_ports,
-};
+use super::names::dns_tables;
+use super::plan::{Inputs, Sandbox, SandboxAttachment, interface_names, plan, ports_conflict, service_ports};
 use super::rejected::describe_rejections;
 use super::resolved::ResolvedNetwork;
 
@@ -53,6 +52,8 @@ pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
     };
     Sandbox {
         name: name.into(),
+        hostname: None,
+        is_balanced: false,
         task: None,
         service: None,
         generation: 1,
@@ -339,6 +340,19 @@ fn dns_resolves_only_names_on_the_clients_networks() {
         LookupResult::NxDomain,
         "an internal network cannot resolve another network's names"
     );
+}
+
+#[test]
+fn compose_service_resolves_to_local_containers_and_to_replicas_on_other_nodes() {
+    let service = endpoint(EndpointMode::Container, vec![]);
+    let mut replica = sandbox("shop-web-1", &[(1, 70)]);
+    (replica.service, replica.hostname) = (Some(service.service), Some("node1".into()));
+    replica.attachments[0].aliases = vec!["www".into()];
+    let tables = with_inputs(service, replica, dns_tables);
+    let ask = |name| lookup(&tables, ContainerId::from_random([9; 32]), name, QueryType::A, 0);
+    // The managers still list tasks 65 and 67 on this node, but their containers are gone.
+    assert_eq!(ask("www"), LookupResult::Addresses(vec![address(1, 66).into(), address(1, 70).into()]));
+    assert_eq!(ask("node1"), LookupResult::Addresses(vec![address(1, 70).into()]));
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub struct ContainerRecord {
     pub name: String,
     pub spec: ContainerSpec,
     pub network: NetworkMode,
-    /// The published ports of a standalone container. A task's ports belong to its service.
+    /// The container's published ports. Empty if it [is balanced](Self::is_balanced).
     pub ports: Vec<PortSpec>,
     /// Whether to remove the container when it exits.
     pub auto_remove: bool,
@@ -81,6 +81,12 @@ impl ContainerRecord {
         self.task.is_some_and(|task| task.fence.is_some())
     }
 
+    /// Returns whether the container is a backend of a service's load balancer. Its aliases and published ports then
+    /// belong to the service.
+    pub fn is_balanced(&self) -> bool {
+        self.task.is_some_and(|task| !task.has_own_endpoint)
+    }
+
     /// Returns whether this is a one-off container (`compose run`), which belongs to a project but not to a task.
     pub fn is_one_off(&self) -> bool {
         self.spec.labels.get(ONE_OFF).is_some_and(|value| value == "True")
@@ -101,13 +107,16 @@ pub struct TaskRef {
     pub volumes_since: Option<u64>,
     /// The fencing token. If set, the container may run only while the node holds a lease.
     pub fence: Option<u64>,
+    /// Whether the container has its own DNS names and published ports, as in a Compose project.
+    pub has_own_endpoint: bool,
 }
 
 impl TaskRef {
     /// Creates a reference to `task`.
     pub fn from_task(task: &Task) -> Self {
+        let has_own_endpoint = task.spec.has_own_endpoint;
         let Task { id: task, service, slot, spec_version, volumes_since, fencing_token, .. } = *task;
-        Self { task, service, slot, spec_version, volumes_since, fence: fencing_token }
+        Self { task, service, slot, spec_version, volumes_since, fence: fencing_token, has_own_endpoint }
     }
 
     /// Returns the owner to record for an anonymous volume that this task mounts at `target`.

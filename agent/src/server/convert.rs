@@ -65,7 +65,7 @@ pub fn container(view: ContainerView) -> wire::Container {
     }
 }
 
-fn task_ref(TaskRef { task, service, slot, spec_version: _, volumes_since: _, fence: _ }: TaskRef) -> wire::TaskRef {
+fn task_ref(TaskRef { task, service, slot, .. }: TaskRef) -> wire::TaskRef {
     wire::TaskRef { task: task.to_string(), service: service.to_string(), slot }
 }
 

@@ -50,8 +50,13 @@ pub async fn preflight(
 fn published(service: &NodeService) -> Vec<PublishedPorts> {
     let services = service.node().networks.ports_by_service().into_iter();
     let services = services.map(|(holder, ports)| PublishedPorts { holder, ports });
-    let standalone = service.containers().list().into_iter().filter(|view| view.task.is_none() && view.is_up());
-    services.chain(standalone.map(|view| PublishedPorts { holder: view.name, ports: view.ports })).collect()
+    let assigned = service.node().networks.assignments();
+    let running = service.containers().list().into_iter().filter(|view| view.is_up());
+    let containers = running.filter(|view| view.task.is_none_or(|task| task.has_own_endpoint)).map(|view| {
+        let owner = view.task.and_then(|task| assigned.endpoints.get(&task.service));
+        PublishedPorts { holder: owner.map_or(view.name, |owner| owner.name.clone()), ports: view.ports }
+    });
+    services.chain(containers).collect()
 }
 
 /// Returns warnings about conditions that do not prevent the services from running. The `network` warnings are included

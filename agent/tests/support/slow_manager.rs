@@ -67,7 +67,7 @@ fn task(number: u128) -> Task {
         service: ServiceId::from_random(1),
         slot: 1,
         name: format!("task-{number}"),
-        spec: TaskSpec { container, network: NetworkMode::None }.into(),
+        spec: TaskSpec { container, network: NetworkMode::None, ..TaskSpec::default() }.into(),
         spec_version: 1,
         node: None,
         desired: TaskState::Running,

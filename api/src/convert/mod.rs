@@ -145,7 +145,7 @@ enums! {
     LogDriver { JsonFile, Local, None, Journald, Syslog, Default }
     Protocol { Tcp, Udp, Sctp }
     PublishMode { Ingress, Host }
-    EndpointMode { Vip, Dnsrr }
+    EndpointMode { Vip, Dnsrr, Container }
     DependencyCondition { ServiceStarted, ServiceHealthy, ServiceCompletedSuccessfully }
     NodeState { Unknown, Ready, Down }
     NodeRole { Worker, Manager }

@@ -97,17 +97,29 @@ impl TryFrom<types::Task> for model::Task {
 }
 
 impl From<model::TaskSpec> for types::TaskSpec {
-    fn from(model::TaskSpec { container, network }: model::TaskSpec) -> Self {
-        Self { container: Some(container.into()), network: Some(network.into()) }
+    fn from(model::TaskSpec { container, network, has_own_endpoint, ports }: model::TaskSpec) -> Self {
+        Self {
+            container: Some(container.into()),
+            network: Some(network.into()),
+            has_own_endpoint,
+            ports: to_wire_list(ports),
+        }
     }
 }
 
 impl TryFrom<types::TaskSpec> for model::TaskSpec {
     type Error = Error;
 
-    fn try_from(types::TaskSpec { container, network }: types::TaskSpec) -> Result<Self, Error> {
+    fn try_from(
+        types::TaskSpec { container, network, has_own_endpoint, ports }: types::TaskSpec,
+    ) -> Result<Self, Error> {
         let container = required(container, "task_spec.container")?;
-        Ok(Self { container, network: required(network, "task_spec.network")? })
+        Ok(Self {
+            container,
+            network: required(network, "task_spec.network")?,
+            has_own_endpoint,
+            ports: from_wire_list(ports)?,
+        })
     }
 }
 

@@ -243,12 +243,15 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
 /// Returns a task with every version 1 field set.
 pub fn task() -> Task {
     let test = HealthTest::Exec(strings(&["/probe", "--fast"]));
-    task_with(21, TaskSpec { container: container(test), network: NetworkMode::Host })
+    task_with(21, TaskSpec { container: container(test), network: NetworkMode::Host, ..TaskSpec::default() })
 }
 
 /// Returns an assignments diff with one entry of each kind.
 pub fn assignments_diff() -> AssignmentsDiff {
-    let task = task_with(22, TaskSpec { container: container(HealthTest::Disabled), network: NetworkMode::None });
+    let task = task_with(
+        22,
+        TaskSpec { container: container(HealthTest::Disabled), network: NetworkMode::None, ..TaskSpec::default() },
+    );
     let network = NetworkAssignment {
         id: NetworkId::from_random(23),
         name: text("shop_front"),

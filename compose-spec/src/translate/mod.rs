@@ -158,6 +158,9 @@ fn service_spec(
     spec.container.env.extend(options.variables.get(service.name).cloned().unwrap_or_default());
     networks::check_ports_reachable(&spec, stack, &fields, errors);
     policies::deploy(&fields, options.is_stack, &mut spec, errors);
+    if !options.is_stack {
+        networks::use_container_endpoints(&mut spec);
+    }
     let replicas = options.scale.get(service.name).copied().or_else(|| u32::try_from(service.replicas()).ok());
     match replicas {
         Some(replicas) => spec.mode = mode(service, replicas),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::{
-    AttachmentSpec, DriverOptions, EndpointOptions, IpSubnet, Ipam, NetworkMode, NetworkSpec, PortRange, PortSpec,
-    Protocol, PublishMode, ServiceSpec, Stack,
+    AttachmentSpec, DriverOptions, EndpointMode, EndpointOptions, IpSubnet, Ipam, NetworkMode, NetworkSpec, PortRange,
+    PortSpec, Protocol, PublishMode, ServiceSpec, Stack,
 };
 
 use super::fields::Fields;
@@ -224,6 +224,18 @@ pub fn network_mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>)
     let linked =
         |(_, attachment): (AttachmentOrder, AttachmentSpec)| AttachmentSpec { links: links.clone(), ..attachment };
     NetworkMode::Networks(attachments.into_iter().map(linked).collect())
+}
+
+/// Gives each container of the service its own names and ports, as Compose does. The service name becomes an alias,
+/// and Swarm's `endpoint_mode` and port `mode` have no effect.
+pub fn use_container_endpoints(spec: &mut ServiceSpec) {
+    spec.endpoint_mode = EndpointMode::Container;
+    spec.ports.iter_mut().for_each(|port| port.mode = PublishMode::default());
+    let key = spec.key().to_owned();
+    let NetworkMode::Networks(attachments) = &mut spec.network else { return };
+    for attachment in attachments.iter_mut().filter(|attachment| attachment.network != "bridge") {
+        attachment.aliases.insert(0, key.clone());
+    }
 }
 
 /// Returns the link aliases, which only this service can resolve. Links without an alias are skipped, because every

@@ -44,6 +44,7 @@ pub fn hook_services(
             mode: hook_mode(spec.mode),
             container: container(project, service, &spec.container, &hook, errors),
             network: network(&spec.network),
+            endpoint_mode: spec.endpoint_mode,
             depends_on,
             step_of: Some(service.name.to_owned()),
             ..ServiceSpec::default()

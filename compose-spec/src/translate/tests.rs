@@ -94,7 +94,8 @@ fn translates_complete_project() {
     assert_eq!(web.ports[1].protocol, Protocol::Udp);
     let attachments = web.network.attachments();
     assert_eq!(attachments.iter().map(|a| a.network.as_str()).collect::<Vec<_>>(), ["backbone", "shop_front"]);
-    assert_eq!(attachments[1].aliases, ["www"]);
+    assert_eq!(attachments[1].aliases, ["web", "www"]);
+    assert_eq!(web.endpoint_mode, model::EndpointMode::Container);
     assert_eq!(
         web.depends_on["db"],
         Dependency { condition: DependencyCondition::ServiceHealthy, restart: true, required: true }

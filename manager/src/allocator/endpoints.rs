@@ -65,7 +65,8 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
 /// Returns whether the service has, or may need, a VIP or a published port.
 fn may_need_endpoint(service: &Service) -> bool {
     let Service { spec, endpoint, .. } = service;
-    !spec.ports.is_empty() || !spec.network.attachments().is_empty() || *endpoint != Endpoint::default()
+    let is_reachable = !spec.ports.is_empty() || !spec.network.attachments().is_empty();
+    is_reachable && spec.endpoint_mode != EndpointMode::Container || *endpoint != Endpoint::default()
 }
 
 /// Returns the static addresses that users have chosen for containers.
@@ -81,7 +82,7 @@ fn port_key(port: &PortSpec) -> Option<(Protocol, u16)> {
 }
 
 fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
-    if service.spec.endpoint_mode == EndpointMode::Dnsrr {
+    if service.spec.endpoint_mode != EndpointMode::Vip {
         return Vec::new();
     }
     let networks = service.spec.network.attachments().iter().filter_map(|a| state.network_of(a));
@@ -92,7 +93,7 @@ fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
 /// Returns the first network on which a new service could not get a VIP, because none is left.
 ///
 /// Returns `None` for a service that has already run, which continues without a VIP. Its name then resolves to its
-/// tasks' addresses, as it always does for a single-node Compose service.
+/// tasks' addresses.
 pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'a Network> {
     let lacks = |network: &&Network| {
         let has = |is_ipv4: bool| {
@@ -160,6 +161,9 @@ fn free_address(
 /// Returns the service's published ports, allocating dynamic ones as needed. A service without containers releases its
 /// ports to other services.
 fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpec> {
+    if service.spec.endpoint_mode == EndpointMode::Container {
+        return Vec::new();
+    }
     let runs = |task: &Task| task.desired <= TaskState::Running && !task.intent.stopped;
     if !service.wants_containers() || service.create_only && !state.tasks_of(service.id).any(runs) {
         return Vec::new();

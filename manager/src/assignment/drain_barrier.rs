@@ -167,7 +167,9 @@ impl DrainBarrier {
 /// Returns whether the task may be a backend of a load balancer.
 fn may_be_backend(task: &Task) -> bool {
     let runs = |container: &model::ContainerStatus| container.phase == ContainerPhase::Running;
-    task.status.state == TaskState::Running && task.status.container.as_ref().is_some_and(runs)
+    !task.spec.has_own_endpoint
+        && task.status.state == TaskState::Running
+        && task.status.container.as_ref().is_some_and(runs)
 }
 
 /// Returns the nodes that load-balance the service: all nodes if it has an ingress port, otherwise the nodes on its
@@ -295,6 +297,16 @@ mod tests {
         balancers.step(node(3), 1, Event::Sent { sequence: 1, version: 1 });
         balancers.step(node(3), 1, Event::Acknowledged { sequence: 1 });
         assert!(held(&mut balancers));
+    }
+
+    #[test]
+    fn task_with_its_own_endpoint_shuts_down_immediately() {
+        let (world, mut balancers) = stopping_task();
+        let task = world.task("web");
+        let mut assigned = assignments(&world.state, task.node.unwrap());
+        let own = Arc::make_mut(assigned.tasks.get_mut(&task.id).unwrap());
+        Arc::make_mut(&mut own.spec).has_own_endpoint = true;
+        assert_eq!(balancers.delay_shutdowns(&world.state, &mut assigned, Duration::ZERO), None);
     }
 
     #[test]

@@ -201,7 +201,8 @@ fn stopped(stopped: bool) -> RunRequest {
 /// Builds the immutable spec of a new task. Secret and config references without an ID, which come from services
 /// created before IDs were recorded, are resolved by name.
 fn task_spec(state: &State, service: &Service) -> TaskSpec {
-    let mut container = service.spec.container.clone();
+    let mut spec = TaskSpec::from(&service.spec);
+    let container = &mut spec.container;
     container.restart.ends_unhealthy = service.spec.uses_rolling_updates() && state.has_feature_level(1);
     for file in container.secrets.iter_mut().filter(|file| file.id.is_none()) {
         file.id = state.secret_named(&file.secret).map(|secret| secret.id);
@@ -209,5 +210,5 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
     for file in container.configs.iter_mut().filter(|file| file.id.is_none()) {
         file.id = state.config_named(&file.config).map(|config| config.id);
     }
-    TaskSpec { container, network: service.spec.network.clone() }
+    spec
 }

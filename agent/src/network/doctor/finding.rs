@@ -166,12 +166,7 @@ pub fn check_container(member: &ContainerNetworkState) -> Vec<Finding> {
     all.extend(ports.iter().map(|port| check_port(name, *port, &observed.listeners)));
     if *is_unhealthy {
         let advice = format!("`orca inspect -f '{{{{json .State.Health}}}}' {name}` shows the health check output");
-        all.push(Finding::broken(
-            "health",
-            name,
-            "the health check is failing, so no traffic is routed to the container",
-            advice,
-        ));
+        all.push(Finding::broken("health", name, "the health check is failing", advice));
     }
     all
 }

@@ -61,7 +61,7 @@ impl NetworkController {
     pub async fn diagnose(&self, views: Vec<ContainerView>, services: BTreeSet<ServiceId>) -> Result<Diagnosis> {
         let assigned = self.assignments();
         let active = self.state.lock().sandboxes.clone();
-        let (node_plan, tables) = self.with_inputs(|inputs| (plan::plan(inputs), plan::dns_tables(inputs)));
+        let (node_plan, tables) = self.with_inputs(|inputs| (plan::plan(inputs), super::names::dns_tables(inputs)));
         let differences = {
             let _nothing_is_applied_meanwhile = self.applying.lock().await;
             let (kernel, node_plan) = (self.kernel.clone(), node_plan.clone());
@@ -127,7 +127,7 @@ fn inspect_container(
         return None;
     }
     let service = endpoints.iter().find(|endpoint| Some(endpoint.service) == active.service);
-    let published = service.map_or(&active.ports, |endpoint| &endpoint.ports);
+    let published = service.filter(|_| active.is_balanced).map_or(&active.ports, |endpoint| &endpoint.ports);
     Some(ContainerNetworkState {
         name: view.name.clone(),
         attachments,

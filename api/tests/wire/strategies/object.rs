@@ -254,7 +254,7 @@ prop_compose! {
         slot in any::<u32>(),
         name in text(),
         container in container_spec(),
-        network in network_mode().boxed(),
+        (network, has_own_endpoint, ports) in (network_mode().boxed(), any::<bool>(), few(port_spec())),
         spec_version in any::<u64>(),
         node in maybe(super::id(NodeId::from_random)),
         desired in one_of(&TaskState::ALL),
@@ -267,7 +267,8 @@ prop_compose! {
         status in task_status().boxed(),
     ) -> Task {
         Task {
-            id, meta, service, slot, name, spec: TaskSpec { container, network }.into(), spec_version, node, desired,
+            id, meta, service, slot, name, spec_version, node, desired,
+            spec: TaskSpec { container, network, has_own_endpoint, ports }.into(),
             intent: RunRequest { stopped, restarts }, failed_attempts, predecessor, volumes_since, pinned_node, fencing_token,
             status,
         }

@@ -148,7 +148,7 @@ prop_compose! {
 }
 
 pub fn endpoint_mode() -> impl Strategy<Value = EndpointMode> {
-    one_of(&[EndpointMode::Vip, EndpointMode::Dnsrr])
+    one_of(&[EndpointMode::Vip, EndpointMode::Dnsrr, EndpointMode::Container])
 }
 
 fn condition() -> impl Strategy<Value = DependencyCondition> {

@@ -29,7 +29,8 @@ impl Invariant for DrainedBeforeStop {
             let shim = container.and_then(|it| world.node(task.node?)?.shims.get(&it.id));
             shim.is_none_or(|shim| shim.since + SETTLE_TIME > world.now())
         };
-        let Some(task) = state.tasks.get(&id).filter(|task| runs(task) && !is_new(task)) else { return Ok(()) };
+        let is_balanced = |task: &model::Task| !task.spec.has_own_endpoint && runs(task) && !is_new(task);
+        let Some(task) = state.tasks.get(&id).filter(|task| is_balanced(task)) else { return Ok(()) };
         for (index, session) in &world.manager.sessions {
             let node = &world.nodes[*index];
             let is_ready = state.nodes.get(&node.id).is_some_and(|node| node.state == NodeState::Ready);

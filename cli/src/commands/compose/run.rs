@@ -327,15 +327,11 @@ fn create_request(
 }
 
 /// Returns the network configuration for a one-off container: the service's networks without static IP or MAC
-/// addresses. The service's aliases are included only with `use_aliases`.
+/// addresses. The service's name and aliases are included only with `use_aliases`.
 fn network_mode(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
     let NetworkMode::Networks(attachments) = &service.network else { return service.network.clone() };
     let attachment = |attachment: &AttachmentSpec| {
-        let mut aliases = Vec::new();
-        if use_aliases {
-            aliases.clone_from(&attachment.aliases);
-            aliases.push(service.key().to_owned());
-        }
+        let aliases = if use_aliases { attachment.aliases.clone() } else { Vec::new() };
         AttachmentSpec { aliases, ipv4_address: None, ipv6_address: None, mac_address: None, ..attachment.clone() }
     };
     NetworkMode::Networks(attachments.iter().map(attachment).collect())

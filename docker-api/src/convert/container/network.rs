@@ -72,6 +72,8 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSett
     let mut names = vec![container.name.clone()];
     names.extend(attachment.aliases.iter().filter(|alias| **alias != container.name).cloned());
     names.push(short);
+    let hostname = container.spec.as_ref().and_then(|spec| spec.hostname.clone());
+    names.extend(hostname.filter(|hostname| !names.contains(hostname)));
     let requested = attachment_specs(container, &attachment.network).next();
     EndpointSettings {
         ipam_config: requested.map(ipam_config).and_then(non_empty),

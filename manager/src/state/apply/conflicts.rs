@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::{
-    NetworkMode, Node, NodeDescription, NodeId, PortSpec, Protocol, RestartCondition, Service, ServiceMode,
-    ServiceSpec, UpdateOrder,
+    EndpointMode, NetworkMode, Node, NodeDescription, NodeId, PortSpec, Protocol, RestartCondition, Service,
+    ServiceMode, ServiceSpec, Task, UpdateOrder,
 };
 
 use super::{ApplyError, Draft};
@@ -109,12 +109,12 @@ impl Draft<'_> {
     pub(super) fn check_conflicts(&self, name: &str) -> Result<(), ApplyError> {
         let Some(service) = self.state.service_named(name) else { return Ok(()) };
         self.check_ports(service)?;
-        let addresses: BTreeSet<IpAddr> = fixed_addresses(&service.spec.network).collect();
+        let addresses: BTreeSet<IpAddr> = self.held_addresses(service).collect();
         if addresses.is_empty() {
             return Ok(());
         }
         for other in self.state.services.values().filter(|other| other.id != service.id && !other.removing) {
-            if let Some(address) = fixed_addresses(&other.spec.network).find(|address| addresses.contains(address)) {
+            if let Some(address) = self.held_addresses(other).find(|address| addresses.contains(address)) {
                 let (service, holder) = (name.to_owned(), format!("service {}", other.spec.name));
                 return Err(ApplyError::AddressInUse { service, address, holder });
             }
@@ -126,10 +126,32 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Returns whether the service is a Compose service without running containers. Such a service holds no ports or
+    /// local addresses, and the node checks them again when the containers start.
+    fn is_stopped(&self, service: &Service) -> bool {
+        let has_stopped = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
+        let mut tasks = self.state.tasks_of(service.id).peekable();
+        service.spec.endpoint_mode == EndpointMode::Container
+            && (service.create_only || tasks.peek().is_some() && tasks.all(has_stopped))
+    }
+
+    fn needs_ports(&self, service: &Service) -> bool {
+        let has_ports = !service.spec.ports.is_empty() || !service.endpoint.ports.is_empty();
+        has_ports && service.wants_containers() && !self.is_stopped(service)
+    }
+
+    /// Returns the static addresses that no other service may request.
+    fn held_addresses<'s>(&'s self, service: &'s Service) -> impl Iterator<Item = IpAddr> + 's {
+        let attachments = service.spec.network.attachments().iter();
+        let addresses =
+            attachments.flat_map(|on| on.ipv4_address.into_iter().chain(on.ipv6_address).map(move |at| (on, at)));
+        addresses.filter(move |(on, _)| !on.local || !self.is_stopped(service)).map(|(_, address)| address)
+    }
+
     /// Checks that no other service publishes the same port. Two services may share a port if they bind different
-    /// addresses, are pinned to different nodes, or if either service has no containers.
+    /// addresses, are pinned to different nodes, or if either service does not currently need its ports.
     fn check_ports(&self, service: &Service) -> Result<(), ApplyError> {
-        if !service.wants_containers() {
+        if !self.needs_ports(service) {
             return Ok(());
         }
         // Below feature level 2, managers neither distinguish nodes nor treat 0.0.0.0 as all addresses.
@@ -148,7 +170,7 @@ impl Draft<'_> {
         if wanted.is_empty() {
             return Ok(());
         }
-        let others = self.state.services.values().filter(|other| other.id != service.id && other.wants_containers());
+        let others = self.state.services.values().filter(|other| other.id != service.id && self.needs_ports(other));
         for other in others.filter(|other| !is_exact || may_share_node(&service.spec, &other.spec)) {
             for (held, is_allocated) in held_ports(other) {
                 let Some(number) = held.published else { continue };

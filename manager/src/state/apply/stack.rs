@@ -366,6 +366,9 @@ fn keep_containers(spec: &mut ServiceSpec, before: &ServiceSpec) {
     spec.network.clone_from(&before.network);
     spec.container_name.clone_from(&before.container_name);
     spec.placement.clone_from(&before.placement);
+    if spec.container_ports().is_some() {
+        spec.ports.clone_from(&before.ports);
+    }
 }
 
 pub(super) fn check_owner(

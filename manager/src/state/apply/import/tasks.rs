@@ -72,9 +72,9 @@ impl Draft<'_> {
             check_desired(task.id, task.desired)?;
             check_counters("task", &task.name, &[task.intent.restarts])?;
             let derived = specs.entry((task.service, task.spec_version)).or_insert_with(|| {
-                let mut container = spec.container.clone();
-                container.restart.ends_unhealthy = spec.uses_rolling_updates();
-                Arc::new(TaskSpec { container, network: spec.network.clone() })
+                let mut derived = TaskSpec::from(spec);
+                derived.container.restart.ends_unhealthy = spec.uses_rolling_updates();
+                Arc::new(derived)
             });
             let own = Task {
                 meta: self.imported_meta(task.meta),

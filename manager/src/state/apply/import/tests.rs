@@ -307,7 +307,7 @@ fn imported_tasks_use_the_approved_service_spec() {
     let bank = world.state.network_named("bank_default").unwrap().id;
     let mut projects = honest.clone();
     let task = &mut projects.tasks[0];
-    *Arc::make_mut(&mut task.spec) = model::TaskSpec { container: vault.spec.container, network: vault.spec.network };
+    *Arc::make_mut(&mut task.spec) = model::TaskSpec::from(&vault.spec);
     let addresses = vec!["10.50.0.99".parse().unwrap()];
     task.status.container.as_mut().unwrap().attachments = vec![model::Attachment { network: bank, addresses }];
     let (impostor, stray) = (model::TaskId::from_random(77), model::TaskId::from_random(78));

@@ -164,6 +164,21 @@ fn services_pinned_to_different_nodes_can_share_a_port() {
 }
 
 #[test]
+fn compose_service_holds_its_port_only_while_it_runs() {
+    let mut world = TestCluster::new(1);
+    let web = ServiceSpec { endpoint_mode: model::EndpointMode::Container, ..with_ports("web", &[port(Some(8080))]) };
+    world.up(stack([web.clone()])).unwrap();
+    world.converge();
+    assert_eq!(world.service("web").endpoint, model::Endpoint::default(), "the service has no VIP and no port");
+    assert_eq!(world.task("web").spec.ports, web.ports);
+    let other = || blog(|spec| spec.ports = vec![port(Some(8080))]);
+    assert!(deploy_error(&mut world, other()).ends_with("is already published by service shop-web"));
+    let task = world.task("web");
+    world.exit(&task, model::TaskState::Complete, 0);
+    world.up(other()).unwrap();
+}
+
+#[test]
 fn services_can_swap_ports_in_one_deploy() {
     let mut world = TestCluster::new(1);
     let app = |a: u16, b: u16| stack([with_ports("a", &[port(Some(a))]), with_ports("b", &[port(Some(b))])]);

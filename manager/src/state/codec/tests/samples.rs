@@ -83,11 +83,12 @@ fn task_spec() -> TaskSpec {
             ..ContainerSpec::default()
         },
         network: NetworkMode::Networks(vec![attachment]),
+        ..TaskSpec::default()
     }
 }
 
 fn service_spec() -> ServiceSpec {
-    let TaskSpec { container, network } = task_spec();
+    let TaskSpec { container, network, .. } = task_spec();
     ServiceSpec {
         name: "shop-web".into(),
         stack: Some(StackMember { stack: "shop".into(), key: "web".into() }),

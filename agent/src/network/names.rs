@@ -1,0 +1,157 @@
+//! Computes the node's DNS tables from assignments and running containers. Pure.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use model::{ContainerId, EndpointMode, EndpointNetwork, NodeId, ServiceEndpoint, StandaloneEndpoint};
+use net::plan::{Family, NetworkPlan};
+use net::resolve::{DnsClient, Tables, Zone};
+
+use super::plan::{Inputs, Sandbox, SandboxAttachment, addresses_on};
+use super::remote_names::remote_containers;
+
+impl Sandbox {
+    /// Returns the container's aliases on a network and its hostname.
+    pub(super) fn own_names<'a>(&'a self, on: &'a SandboxAttachment) -> impl Iterator<Item = &'a String> {
+        on.aliases.iter().chain(&self.hostname)
+    }
+}
+
+/// Builds the node's DNS tables: all records, and the networks on which each container may resolve names.
+pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
+    let mut tables = empty_zones(&inputs.networks().filter_map(|network| network.plan()).collect::<Vec<_>>());
+    // If a container holds a service's VIP, the service name resolves to its task addresses instead.
+    let attachments = inputs.sandboxes.values().flat_map(|active| &active.attachments);
+    let held: BTreeSet<IpAddr> = attachments.flat_map(|on| on.addresses.iter().copied()).collect();
+    for endpoint in inputs.assigned.endpoints.values() {
+        for on in &endpoint.networks {
+            let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
+            match endpoint.mode {
+                EndpointMode::Container => add_remote_replicas(zone, endpoint, on, inputs.node),
+                EndpointMode::Vip | EndpointMode::Dnsrr => add_service(zone, endpoint, on, &held),
+            }
+        }
+    }
+    for StandaloneEndpoint { network, names, addresses } in &remote_containers(inputs.assigned) {
+        let Some((zone, (name, others))) = tables.zones.get_mut(network).zip(names.split_first()) else { continue };
+        for &address in addresses {
+            add_host(zone, name, address);
+            others.iter().for_each(|name| zone.add(name, address));
+        }
+    }
+    add_containers(&mut tables, inputs);
+    tables
+}
+
+/// Returns DNS tables with an empty zone for each network.
+pub(super) fn empty_zones(networks: &[NetworkPlan]) -> Tables {
+    let mut tables = Tables::default();
+    for network in networks {
+        let mut subnets = network.subnets.iter().map(|side| side.subnet);
+        if let Some(first) = subnets.next() {
+            tables.zones.insert(network.id, Zone::new(network.name.clone(), first, subnets.next()));
+        }
+    }
+    tables
+}
+
+/// Adds a container's primary name, which is also the result of a reverse lookup.
+fn add_host(zone: &mut Zone, name: &str, address: IpAddr) {
+    zone.add(name, address);
+    zone.set_reverse(address, &format!("{name}.{}", zone.network));
+}
+
+fn short_name(endpoint: &ServiceEndpoint) -> &String {
+    endpoint.stack.as_ref().map_or(&endpoint.name, |member| &member.key)
+}
+
+/// Adds the records and the DNS configuration of this node's containers. They do not depend on task statuses, so a
+/// name resolves before its container's process starts.
+pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
+    for (id, active) in inputs.sandboxes {
+        for on in &active.attachments {
+            let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
+            add_container(zone, (*id, active), on, inputs);
+        }
+        if active.ready && !active.attachments.is_empty() {
+            let client = dns_client(inputs, tables, active);
+            tables.clients.insert(*id, client);
+        }
+    }
+}
+
+fn add_container(zone: &mut Zone, (id, active): (ContainerId, &Sandbox), on: &SandboxAttachment, inputs: &Inputs<'_>) {
+    for &address in &on.addresses {
+        add_host(zone, &active.name, address);
+        zone.add(&id.short(), address);
+    }
+    // On a swarm network, a balanced task's aliases must resolve only to tasks that accept traffic.
+    if active.is_balanced && !inputs.local.contains_key(&on.network) {
+        return;
+    }
+    let service = active.service.and_then(|service| inputs.assigned.endpoints.get(&service)).map(short_name);
+    for &address in &on.addresses {
+        active.own_names(on).for_each(|name| zone.add(name, address));
+        service.iter().for_each(|service| zone.add_task(service, address));
+    }
+    for port in &active.ports {
+        let Some(name) = &port.name else { continue };
+        on.aliases.iter().for_each(|alias| zone.add_port(alias, name, port.protocol, port.target));
+    }
+}
+
+fn dns_client(inputs: &Inputs<'_>, tables: &Tables, active: &Sandbox) -> DnsClient {
+    let networks: Vec<_> = active.attachments.iter().map(|on| on.network).collect();
+    let links = active.attachments.iter().flat_map(|on| &on.links);
+    let links = links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone()));
+    // Forwarding a DNS query counts as external access. A container without external access may therefore only use DNS
+    // servers on its own networks.
+    let has_egress = networks.iter().any(|network| !inputs.is_internal(*network));
+    let is_on_own_network =
+        |address| networks.iter().filter_map(|id| tables.zones.get(id)).any(|zone| zone.contains(address));
+    let servers = active.dns.iter().filter(|address| has_egress || is_on_own_network(**address));
+    let servers: Vec<_> = servers.map(|address| SocketAddr::new(*address, 53)).collect();
+    DnsClient {
+        netns: active.netns.clone(),
+        forward: has_egress || !servers.is_empty(),
+        links: links.collect(),
+        servers,
+        networks,
+    }
+}
+
+/// Adds the containers of a Compose service that runs on another node and shares an overlay network with this one.
+fn add_remote_replicas(zone: &mut Zone, endpoint: &ServiceEndpoint, on: &EndpointNetwork, node: NodeId) {
+    for backend in endpoint.backends.iter().filter(|backend| backend.node != node) {
+        for address in addresses_on(backend, on.network) {
+            add_host(zone, &backend.name, address);
+            zone.add_task(short_name(endpoint), address);
+            on.aliases.iter().for_each(|alias| zone.add(alias, address));
+        }
+    }
+}
+
+/// Adds a swarm service. `held` lists the addresses that containers on this node use.
+fn add_service(zone: &mut Zone, endpoint: &ServiceEndpoint, on: &EndpointNetwork, held: &BTreeSet<IpAddr>) {
+    let key = short_name(endpoint);
+    let names: BTreeSet<&String> = on.aliases.iter().chain([key, &endpoint.name]).collect();
+    let vips = || on.vips.iter().filter(|vip| endpoint.mode == EndpointMode::Vip && !held.contains(*vip));
+    let has_vip = |family| vips().any(|vip| Family::of(*vip) == family);
+    let on_network = |backend| addresses_on(backend, on.network).map(move |address| (backend, address));
+    for (backend, address) in endpoint.backends.iter().flat_map(on_network) {
+        add_host(zone, &backend.name, address);
+        zone.add_task(key, address);
+        zone.add_task(&endpoint.name, address);
+        if backend.is_serving && !has_vip(Family::of(address)) {
+            names.iter().for_each(|name| zone.add(name, address));
+        }
+    }
+    for port in &endpoint.ports {
+        let Some(name) = &port.name else { continue };
+        names.iter().for_each(|service| zone.add_port(service, name, port.protocol, port.target));
+    }
+    for address in vips() {
+        names.iter().for_each(|name| zone.add(name, *address));
+        zone.set_reverse(*address, &format!("{key}.{}", zone.network));
+    }
+}
