@@ -14,7 +14,7 @@ const MAX_DATAGRAM: usize = 1232;
 
 static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     let network = NetworkId::from_random(1);
-    let mut zone = Zone::new("net", "10.1.0.0/16".parse().unwrap(), "fd00::/64".parse().ok());
+    let mut zone = Zone::new("net");
     for host in 1..100 {
         let address = IpAddr::from([10, 1, 0, host]);
         zone.add_task("web", address);
@@ -24,7 +24,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     zone.add("web", "fd00::1".parse().unwrap());
     zone.add_port("web", "http", Protocol::Tcp, 80);
     let links = [("alias".to_owned(), "web".to_owned())].into();
-    let client = DnsClient { netns: "/".into(), networks: vec![network], forward: true, servers: Vec::new(), links };
+    let client = DnsClient { networks: vec![network], links, ..DnsClient::default() };
     Tables { zones: [(network, zone)].into(), clients: [(CONTAINER, client)].into() }
 });
 

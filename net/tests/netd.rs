@@ -61,16 +61,16 @@ impl Drop for NetdGuard<'_> {
 /// Returns DNS tables in which a and b are on network 1, c is on network 2, and b and d are on the internal network 3.
 fn tables(t: &Topology) -> Tables {
     let zone = |n: u8, names: &[(&str, u8)]| {
-        let mut zone = Zone::new(format!("net{n}"), format!("10.{n}.0.0/24").parse().unwrap(), None);
+        let mut zone = Zone::new(format!("net{n}"));
         for &(name, c) in names {
             zone.add(name, Ipv4Addr::new(10, n, 0, c).into());
         }
         (NetworkId::from_random(n.into()), zone)
     };
-    let dns_client = |name: &str, c: u8, networks: &[u8], forward| {
+    let dns_client = |name: &str, c: u8, networks: &[u8], has_egress| {
         let networks = networks.iter().map(|&n| NetworkId::from_random(n.into())).collect();
         let servers = vec![SocketAddr::from((OUTSIDE, 5300))];
-        (container(c), DnsClient { netns: t.path(name), networks, forward, servers, links: Default::default() })
+        (container(c), DnsClient { netns: t.path(name), networks, has_egress, servers, ..DnsClient::default() })
     };
     let many: Vec<(&str, u8)> = (10..90).map(|c| ("many", c)).collect();
     let mut dns = resolve::Tables {
@@ -153,7 +153,6 @@ fn dns_responses_depend_on_the_client() {
     for name in ["_http._tcp.web", "_8080._tcp.WEB.net1"] {
         assert_eq!(dig(&t, "a", &format!("{name} SRV")), ["0 0 8080 web.net1."]);
     }
-    assert_eq!(status(&t, "a", "_ftp._tcp.web SRV"), "NXDOMAIN", "the name exists but has no such port");
     assert_eq!(status(&t, "a", "+edns=1 +noednsneg web"), "BADVERS");
     assert_eq!(status(&t, "a", "+noedns web"), "NOERROR");
     assert_eq!(status(&t, "a", "web AAAA"), "NOERROR");
@@ -165,8 +164,8 @@ fn dns_responses_depend_on_the_client() {
     );
     assert_eq!(
         status(&t, "d", "elsewhere.example"),
-        "NXDOMAIN",
-        "queries from internal networks must not be forwarded"
+        "SERVFAIL",
+        "queries from internal networks must not reach outside servers"
     );
     upstream.kill().unwrap();
     upstream.wait().unwrap();
@@ -419,7 +418,7 @@ fn incremental_update_adds_dns_records_and_clients() {
     let mut tables = tables(&t);
     let dns_client = tables.dns.clients.remove(&container(5)).unwrap();
     let (id, known) = tables.dns.zones.get_key_value(&dns_client.networks[0]).unwrap();
-    let mut zone = resolve::Zone::new(known.network.clone(), known.subnet, known.subnet6);
+    let mut zone = resolve::Zone::new(known.network.clone());
     zone.add("web", [10, 1, 0, 5].into());
     let more = resolve::Tables { zones: [(*id, zone)].into(), clients: [(container(5), dns_client)].into() };
     block_on(async {

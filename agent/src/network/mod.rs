@@ -442,6 +442,7 @@ impl NetworkController {
             attachments: record.attachments.iter().zip(interface_names(&given)).filter_map(on).collect(),
             ports: record.ports.clone(),
             dns: record.spec.dns.clone(),
+            has_ndots: record.spec.dns_options.iter().any(|option| option.starts_with("ndots:")),
             host_access: plan::host_access(&record.spec.extra_hosts),
         }
     }

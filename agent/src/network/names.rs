@@ -45,14 +45,8 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
 
 /// Returns DNS tables with an empty zone for each network.
 pub(super) fn empty_zones(networks: &[NetworkPlan]) -> Tables {
-    let mut tables = Tables::default();
-    for network in networks {
-        let mut subnets = network.subnets.iter().map(|side| side.subnet);
-        if let Some(first) = subnets.next() {
-            tables.zones.insert(network.id, Zone::new(network.name.clone(), first, subnets.next()));
-        }
-    }
-    tables
+    let zones = networks.iter().map(|network| (network.id, Zone::new(&network.name)));
+    Tables { zones: zones.collect(), ..Tables::default() }
 }
 
 /// Adds a container's primary name, which is also the result of a reverse lookup.
@@ -74,8 +68,7 @@ pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
             add_container(zone, (*id, active), on, inputs);
         }
         if active.ready && !active.attachments.is_empty() {
-            let client = dns_client(inputs, tables, active);
-            tables.clients.insert(*id, client);
+            tables.clients.insert(*id, dns_client(inputs, active));
         }
     }
 }
@@ -100,23 +93,17 @@ fn add_container(zone: &mut Zone, (id, active): (ContainerId, &Sandbox), on: &Sa
     }
 }
 
-fn dns_client(inputs: &Inputs<'_>, tables: &Tables, active: &Sandbox) -> DnsClient {
-    let networks: Vec<_> = active.attachments.iter().map(|on| on.network).collect();
-    let links = active.attachments.iter().flat_map(|on| &on.links);
-    let links = links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone()));
-    // Forwarding a DNS query counts as external access. A container without external access may therefore only use DNS
-    // servers on its own networks.
-    let has_egress = networks.iter().any(|network| !inputs.is_internal(*network));
-    let is_on_own_network =
-        |address| networks.iter().filter_map(|id| tables.zones.get(id)).any(|zone| zone.contains(address));
-    let servers = active.dns.iter().filter(|address| has_egress || is_on_own_network(**address));
-    let servers: Vec<_> = servers.map(|address| SocketAddr::new(*address, 53)).collect();
+fn dns_client(inputs: &Inputs<'_>, active: &Sandbox) -> DnsClient {
+    let attachments = || active.attachments.iter();
+    let links = attachments().flat_map(|on| &on.links);
     DnsClient {
         netns: active.netns.clone(),
-        forward: has_egress || !servers.is_empty(),
-        links: links.collect(),
-        servers,
-        networks,
+        networks: attachments().map(|on| on.network).collect(),
+        has_egress: attachments().any(|on| !inputs.is_internal(on.network)),
+        has_ipv6: attachments().flat_map(|on| &on.addresses).any(IpAddr::is_ipv6),
+        has_ndots: active.has_ndots,
+        servers: active.dns.iter().map(|address| SocketAddr::new(*address, 53)).collect(),
+        links: links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone())).collect(),
     }
 }
 

@@ -47,6 +47,8 @@ pub struct Sandbox {
     pub ports: Vec<PortSpec>,
     /// Upstream DNS servers for external names. If empty, the host's servers are used.
     pub dns: Vec<IpAddr>,
+    /// Whether the container's DNS options include `ndots`.
+    pub has_ndots: bool,
     /// The host addresses that the container may access.
     pub host_access: HostAccess,
 }

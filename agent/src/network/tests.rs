@@ -62,6 +62,7 @@ pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
         attachments: networks.iter().zip(devices).map(attach).collect(),
         ports: Vec::new(),
         dns: Vec::new(),
+        has_ndots: false,
         host_access: net::plan::HostAccess::default(),
     }
 }
@@ -337,7 +338,7 @@ fn dns_resolves_only_names_on_the_clients_networks() {
     assert_eq!(ask(EndpointMode::Vip, &[(1, 70)], "example.com"), LookupResult::Forward);
     assert_eq!(
         ask(EndpointMode::Vip, &[(2, 70)], "web"),
-        LookupResult::NxDomain,
+        LookupResult::Forward,
         "an internal network cannot resolve another network's names"
     );
 }

@@ -1,43 +1,57 @@
-//! Forwards DNS queries to upstream servers from the host's network namespace.
+//! Forwards DNS queries to upstream servers.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::timeout;
 
 use super::message::Rcode;
 use super::reply::Transport;
+use super::upstream_socket::SocketOpener;
+use crate::resolve::Upstream;
 
-/// Timeout for one upstream server. With three servers, a response or failure still arrives within a stub resolver's 10
-/// s timeout (two attempts of 5 s).
-const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout after which the next upstream server is tried. With three servers, a response or failure still arrives
+/// within a stub resolver's 10 s timeout (two attempts of 5 s).
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for the last upstream server, as in Docker.
+const FINAL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Length in bytes of the message ID at the start of a DNS message.
 pub(super) const ID_LEN: usize = 2;
 
 /// Queries the upstream servers in order, over the transport that the client used. Moves on to the next server after an
-/// error, a timeout, SERVFAIL or REFUSED.
+/// error, a timeout, SERVFAIL or REFUSED. `netns` is the path of the client's network namespace.
 ///
 /// Returns the last response received, or `None` if no server responds. The response has a random message ID, which the
 /// caller must replace with the client's.
-pub(super) async fn query_upstream(servers: &[SocketAddr], query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+pub(super) async fn query_upstream(
+    opener: &SocketOpener,
+    netns: &Path,
+    servers: &[Upstream],
+    query: &[u8],
+    transport: Transport,
+) -> Option<Vec<u8>> {
     let mut last = None;
-    for &server in servers.iter().take(3) {
+    for (index, &Upstream { address: server, from_host }) in servers.iter().enumerate() {
         // Use an unpredictable ID and a new source port for each query, so that an attacker must guess both to forge a
         // response.
         let id = (RandomState::new().hash_one(query) as u16).to_be_bytes();
         let mut altered = query.to_vec();
         altered.get_mut(..ID_LEN)?.copy_from_slice(&id);
         let exchange = async {
+            let socket = opener.open((!from_host).then_some(netns), server, transport).await?;
             match transport {
-                Transport::Udp => query_udp(server, &altered).await,
-                Transport::Tcp => query_tcp(server, &altered).await,
+                Transport::Udp => query_udp(socket, server, &altered).await,
+                Transport::Tcp => query_tcp(socket, server, &altered).await,
             }
         };
-        match timeout(UPSTREAM_TIMEOUT, exchange).await {
+        let limit = if index + 1 == servers.len() { FINAL_TIMEOUT } else { FAILOVER_TIMEOUT };
+        match timeout(limit, exchange).await {
             Ok(Ok(response)) if is_failure(&response) => last = Some(response),
             Ok(Ok(response)) => return Some(response),
             Ok(Err(error)) => tracing::debug!(%server, %error, "failed to query an upstream DNS server"),
@@ -53,9 +67,8 @@ fn is_failure(response: &[u8]) -> bool {
     [Rcode::ServFail, Rcode::Refused].iter().any(|failure| code == Some(*failure as u16))
 }
 
-async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let any = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+async fn query_udp(socket: OwnedFd, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let socket = UdpSocket::from_std(socket.into())?;
     socket.connect(server).await?;
     socket.send(query).await?;
     // Allocate the maximum size, because the client may have advertised any UDP payload size.
@@ -70,8 +83,8 @@ async fn query_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn query_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
+async fn query_tcp(socket: OwnedFd, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = TcpSocket::from_std_stream(socket.into()).connect(server).await?;
     let length = u16::try_from(query.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes()[..], query].concat()).await?;
     let length = stream.read_u16().await?;
@@ -114,8 +127,8 @@ mod tests {
     use super::*;
 
     /// Starts a DNS server that responds to one query with `code`, followed by `padding` zero bytes.
-    fn server(code: Rcode, padding: usize) -> SocketAddr {
-        let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    fn server(code: Rcode, padding: usize) -> Upstream {
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         std::thread::spawn(move || {
             let mut message = [0; 512];
@@ -123,16 +136,20 @@ mod tests {
             (message[2], message[3]) = (0x81, code as u8);
             socket.send_to(&[&message[..length], &vec![0; padding]].concat(), from).unwrap();
         });
-        address
+        Upstream { address, from_host: true }
     }
 
     #[test]
     fn next_upstream_is_tried_after_servfail_or_refused() {
         let query = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x03web\0\0\x01\0\x01";
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let opener = SocketOpener::default();
+        let forward = |servers: &[Upstream]| {
+            runtime.block_on(query_upstream(&opener, Path::new("/"), servers, query, Transport::Udp))
+        };
         let response_code = |codes: &[Rcode]| {
-            let servers: Vec<SocketAddr> = codes.iter().map(|code| server(*code, 0)).collect();
-            runtime.block_on(query_upstream(&servers, query, Transport::Udp)).map(|response| response[3])
+            let servers: Vec<Upstream> = codes.iter().map(|code| server(*code, 0)).collect();
+            forward(&servers).map(|response| response[3])
         };
         assert_eq!(response_code(&[Rcode::Refused, Rcode::ServFail, Rcode::NoError]), Some(Rcode::NoError as u8));
         assert_eq!(
@@ -145,7 +162,7 @@ mod tests {
             Some(Rcode::Refused as u8),
             "the last response is returned if all servers fail"
         );
-        let long = runtime.block_on(query_upstream(&[server(Rcode::NoError, 9_000)], query, Transport::Udp));
+        let long = forward(&[server(Rcode::NoError, 9_000)]);
         assert_eq!(long.unwrap().len(), query.len() + 9_000);
     }
 }

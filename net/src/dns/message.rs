@@ -18,6 +18,7 @@ pub(super) const MAX_UDP_SIZE: u16 = 1232;
 pub(super) const A: u16 = 1;
 const SOA: u16 = 6;
 pub(super) const PTR: u16 = 12;
+pub(super) const MX: u16 = 15;
 pub(super) const AAAA: u16 = 28;
 pub(super) const SRV: u16 = 33;
 const OPT: u16 = 41;
@@ -206,16 +207,28 @@ impl Question<'_> {
     /// Encodes the response to this query.
     ///
     /// A response without records includes an SOA record for negative caching (RFC 2308). Unless `is_tcp` is set, a
-    /// response that exceeds the client's UDP size is sent without records and marked as truncated, so that the client
-    /// retries over TCP (RFC 2181, section 9).
+    /// response that exceeds the client's UDP size is marked as truncated, so that the client retries over TCP (RFC
+    /// 2181, section 9). It keeps the records that fit, because musl before 1.2.4 does not retry.
     pub(super) fn respond(&self, code: Rcode, records: &[Record], is_tcp: bool) -> Vec<u8> {
         let limit = if is_tcp { u16::MAX } else { self.edns.unwrap_or_default().clamp(DEFAULT_UDP_SIZE, MAX_UDP_SIZE) };
         let response = self.write(code, records, false);
         match response {
             Some(response) if response.len() <= usize::from(limit) => response,
-            Some(_) => self.write(code, &[], true).unwrap_or_else(|| self.fail()),
+            Some(_) => self.truncate(code, records, limit.into()).unwrap_or_else(|| self.fail()),
             None => self.fail(),
         }
+    }
+
+    /// Encodes a truncated response with as many of the first records as fit in `limit` bytes.
+    fn truncate(&self, code: Rcode, records: &[Record], limit: usize) -> Option<Vec<u8>> {
+        let mut size = self.write(code, &[], true)?.len();
+        let empty_size = size;
+        let fits = |record: &&Record| {
+            let alone = self.write(code, std::slice::from_ref(*record), true);
+            size += alone.map_or(limit, |response| response.len() - empty_size);
+            size <= limit
+        };
+        self.write(code, records.get(..records.iter().take_while(fits).count())?, true)
     }
 
     fn fail(&self) -> Vec<u8> {
@@ -228,7 +241,7 @@ impl Question<'_> {
         bytes[2] |= u8::from(truncated) << 1;
         bytes.extend(self.section);
         records.iter().try_for_each(|record| write_record(&mut bytes, record))?;
-        let is_negative = records.is_empty() && !truncated;
+        let is_negative = records.is_empty() && !truncated && code != Rcode::ServFail;
         if is_negative {
             self.write_soa(&mut bytes)?;
         }
@@ -288,6 +301,13 @@ fn response_header(request: &[u8], code: Rcode) -> [u8; HEADER_LEN] {
         head[3] = 0x80 | (code as u16 & 0x0f) as u8;
     }
     head
+}
+
+/// Builds the SERVFAIL response to a query. It repeats the question, because glibc and Go ignore a response without it
+/// and wait for their timeout.
+pub(super) fn server_failure(query: &[u8]) -> Vec<u8> {
+    let respond = |question: Question<'_>| question.respond(Rcode::ServFail, &[], false);
+    read(query).map_or_else(|_| error_response(query, Rcode::ServFail), respond)
 }
 
 /// Builds an error response with no question or answer section. Only the header of `request` has to be well-formed.

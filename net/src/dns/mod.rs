@@ -2,7 +2,8 @@
 //!
 //! - [`Sockets::open`] binds free ports inside a namespace and redirects port 53 to them, so a container can still run
 //!   a DNS server on 0.0.0.0:53. The socket that receives a query identifies the container.
-//! - [`serve`] answers queries from the tables in [`SharedState`] and forwards other queries from the host's namespace.
+//! - [`serve`] answers queries from the tables in [`SharedState`] and forwards other queries from the container's own
+//!   namespace, so that its routes and firewall apply to them.
 //! - Identical concurrent queries of a container are forwarded only once. This also breaks the loop when an upstream
 //!   server forwards a query back here.
 //! - The number, size and duration of queries are limited, so that one container cannot exhaust the node's DNS server.
@@ -12,6 +13,7 @@ mod message;
 mod quota;
 mod reply;
 mod server;
+mod upstream_socket;
 
 use std::net::{SocketAddr, SocketAddrV6, TcpListener, UdpSocket};
 use std::path::Path;
@@ -22,6 +24,7 @@ use tokio::sync::Semaphore;
 
 pub use reply::{Reply, Transport, reply};
 pub use server::serve;
+use upstream_socket::SocketOpener;
 
 use crate::resolve::Tables;
 use crate::ruleset::Ruleset;
@@ -77,6 +80,7 @@ pub(crate) fn is_redirected(netns: &Path) -> Result<bool, Error> {
 pub struct SharedState {
     tables: RwLock<Arc<Tables>>,
     servers: RwLock<Arc<Vec<SocketAddr>>>,
+    opener: SocketOpener,
     forwarded: Arc<Semaphore>,
     connections: Arc<Semaphore>,
 }
@@ -86,6 +90,7 @@ impl Default for SharedState {
         Self {
             tables: RwLock::default(),
             servers: RwLock::default(),
+            opener: SocketOpener::default(),
             forwarded: Arc::new(Semaphore::new(MAX_FORWARDED)),
             connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
         }
@@ -103,7 +108,7 @@ impl SharedState {
         Arc::make_mut(&mut self.tables.write()).extend(names);
     }
 
-    /// Sets the upstream servers for names that are not in the tables.
+    /// Sets the host's DNS servers, which containers use unless they have their own.
     pub fn set_servers(&self, servers: Vec<SocketAddr>) {
         *self.servers.write() = Arc::new(servers);
     }
@@ -119,7 +124,6 @@ impl SharedState {
 
 /// Parses the `nameserver` lines of a resolv.conf(5) file and returns at most three servers, the limit of that format.
 ///
-/// A stub resolver at 127.0.0.53 is kept: it is reachable because queries are forwarded from the host's namespace.
 /// Link-local IPv6 addresses may name an interface, as in `fe80::1%eth0`.
 pub fn parse_resolv_conf(text: &str) -> Vec<SocketAddr> {
     let server = |line: &str| {

@@ -38,6 +38,7 @@ pub fn reply(tables: &Tables, client: ContainerId, bytes: &[u8], transport: Tran
         message::AAAA => QueryType::Aaaa,
         message::PTR => QueryType::Ptr,
         message::SRV => QueryType::Srv,
+        message::MX => QueryType::Mx,
         message::ANY => QueryType::Any,
         _ => QueryType::Other,
     };
@@ -69,19 +70,13 @@ mod tests {
 
     fn tables(addresses: u8) -> Tables {
         let network = NetworkId::from_random(1);
-        let mut zone = Zone::new("net", "10.1.0.0/16".parse().unwrap(), None);
+        let mut zone = Zone::new("net");
         for n in 0..addresses {
             zone.add("web", IpAddr::from([10, 1, 0, n]));
             zone.set_reverse([10, 1, 0, n].into(), &format!("web-{n}.net"));
         }
         zone.add_port("web", "http", model::Protocol::Tcp, 8080);
-        let client = DnsClient {
-            netns: "/".into(),
-            networks: vec![network],
-            forward: false,
-            servers: vec![],
-            links: Default::default(),
-        };
+        let client = DnsClient { networks: vec![network], ..DnsClient::default() };
         Tables { zones: [(network, zone)].into(), clients: [(ME, client)].into() }
     }
 
@@ -113,10 +108,10 @@ mod tests {
     #[test]
     fn oversized_responses_are_truncated() {
         for (edns, transport, count) in
-            [(None, Transport::Udp, 0), (Some(1232), Transport::Udp, 60), (None, Transport::Tcp, 60)]
+            [(None, Transport::Udp, 30), (Some(1232), Transport::Udp, 60), (None, Transport::Tcp, 60)]
         {
             let response = parsed_response(&a_query("web.", edns), 60, transport);
-            assert_eq!((response.answers.len(), response.metadata.truncation), (count, count == 0));
+            assert_eq!((response.answers.len(), response.metadata.truncation), (count, count < 60));
             assert_eq!(response.metadata.id, 77);
             assert!(response.metadata.recursion_desired && response.metadata.recursion_available);
             assert_eq!(response.edns.is_some(), edns.is_some());
@@ -153,8 +148,7 @@ mod tests {
     fn negative_responses_include_soa_with_short_ttl() {
         for (name, kind, code, parent) in [
             ("web.", RecordType::AAAA, ResponseCode::NoError, "."),
-            ("nobody.", RecordType::A, ResponseCode::NXDomain, "."),
-            ("a.b.example.", RecordType::A, ResponseCode::NXDomain, "b.example."),
+            ("tasks.nobody.net.", RecordType::A, ResponseCode::NXDomain, "nobody.net."),
         ] {
             let response = parsed_response(&encode_query(name, kind, None), 2, Transport::Udp);
             assert_eq!((response.metadata.response_code, response.answers.len()), (code, 0), "{name}");
@@ -162,6 +156,13 @@ mod tests {
             assert_eq!((authority.name.to_string().as_str(), authority.ttl), (parent, TTL), "{name}");
             assert!(matches!(&authority.data, RData::SOA(soa) if soa.minimum == TTL), "{name}");
         }
+    }
+
+    #[test]
+    fn server_failure_repeats_the_question() {
+        let response = Message::from_vec(&message::server_failure(&a_query("a.example.", None))).unwrap();
+        assert_eq!((response.metadata.response_code, response.authorities.len()), (ResponseCode::ServFail, 0));
+        assert_eq!(response.queries[0].name().to_string(), "a.example.");
     }
 
     #[test]

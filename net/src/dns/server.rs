@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,10 +15,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::forward::ID_LEN;
-use super::message::{Rcode, error_response};
+use super::message::server_failure;
 use super::quota::{Permit, Quota};
 use super::reply::{Reply, Transport, reply};
 use super::{SharedState, Sockets, forward};
+use crate::resolve::DnsClient;
 
 /// Maximum number of concurrently forwarded queries per container, so that one container cannot exhaust the node's
 /// pool.
@@ -162,7 +162,7 @@ impl ContainerDns {
             response
         });
         let response = response.await.clone();
-        let Some(mut response) = response else { return error_response(question, Rcode::ServFail) };
+        let Some(mut response) = response else { return server_failure(question) };
         if let Some(response_id) = response.get_mut(..id.len()) {
             response_id.copy_from_slice(id);
         }
@@ -170,19 +170,20 @@ impl ContainerDns {
     }
 
     async fn query_upstream(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let container_servers: Vec<SocketAddr> =
-            self.shared.tables().clients.get(&self.id).map(|client| client.servers.clone()).unwrap_or_default();
-        let host = self.shared.servers();
-        let servers = if container_servers.is_empty() { host.as_slice() } else { container_servers.as_slice() };
         let _permit = self.forwarded.try_acquire()?;
-        forward::query_upstream(servers, question, transport).await
+        let route = |client: &DnsClient| (client.netns.clone(), client.upstreams(&self.shared.servers()));
+        let (netns, servers) = self.shared.tables().clients.get(&self.id).map(route)?;
+        forward::query_upstream(&self.shared.opener, &netns, &servers, question, transport).await
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
+    use super::super::message::Rcode;
     use super::*;
-    use crate::resolve::{DnsClient, Tables};
+    use crate::resolve::Tables;
 
     const LOCAL: &str = "127.0.0.1:0";
 
@@ -194,8 +195,7 @@ mod tests {
     /// Serves a container on loopback, and returns a UDP client and the TCP address.
     async fn start(number: u8, shared: &Arc<SharedState>) -> (UdpSocket, SocketAddr) {
         let id = ContainerId::from_random([number; 32]);
-        let (networks, servers, links) = Default::default();
-        let client = DnsClient { netns: "/".into(), networks, forward: true, servers, links };
+        let client = DnsClient { has_egress: true, ..DnsClient::default() };
         shared.add_names(Tables { clients: [(id, client)].into(), ..Tables::default() });
         let (udp, tcp) = (UdpSocket::bind(LOCAL).await.unwrap(), TcpListener::bind(LOCAL).await.unwrap());
         let client = UdpSocket::bind(LOCAL).await.unwrap();
@@ -223,7 +223,7 @@ mod tests {
         }
         flooder.send(&query(9998)).await.unwrap();
         let length = flooder.recv(&mut message).await.unwrap();
-        assert_eq!(message[..length], error_response(&query(9998), Rcode::ServFail));
+        assert_eq!(message[..length], server_failure(&query(9998)));
         victim.send(&query(9999)).await.unwrap();
         let (length, from) = upstream.recv_from(&mut message).await.unwrap();
         assert_eq!(message[ID_LEN..length], query(9999)[ID_LEN..], "only the victim's query is forwarded");

@@ -338,15 +338,15 @@ mod tests {
 
     fn requests() -> Vec<Request> {
         let network = NetworkId::from_random(1);
-        let mut zone = resolve::Zone::new("front", "10.1.0.0/24".parse().unwrap(), None);
+        let mut zone = resolve::Zone::new("front");
         zone.add("web", std::net::IpAddr::from([10, 1, 0, 2]));
         zone.set_reverse([10, 1, 0, 5].into(), "web-1.front");
         let client = resolve::DnsClient {
             netns: "/run/orca/netns/1".into(),
             networks: vec![network],
-            forward: true,
+            has_egress: true,
             servers: vec!["9.9.9.9:53".parse().unwrap()],
-            links: Default::default(),
+            ..Default::default()
         };
         let reservation = Reservation { protocol: Protocol::Tcp, port: 8080, host_ip: None };
         let dns = resolve::Tables {

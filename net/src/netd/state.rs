@@ -370,13 +370,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("net");
         netns::create(&path).unwrap();
-        let client = resolve::DnsClient {
-            netns: path.clone(),
-            networks: Vec::new(),
-            forward: false,
-            servers: Vec::new(),
-            links: Default::default(),
-        };
+        let client = resolve::DnsClient { netns: path.clone(), ..Default::default() };
         let names =
             resolve::Tables { clients: [(ContainerId::from_random([1; 32]), client)].into(), ..Default::default() };
         let tables = Tables { dns: names, ..Tables::default() };

@@ -1,17 +1,20 @@
 //! Resolves DNS names for containers. Pure.
 //!
 //! A [`Zone`] holds the records of one network. A [`DnsClient`] describes a container and its networks. [`lookup`]
-//! answers a query or decides to forward it upstream.
+//! answers a query or decides to forward it to the client's [`Upstream`] servers.
 
 #[cfg(test)]
 mod tests;
+mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
-use model::{ContainerId, IpSubnet, NetworkId, Protocol};
+use model::{ContainerId, NetworkId, Protocol};
 use serde::{Deserialize, Serialize};
+
+pub use upstream::{Upstream, default_servers};
 
 /// The address of the DNS server inside containers. It is the same as Docker's, because configurations for nginx and
 /// other programs hard-code it.
@@ -84,11 +87,6 @@ fn added_entries<K: Ord + Clone, V: PartialEq + Clone>(
 pub struct Zone {
     /// The network's name. `NAME.NETWORK` resolves like `NAME`.
     pub network: String,
-    /// The subnet for which this zone answers reverse lookups.
-    pub subnet: IpSubnet,
-    /// The IPv6 subnet of a dual-stack network.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub subnet6: Option<IpSubnet>,
     /// A records by lowercase name. The caller decides whether a name resolves to a VIP or to all task addresses.
     names: BTreeMap<String, BTreeSet<Ipv4Addr>>,
     /// PTR records for IPv4 addresses.
@@ -104,15 +102,20 @@ pub struct Zone {
 }
 
 /// The DNS configuration of a container that may send queries.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsClient {
     /// The path at which the container's network namespace is bind-mounted.
     pub netns: PathBuf,
     /// The networks whose names the container can resolve, in order of priority.
     pub networks: Vec<NetworkId>,
-    /// Whether unknown names are forwarded upstream. A container that is attached only to internal networks may use
-    /// only upstream servers on those networks.
-    pub forward: bool,
+    /// Whether the container is on a network that is not internal.
+    pub has_egress: bool,
+    /// Whether the container has an IPv6 address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_ipv6: bool,
+    /// Whether the user set the resolver option `ndots`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_ndots: bool,
     /// The upstream servers. If empty, the host's servers are used.
     pub servers: Vec<SocketAddr>,
     /// The container's links (`--link`). Maps each lowercase alias to the DNS name that is looked up instead.
@@ -131,6 +134,8 @@ pub enum QueryType {
     Ptr,
     /// The hosts and port of a service (RFC 2782).
     Srv,
+    /// Mail servers.
+    Mx,
     /// All records of the name.
     Any,
     /// Any other record type.
@@ -165,11 +170,9 @@ pub enum LookupResult {
 
 impl Zone {
     /// Creates an empty zone.
-    pub fn new(network: impl Into<String>, subnet: IpSubnet, subnet6: Option<IpSubnet>) -> Self {
+    pub fn new(network: impl Into<String>) -> Self {
         Self {
             network: network.into(),
-            subnet,
-            subnet6,
             names: BTreeMap::new(),
             reverse: BTreeMap::new(),
             names6: BTreeMap::new(),
@@ -195,8 +198,8 @@ impl Zone {
     /// Sets the name that a reverse lookup of `address` returns.
     pub fn set_reverse(&mut self, address: IpAddr, name: &str) {
         match address {
-            IpAddr::V4(address) => self.reverse.insert(address, canonical(name)),
-            IpAddr::V6(address) => self.reverse6.insert(address, canonical(name)),
+            IpAddr::V4(address) => self.reverse.insert(address, name.into()),
+            IpAddr::V6(address) => self.reverse6.insert(address, name.into()),
         };
     }
 
@@ -206,20 +209,19 @@ impl Zone {
     }
 
     fn added_since(&self, before: &Self) -> Option<Self> {
-        let is_same = (&self.network, self.subnet, self.subnet6) == (&before.network, before.subnet, before.subnet6);
         Some(Self {
             names: added_entries(&self.names, &before.names)?,
             reverse: added_entries(&self.reverse, &before.reverse)?,
             names6: added_entries(&self.names6, &before.names6)?,
             reverse6: added_entries(&self.reverse6, &before.reverse6)?,
             ports: added_entries(&self.ports, &before.ports)?,
-            ..Self::new(self.network.clone(), self.subnet, self.subnet6)
+            network: self.network.clone(),
         })
-        .filter(|_| is_same)
+        .filter(|_| self.network == before.network)
     }
 
     fn extend(&mut self, more: Self) {
-        let Self { network: _, subnet: _, subnet6: _, names, reverse, names6, reverse6, ports } = more;
+        let Self { network: _, names, reverse, names6, reverse6, ports } = more;
         self.names.extend(names);
         self.reverse.extend(reverse);
         self.names6.extend(names6);
@@ -229,8 +231,8 @@ impl Zone {
 
     /// Returns the SRV targets for a name such as `_http._tcp.web` or `_80._tcp.tasks.web`.
     ///
-    /// The targets are the hosts that `web` or `tasks.web` resolves to. Returns `None` if that name is not in this
-    /// zone.
+    /// The targets are the hosts that `web` or `tasks.web` resolves to. Returns `None` if that name or the port is
+    /// not in this zone.
     fn srv_targets(&self, query_name: &str) -> Option<Vec<SrvTarget>> {
         let mut labels = query_name.splitn(3, '.');
         let (port, protocol, name) =
@@ -240,7 +242,7 @@ impl Zone {
         let service = service.strip_prefix("tasks.").unwrap_or(service);
         let named = || self.ports.get(&format!("_{port}._{protocol}.{service}")).copied();
         let is_protocol = ["tcp", "udp", "sctp"].contains(&protocol);
-        let Some(port) = port.parse().ok().filter(|_| is_protocol).or_else(named) else { return Some(Vec::new()) };
+        let port = port.parse().ok().filter(|_| is_protocol).or_else(named)?;
         let mut targets: Vec<SrvTarget> = Vec::new();
         for address in found {
             let Some(name) = self.name_of(address) else { continue };
@@ -255,11 +257,6 @@ impl Zone {
     /// Strips the `.NETWORK` suffix from `name`, or returns `None` if the suffix is absent.
     fn unqualified<'a>(&self, name: &'a str) -> Option<&'a str> {
         name.strip_suffix(&canonical(&self.network))?.strip_suffix('.')
-    }
-
-    /// Returns whether `address` is in one of the zone's subnets.
-    pub fn contains(&self, address: IpAddr) -> bool {
-        self.subnet.contains(address) || self.subnet6.is_some_and(|subnet| subnet.contains(address))
     }
 
     fn name_of(&self, address: IpAddr) -> Option<&String> {
@@ -290,52 +287,65 @@ fn canonical(name: &str) -> String {
 /// that always use the first address.
 ///
 /// If a name exists on several of the container's networks, the first network with a record of the requested type wins.
-/// As in Docker, an unknown single-label name is forwarded, because the host's servers may resolve it.
-/// `tasks.SERVICE[.NETWORK]` is never forwarded, but a name such as `tasks.example.com` is.
+/// As in Docker, queries for other types of records are forwarded even if the name is known, because a container may
+/// have a public domain as its alias. `tasks.SERVICE[.NETWORK]` is never forwarded, but `tasks.example.com` is.
 pub fn lookup(tables: &Tables, client: ContainerId, name: &str, kind: QueryType, rotation: usize) -> LookupResult {
     let Some(client) = tables.clients.get(&client) else { return LookupResult::Refused };
     let name = canonical(name);
-    let name = client.links.get(&name).map_or(name, |linked| canonical(linked));
     let zones = || client.networks.iter().filter_map(|id| tables.zones.get(id));
-    if let Some(address) = reverse_address(&name) {
-        let mut own = zones().filter(|zone| zone.contains(address)).peekable();
-        if own.peek().is_some() {
-            return match (own.find_map(|zone| zone.name_of(address)), kind) {
-                (Some(name), QueryType::Ptr | QueryType::Any) => LookupResult::Name(name.clone()),
-                (Some(_), _) => LookupResult::Addresses(Vec::new()),
-                (None, _) => LookupResult::NxDomain,
-            };
+    let found = match kind {
+        QueryType::A | QueryType::Aaaa | QueryType::Mx | QueryType::Any => {
+            let target = client.link_target(&name, zones());
+            let addresses = find_addresses(zones(), target.as_ref().unwrap_or(&name), kind);
+            addresses.map(|addresses| LookupResult::Addresses(rotated(addresses, rotation)))
         }
-    } else if name.starts_with('_') {
-        // If the name exists but has no such port, return NXDOMAIN instead of forwarding.
-        match (zones().find_map(|zone| zone.srv_targets(&name)), kind) {
-            (Some(targets), _) if targets.is_empty() => return LookupResult::NxDomain,
-            (Some(targets), QueryType::Srv | QueryType::Any) => {
-                return LookupResult::SrvTargets(rotated(targets, rotation));
-            }
-            (Some(_), _) => return LookupResult::Addresses(Vec::new()),
-            (None, _) => {}
+        QueryType::Ptr => {
+            let host = reverse_address(&name).and_then(|address| zones().find_map(|zone| zone.name_of(address)));
+            host.cloned().map(LookupResult::Name)
         }
-    } else {
-        let known: Vec<_> = zones().filter_map(|zone| zone.find(&name)).collect();
-        let wanted = |address: &&IpAddr| match kind {
+        QueryType::Srv => {
+            let targets = zones().find_map(|zone| zone.srv_targets(&name));
+            targets.map(|targets| LookupResult::SrvTargets(rotated(targets, rotation)))
+        }
+        QueryType::Other => None,
+    };
+    let is_own = |service: &str| !service.contains('.') || zones().any(|zone| zone.unqualified(service).is_some());
+    let is_address_query = matches!(kind, QueryType::A | QueryType::Aaaa);
+    match found {
+        Some(found) => found,
+        None if is_address_query && name.strip_prefix("tasks.").is_some_and(is_own) => LookupResult::NxDomain,
+        // As in Docker, an empty response makes the client continue with its search domains.
+        None if is_address_query && client.has_ndots && !name.contains('.') => LookupResult::Addresses(Vec::new()),
+        None => LookupResult::Forward,
+    }
+}
+
+impl DnsClient {
+    /// Returns the target of the link whose alias is `name`, optionally followed by a network's name.
+    fn link_target<'a>(&self, name: &str, mut zones: impl Iterator<Item = &'a Zone>) -> Option<String> {
+        if self.links.is_empty() {
+            return None;
+        }
+        let qualified = |zone: &Zone| Some(format!("{}.{}", self.links.get(zone.unqualified(name)?)?, zone.network));
+        self.links.get(name).cloned().or_else(|| zones.find_map(qualified)).map(|target| canonical(&target))
+    }
+}
+
+/// Returns the addresses of type `kind` from the first zone that has any, or `None` if no zone knows the name.
+fn find_addresses<'a>(zones: impl Iterator<Item = &'a Zone>, name: &str, kind: QueryType) -> Option<Vec<IpAddr>> {
+    let mut found = None;
+    for mut addresses in zones.filter_map(|zone| zone.find(name)) {
+        addresses.retain(|address| match kind {
             QueryType::A => address.is_ipv4(),
             QueryType::Aaaa => address.is_ipv6(),
             QueryType::Any => true,
-            QueryType::Ptr | QueryType::Srv | QueryType::Other => false,
-        };
-        let of_kind = known.iter().map(|all| all.iter().filter(wanted).copied().collect::<Vec<_>>());
-        let first = of_kind.into_iter().find(|addresses| !addresses.is_empty());
-        if !known.is_empty() {
-            return LookupResult::Addresses(rotated(first.unwrap_or_default(), rotation));
+            QueryType::Mx | QueryType::Ptr | QueryType::Srv | QueryType::Other => false,
+        });
+        if !found.insert(addresses).is_empty() {
+            break;
         }
     }
-    let is_own = |service: &str| !service.contains('.') || zones().any(|zone| zone.unqualified(service).is_some());
-    if client.forward && !name.strip_prefix("tasks.").is_some_and(is_own) {
-        LookupResult::Forward
-    } else {
-        LookupResult::NxDomain
-    }
+    found
 }
 
 fn rotated<T>(mut list: Vec<T>, rotation: usize) -> Vec<T> {

@@ -17,27 +17,24 @@ fn ip(text: &str) -> IpAddr {
 /// Returns tables in which container 1 is on `front` and `back`, container 2 only on `front`, and container 3 only on
 /// the internal `back`.
 fn tables() -> Tables {
-    let mut front = Zone::new("app_front", "10.1.0.0/24".parse().unwrap(), None);
+    let mut front = Zone::new("app_front");
     front.add("web", ip("10.1.0.2"));
     for task in ["10.1.0.5", "10.1.0.6", "10.1.0.7"] {
         front.add_task("web", ip(task));
     }
     front.set_reverse(ip("10.1.0.5"), "web-1.app_front");
-    let mut back = Zone::new("app_back", "10.2.0.0/24".parse().unwrap(), "fd00:2::/64".parse().ok());
+    let mut back = Zone::new("app_back");
     back.add("web", ip("fd00:2::9"));
     back.set_reverse(ip("fd00:2::9"), "web.app_back");
     back.add("db", ip("10.2.0.5"));
     back.add("web", ip("10.2.0.9"));
-    let client = |networks: &[u8], forward| DnsClient {
-        netns: PathBuf::new(),
+    let client = |networks: &[u8]| DnsClient {
         networks: networks.iter().map(|&n| network(n)).collect(),
-        forward,
-        servers: Vec::new(),
-        links: BTreeMap::new(),
+        ..DnsClient::default()
     };
     Tables {
         zones: [(network(1), front), (network(2), back)].into(),
-        clients: [(id(1), client(&[1, 2], true)), (id(2), client(&[1], true)), (id(3), client(&[2], false))].into(),
+        clients: [(id(1), client(&[1, 2])), (id(2), client(&[1])), (id(3), client(&[2]))].into(),
     }
 }
 
@@ -59,7 +56,7 @@ fn extending_old_tables_with_added_entries_yields_new_tables() {
     front.add("late", ip("10.1.0.8"));
     // An existing name gains an address.
     front.add("web", ip("10.1.0.3"));
-    after.zones.insert(network(3), Zone::new("app_late", "10.3.0.0/24".parse().unwrap(), None));
+    after.zones.insert(network(3), Zone::new("app_late"));
     let more = after.added_since(&before).unwrap();
     assert_eq!((more.clients.len(), more.zones[&network(1)].names.len()), (1, 2), "{more:?}");
     let mut merged = before.clone();
@@ -101,7 +98,8 @@ fn link_alias_resolves_only_for_its_container() {
     tables.clients.get_mut(&id(1)).unwrap().links = links.into();
     let resolve = |client, name| lookup(&tables, id(client), name, QueryType::A, 0);
     assert_eq!(resolve(1, "Database"), address("10.2.0.5"));
-    assert_eq!(resolve(3, "database"), LookupResult::NxDomain, "other containers must not see the link");
+    assert_eq!(resolve(1, "database.app_back"), address("10.2.0.5"));
+    assert_eq!(resolve(3, "database"), LookupResult::Forward, "other containers must not see the link");
     assert_eq!(resolve(1, "gone"), LookupResult::Forward);
 }
 
@@ -113,15 +111,15 @@ fn names_are_case_insensitive_and_accept_a_network_suffix() {
 }
 
 #[test]
-fn known_name_is_not_forwarded_for_other_record_types() {
-    for kind in [QueryType::Aaaa, QueryType::Other, QueryType::Ptr] {
+fn known_name_is_forwarded_only_for_record_types_that_containers_never_have() {
+    for kind in [QueryType::Aaaa, QueryType::Mx] {
         assert_eq!(query(2, "web", kind), LookupResult::Addresses(vec![]), "{kind:?}");
     }
+    assert_eq!(query(2, "web", QueryType::Other), LookupResult::Forward);
 }
 
 #[test]
-fn only_external_names_from_non_internal_containers_are_forwarded() {
-    assert_eq!(query(3, "example.com", QueryType::A), LookupResult::NxDomain);
+fn unknown_names_are_forwarded_except_for_task_lists() {
     assert_eq!(query(1, "example.com", QueryType::A), LookupResult::Forward);
     assert_eq!(query(1, "unknown", QueryType::A), LookupResult::Forward);
     assert_eq!(query(1, "tasks.unknown", QueryType::A), LookupResult::NxDomain);
@@ -130,14 +128,14 @@ fn only_external_names_from_non_internal_containers_are_forwarded() {
 }
 
 #[test]
-fn reverse_lookups_in_container_subnets_are_answered_locally() {
+fn reverse_lookups_of_container_addresses_are_answered_locally() {
     assert_eq!(query(1, "5.0.1.10.in-addr.arpa", QueryType::Ptr), LookupResult::Name("web-1.app_front".into()));
-    assert_eq!(query(1, "99.0.1.10.in-addr.arpa.", QueryType::Ptr), LookupResult::NxDomain);
+    assert_eq!(query(1, "99.0.1.10.in-addr.arpa.", QueryType::Ptr), LookupResult::Forward);
     assert_eq!(query(1, "8.8.8.8.in-addr.arpa", QueryType::Ptr), LookupResult::Forward);
-    assert_eq!(query(3, "5.0.1.10.in-addr.arpa", QueryType::Ptr), LookupResult::NxDomain);
+    assert_eq!(query(3, "5.0.1.10.in-addr.arpa", QueryType::Ptr), LookupResult::Forward);
     let six = |last: char| format!("{last}.{}2.0.0.0.0.0.d.f.ip6.arpa", "0.".repeat(23));
     assert_eq!(query(1, &six('9'), QueryType::Ptr), LookupResult::Name("web.app_back".into()));
-    assert_eq!(query(1, &six('8'), QueryType::Ptr), LookupResult::NxDomain);
+    assert_eq!(query(1, &six('8'), QueryType::Ptr), LookupResult::Forward);
     assert_eq!(query(2, &six('9'), QueryType::Ptr), LookupResult::Forward);
     assert_eq!(query(1, "9.ip6.arpa", QueryType::Ptr), LookupResult::Forward);
 }
@@ -163,11 +161,11 @@ fn srv_lookup_returns_service_hosts_and_port() {
     assert_eq!(resolve(1, "_http._tcp.tasks.web", QueryType::Srv), tasks);
     assert_eq!(resolve(1, "_53._udp.web", QueryType::Srv), targets(&[("web.app_front", "10.1.0.2")], 53));
     for name in ["_http._udp.web", "_80._any.web", "_ftp._tcp.web"] {
-        assert_eq!(resolve(1, name, QueryType::Srv), LookupResult::NxDomain, "{name}");
+        assert_eq!(resolve(1, name, QueryType::Srv), LookupResult::Forward, "{name}");
     }
-    assert_eq!(resolve(1, "_http._tcp.web", QueryType::A), LookupResult::Addresses(vec![]));
+    assert_eq!(resolve(1, "_http._tcp.web", QueryType::A), LookupResult::Forward);
     assert_eq!(resolve(1, "_ldap._tcp.example.com", QueryType::Srv), LookupResult::Forward);
-    assert_eq!(resolve(3, "_http._tcp.nobody", QueryType::Srv), LookupResult::NxDomain);
+    assert_eq!(resolve(3, "_http._tcp.nobody", QueryType::Srv), LookupResult::Forward);
 }
 
 #[test]
@@ -189,9 +187,9 @@ fn dns_response_addresses_rotate_round_robin() {
 proptest! {
     #[test]
     fn arbitrary_names_do_not_panic(name: String, rotation: usize) {
-        for kind in [QueryType::A, QueryType::Ptr] {
+        for kind in [QueryType::A, QueryType::Ptr, QueryType::Srv] {
             let outcome = lookup(&tables(), id(3), &name, kind, rotation);
-            prop_assert!(outcome != LookupResult::Forward);
+            prop_assert!(outcome != LookupResult::Refused);
         }
     }
 }
