@@ -74,6 +74,12 @@ impl Paths {
         self.bundle(id).join("files")
     }
 
+    /// Returns the unedited copy of a container's `resolv.conf`. It exists only while the container has its own network
+    /// namespace and does not use the embedded DNS server.
+    pub fn direct_resolv_conf(&self, id: ContainerId) -> PathBuf {
+        self.files(id).join("resolv.conf.direct")
+    }
+
     /// Returns a container's current log file.
     pub fn log(&self, id: ContainerId) -> PathBuf {
         self.bundle(id).join(format!("{id}-json.log"))

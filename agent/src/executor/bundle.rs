@@ -14,7 +14,8 @@ use model::shim::{
 use super::{Executor, cdi, devices, init_layer};
 use crate::bundle::logging::LogInput;
 use crate::bundle::{self, BundleInput, NamespaceOwner, NamespaceOwners};
-use crate::mounts::{self, EtcFileInput, MountContext};
+use crate::mounts::etc_files::{self, EtcFileInput};
+use crate::mounts::{self, MountContext};
 use crate::offload::blocking;
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::{Error, Result};
@@ -89,16 +90,13 @@ impl Executor {
         let netns_owner = record.network.is_shared().then(|| self.networks.netns_owner(record.id)).flatten();
         let hostname = match &netns_owner {
             None => bundle::hostname(record.id, spec, host_network, &self.host),
-            Some(netns_owner) => mounts::hostname(&netns_owner.files)?,
+            Some(netns_owner) => etc_files::hostname(&netns_owner.files)?,
         };
         let names = EtcFileInput {
             shared_dir: netns_owner.as_ref().map(|netns_owner| netns_owner.files.clone()),
             hostname: hostname.clone(),
-            addresses: record.attachments.iter().flat_map(|attachment| attachment.addresses.clone()).collect(),
-            gateway: record
-                .attachments
-                .first()
-                .and_then(|attachment| Some(self.networks.network_plan(attachment.network)?.subnets.first()?.gateway)),
+            gateway: self.networks.host_gateway(),
+            has_embedded_dns: self.networks.needs_embedded_dns(record),
         };
         let contents = self.contents.borrow().clone();
         let map = bundle::userns::id_map(spec, &self.host);
@@ -240,15 +238,16 @@ impl Executor {
 }
 
 impl Executor {
-    /// Updates a running container's `hosts` and `resolv.conf` after its networks have changed. Lines that the
-    /// container added to `hosts` are preserved.
+    /// Updates a running container's `hosts` and `resolv.conf` after its networks have changed. The container's own
+    /// edits are preserved.
     pub async fn update_network_files(&self, before: &ContainerRecord, after: &ContainerRecord) -> Result<()> {
         let host_network = after.network == NetworkMode::Host;
         let hostname = bundle::hostname(after.id, &after.spec, host_network, &self.host);
-        let dir = self.paths.files(after.id);
+        let (paths, has_embedded_dns) = (self.paths.clone(), self.networks.needs_embedded_dns(after));
         let (before, after) = (before.clone(), after.clone());
         blocking("updating a container's hosts and resolv.conf", move || {
-            mounts::update_network_files(&dir, &hostname, &before, &after)
+            etc_files::update_hosts(&paths, &hostname, &before, &after)?;
+            if has_embedded_dns { etc_files::switch_to_embedded_dns(&paths, &after) } else { Ok(()) }
         })
         .await
     }

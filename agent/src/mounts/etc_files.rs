@@ -1,172 +1,144 @@
-//! Generates a container's `/etc/hosts` and `/etc/resolv.conf`. Pure.
+//! Writes and updates a container's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf`.
+//!
+//! As in Docker, each start regenerates the files, and updates during a run preserve the container's own edits.
 
-use std::fmt::Write;
+use std::fs;
+use std::io::{self, Read, Write};
 use std::net::IpAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 
-use model::{ContainerSpec, HostAddress};
+use model::{ContainerSpec, NetworkMode};
 
-const LOCAL: &str = "127.0.0.1\tlocalhost\n\
-    ::1\tlocalhost ip6-localhost ip6-loopback\n\
-    fe00::\tip6-localnet\n\
-    ff00::\tip6-mcastprefix\n\
-    ff02::1\tip6-allnodes\n\
-    ff02::2\tip6-allrouters\n";
+use super::hosts_file;
+use super::resolv_conf::{DnsMode, ResolvConf};
+use crate::paths::Paths;
+use crate::record::ContainerRecord;
+use crate::{Error, Result};
 
-/// The address of the embedded DNS server in containers that are connected to a network.
-const EMBEDDED_DNS: &str = "127.0.0.11";
+/// The largest file that is read back, in bytes. The container can write to all three.
+const MAX_ETC_FILE_BYTES: u64 = 16 << 20;
+/// The file in which systemd-resolved lists the servers behind its stub resolver.
+const SYSTEMD_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
 
-/// Generates `/etc/hosts`: the standard localhost entries (or `host_file`), the spec's extra hosts, and the container's
-/// own name. `host-gateway` resolves to `gateway`.
-pub fn hosts(spec: &ContainerSpec, hostname: &str, own: &[IpAddr], gateway: IpAddr, host_file: Option<&str>) -> String {
-    let mut text = host_file.unwrap_or(LOCAL).to_owned();
-    if !text.ends_with('\n') {
-        text.push('\n');
-    }
-    for entry in &spec.extra_hosts {
-        let address = match entry.address {
-            HostAddress::Ip(address) => address,
-            HostAddress::HostGateway => gateway,
-        };
-        // Writing to a String never fails.
-        let _ = writeln!(text, "{address}\t{}", entry.host);
-    }
-    for address in own {
-        text.push_str(&hostname_line(spec, hostname, *address));
-    }
-    text
+/// The network settings that go into a container's `/etc` files.
+#[derive(Debug, Clone)]
+pub struct EtcFileInput {
+    pub hostname: String,
+    /// The address that `host-gateway` stands for.
+    pub gateway: IpAddr,
+    /// Whether the container uses the embedded DNS server.
+    pub has_embedded_dns: bool,
+    /// The directory with the `/etc` files of the container whose network is shared, if any.
+    pub shared_dir: Option<PathBuf>,
 }
 
-fn hostname_line(spec: &ContainerSpec, hostname: &str, address: IpAddr) -> String {
-    // The hostname may already include the domain.
-    let fqdn = spec.domainname.as_ref().map_or_else(|| hostname.to_owned(), |domain| format!("{hostname}.{domain}"));
-    match fqdn.split_once('.') {
-        Some((short, _)) => format!("{address}\t{fqdn} {short}\n"),
-        None => format!("{address}\t{fqdn}\n"),
+/// Returns the names and contents of the files for a new run, and records which kind of `resolv.conf` the run has.
+///
+/// # Errors
+/// Fails if the container's directory is not writable.
+pub(super) fn start_run(
+    paths: &Paths,
+    record: &ContainerRecord,
+    input: &EtcFileInput,
+) -> Result<[(&'static str, String); 3]> {
+    let (spec, own) = (&record.spec, addresses(record));
+    let mode = match record.network {
+        NetworkMode::Host => DnsMode::Host,
+        _ if input.has_embedded_dns => DnsMode::Embedded,
+        _ => DnsMode::Direct { has_ipv6: own.iter().any(IpAddr::is_ipv6) },
+    };
+    let hosts = match mode {
+        DnsMode::Host if spec.extra_hosts.is_empty() => read_host_file("/etc/hosts"),
+        _ => hosts_file::generate(spec, &input.hostname, &own, input.gateway, Path::new("/proc/sys/net/ipv6").exists()),
+    };
+    let resolv_conf = resolv_conf(spec, mode);
+    let original = paths.direct_resolv_conf(record.id);
+    match mode {
+        DnsMode::Direct { .. } => write_etc_file(&original, &resolv_conf)?,
+        DnsMode::Host | DnsMode::Embedded => remove_if_present(&original)?,
+    }
+    Ok([("hosts", hosts), ("hostname", format!("{}\n", input.hostname)), ("resolv.conf", resolv_conf)])
+}
+
+fn addresses(record: &ContainerRecord) -> Vec<IpAddr> {
+    record.attachments.iter().flat_map(|attachment| attachment.addresses.iter().copied()).collect()
+}
+
+/// Reads a configuration file of the host. A missing file is the same as an empty one.
+fn read_host_file(path: &str) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
+}
+
+fn resolv_conf(spec: &ContainerSpec, mode: DnsMode) -> String {
+    let mut host = ResolvConf::parse(&read_host_file("/etc/resolv.conf"));
+    if matches!(mode, DnsMode::Direct { .. }) && host.is_systemd_stub() {
+        host = ResolvConf::parse(&read_host_file(SYSTEMD_UPSTREAMS));
+    }
+    host.generate(spec, mode)
+}
+
+/// Updates a running container's `hosts` from the networks in `before` to those in `after`.
+///
+/// # Errors
+/// Fails if the file cannot be read or written.
+pub fn update_hosts(paths: &Paths, hostname: &str, before: &ContainerRecord, after: &ContainerRecord) -> Result<()> {
+    let path = paths.files(after.id).join("hosts");
+    let text = hosts_file::update(&read_etc_file(&path)?, &after.spec, hostname, &addresses(before), &addresses(after));
+    write_etc_file(&path, &text)
+}
+
+/// Points a running container's `resolv.conf` to the embedded DNS server, unless it already points there or the
+/// container has edited it.
+///
+/// # Errors
+/// Fails if the file cannot be written.
+pub fn switch_to_embedded_dns(paths: &Paths, record: &ContainerRecord) -> Result<()> {
+    let (path, original) = (paths.files(record.id).join("resolv.conf"), paths.direct_resolv_conf(record.id));
+    let Ok(generated) = fs::read_to_string(&original) else { return Ok(()) };
+    if read_etc_file(&path).is_ok_and(|current| current == generated) {
+        write_etc_file(&path, &resolv_conf(&record.spec, DnsMode::Embedded))?;
+    }
+    remove_if_present(&original)
+}
+
+fn remove_if_present(path: &Path) -> Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("remove", path)(error)),
+        _ => Ok(()),
     }
 }
 
-/// Updates `/etc/hosts` after a running container's addresses have changed. Only the lines for the container's own name
-/// are added or removed.
-pub fn update_hosts(text: &str, spec: &ContainerSpec, hostname: &str, before: &[IpAddr], after: &[IpAddr]) -> String {
-    let line = |address: &IpAddr| hostname_line(spec, hostname, *address);
-    let removed: Vec<String> = before.iter().filter(|address| !after.contains(address)).map(line).collect();
-    let mut kept: String =
-        text.split_inclusive('\n').filter(|line| !removed.iter().any(|removed| removed == line)).collect();
-    if !kept.is_empty() && !kept.ends_with('\n') {
-        kept.push('\n');
-    }
-    kept.extend(after.iter().filter(|address| !before.contains(address)).map(line));
-    kept
+/// Reads a container's hostname from the `hostname` file in `dir`.
+///
+/// # Errors
+/// Fails if the file cannot be read.
+pub fn hostname(dir: &Path) -> Result<String> {
+    Ok(read_etc_file(&dir.join("hostname"))?.trim().to_owned())
 }
 
-/// Generates `resolv.conf` for a container on a network, with the embedded DNS server as the nameserver. Search domains
-/// and options come from the spec, or from the host if the spec sets none.
-pub fn resolv_conf(spec: &ContainerSpec, host_file: &str) -> String {
-    let search = if spec.dns_search.is_empty() { keyword_values(host_file, "search") } else { spec.dns_search.clone() };
-    let mut options =
-        if spec.dns_options.is_empty() { keyword_values(host_file, "options") } else { spec.dns_options.clone() };
-    if !options.iter().any(|option| option.starts_with("ndots:")) {
-        options.push("ndots:0".into());
-    }
-    format_resolv_conf(&[EMBEDDED_DNS.into()], &search, &options)
+/// Returns open options with `O_NONBLOCK`. Without the flag, a container that holds a file lease on its `/etc` files
+/// could block open(2) for 45 seconds (fcntl(2), "Leases").
+fn nonblocking_options() -> fs::OpenOptions {
+    let mut options = fs::OpenOptions::new();
+    options.custom_flags(libc::O_NONBLOCK);
+    options
 }
 
-/// Generates `resolv.conf` for a container with host networking or no network. It is the host's file, overridden by the
-/// spec's DNS settings.
-pub fn host_resolv_conf(spec: &ContainerSpec, host_file: &str) -> String {
-    if spec.dns.is_empty() && spec.dns_search.is_empty() && spec.dns_options.is_empty() {
-        return host_file.to_owned();
-    }
-    let or_host = |own: Vec<String>, keyword| if own.is_empty() { keyword_values(host_file, keyword) } else { own };
-    let servers = or_host(spec.dns.iter().map(ToString::to_string).collect(), "nameserver");
-    let search = or_host(spec.dns_search.clone(), "search");
-    format_resolv_conf(&servers, &search, &or_host(spec.dns_options.clone(), "options"))
+fn write_etc_file(path: &Path, text: &str) -> Result<()> {
+    let file = nonblocking_options().write(true).create(true).truncate(true).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(Error::io("write", path))
 }
 
-fn format_resolv_conf(servers: &[String], search: &[String], options: &[String]) -> String {
-    let mut text: String = servers.iter().map(|server| format!("nameserver {server}\n")).collect();
-    // A lone `.` means no search domains.
-    let search: Vec<_> = search.iter().filter(|domain| *domain != ".").cloned().collect();
-    for (keyword, words) in [("search", search.as_slice()), ("options", options)] {
-        if !words.is_empty() {
-            let _ = writeln!(text, "{keyword} {}", words.join(" "));
+fn read_etc_file(path: &Path) -> Result<String> {
+    let read = || {
+        let mut text = String::new();
+        if nonblocking_options().read(true).open(path)?.take(MAX_ETC_FILE_BYTES + 1).read_to_string(&mut text)? as u64
+            > MAX_ETC_FILE_BYTES
+        {
+            return Err(io::Error::other(format!("the container has made it larger than {MAX_ETC_FILE_BYTES} bytes")));
         }
-    }
-    text
-}
-
-/// Returns the values of a `resolv.conf` keyword. All `nameserver` lines count, but for other keywords only the last
-/// line does (resolv.conf(5)).
-fn keyword_values(text: &str, keyword: &str) -> Vec<String> {
-    let mut found: Vec<String> = Vec::new();
-    for line in text.lines() {
-        let mut words = line.split_whitespace();
-        if words.next() == Some(keyword) {
-            if keyword != "nameserver" {
-                found.clear();
-            }
-            found.extend(words.map(String::from));
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const HOST: &str =
-        "# made by hand\nnameserver 192.0.2.1\nnameserver 192.0.2.2\nsearch a.example\nsearch b.example c.example\n";
-
-    #[test]
-    fn resolv_conf_uses_embedded_dns_and_host_search_domains() {
-        let text = resolv_conf(&ContainerSpec::default(), HOST);
-        assert_eq!(text, "nameserver 127.0.0.11\nsearch b.example c.example\noptions ndots:0\n");
-        let spec = ContainerSpec {
-            dns_search: vec![".".into()],
-            dns_options: vec!["ndots:2".into()],
-            dns: vec!["198.51.100.1".parse().unwrap()],
-            ..ContainerSpec::default()
-        };
-        assert_eq!(resolv_conf(&spec, HOST), "nameserver 127.0.0.11\noptions ndots:2\n");
-        assert_eq!(host_resolv_conf(&spec, HOST), "nameserver 198.51.100.1\noptions ndots:2\n");
-        assert_eq!(host_resolv_conf(&ContainerSpec::default(), HOST), HOST);
-    }
-
-    #[test]
-    fn host_resolver_options_are_preserved() {
-        let text = resolv_conf(&ContainerSpec::default(), "nameserver 127.0.0.53\noptions edns0 trust-ad\n");
-        assert_eq!(text, "nameserver 127.0.0.11\noptions edns0 trust-ad ndots:0\n");
-    }
-
-    #[test]
-    fn hosts_file_update_changes_only_the_containers_own_entries() {
-        let [a, b] = ["10.0.0.2", "10.1.0.2"].map(|address| address.parse().unwrap());
-        let text = "127.0.0.1\tlocalhost\n10.0.0.2\tweb\n10.9.9.9 by-hand";
-        let spec = ContainerSpec::default();
-        let joined = update_hosts(text, &spec, "web", &[a], &[a, b]);
-        assert_eq!(joined, "127.0.0.1\tlocalhost\n10.0.0.2\tweb\n10.9.9.9 by-hand\n10.1.0.2\tweb\n");
-        let left = update_hosts(&joined, &spec, "web", &[a, b], &[b]);
-        assert_eq!(left, "127.0.0.1\tlocalhost\n10.9.9.9 by-hand\n10.1.0.2\tweb\n");
-    }
-
-    #[test]
-    fn hosts_includes_extra_hosts_and_hostname() {
-        let spec = ContainerSpec {
-            extra_hosts: vec![
-                model::HostEntry { host: "db".into(), address: HostAddress::Ip("192.0.2.9".parse().unwrap()) },
-                model::HostEntry { host: "host".into(), address: HostAddress::HostGateway },
-            ],
-            ..ContainerSpec::default()
-        };
-        let text = hosts(&spec, "web", &["10.0.0.2".parse().unwrap()], "10.0.0.1".parse().unwrap(), None);
-        assert!(text.starts_with("127.0.0.1\tlocalhost\n"));
-        assert!(text.ends_with("192.0.2.9\tdb\n10.0.0.1\thost\n10.0.0.2\tweb\n"), "{text}");
-        let with = |domainname: Option<&str>, hostname: &str| {
-            let spec = ContainerSpec { domainname: domainname.map(String::from), ..ContainerSpec::default() };
-            hostname_line(&spec, hostname, "10.0.0.2".parse().unwrap())
-        };
-        assert_eq!(with(Some("example.com"), "mail"), "10.0.0.2\tmail.example.com mail\n");
-        assert_eq!(with(None, "mail.example.com"), with(Some("example.com"), "mail"));
-    }
+        Ok(text)
+    };
+    read().map_err(Error::io("read", path))
 }

@@ -2,17 +2,19 @@
 //!
 //! - [`Volumes`]: the node's volumes, of the types that `driver` supports
 //! - [`RefCountedMounts`]: reference-counted mounts on the host
-//! - [`etc_files`]: generates `hosts` and `resolv.conf` (pure)
+//! - [`etc_files`]: writes `hosts`, `hostname` and `resolv.conf`, from the pure `hosts_file` and `resolv_conf`
 //! - `secrets`: writes secret and config files
 //! - `templated`: renders templated secrets and configs
 //! - [`prepare_all`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
 
 mod driver;
 pub mod etc_files;
+mod hosts_file;
 mod init;
 mod prepare;
 mod refcount;
 mod relabel;
+mod resolv_conf;
 mod secrets;
 mod spec_mounts;
 mod templated;
@@ -20,10 +22,7 @@ mod user_database;
 mod volumes;
 
 pub use init::{INIT, init};
-pub use prepare::{
-    EtcFileInput, Images, MountContext, hostname, payloads_exist, prepare_all, prepare_persistent, store_payloads,
-    update_network_files,
-};
+pub use prepare::{Images, MountContext, payloads_exist, prepare_all, prepare_persistent, store_payloads};
 pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};
 pub use secrets::{SecretPayloads, mount_secrets};

@@ -1,39 +1,23 @@
 //! Prepares all mounts of one container on the host.
 
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::{IpAddr, Ipv4Addr};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, chown};
+use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::{Path, PathBuf};
 
 use image::MergedRoot;
 use model::shim::IdMap;
 use model::user::UserDatabase;
-use model::{Assignments, FileTarget, NetworkMode, Propagation};
+use model::{Assignments, FileTarget, Propagation};
 use rustix::fs::Mode;
 
+use super::etc_files::{self, EtcFileInput};
 use super::secrets::{SecretPayloads, fix_ownership, write_payload};
-use super::{Volumes, etc_files, relabel, spec_mounts, templated, user_database};
+use super::{Volumes, relabel, spec_mounts, templated, user_database};
 use crate::bundle::{MountPoint, selinux};
 use crate::paths::Paths;
 use crate::record::{ContainerRecord, VolumeUse};
 use crate::templating::TemplateContext;
 use crate::{Error, Result};
-
-/// The largest `hosts` or `hostname` file that is read back, in bytes. The container can write to both.
-const MAX_ETC_FILE_BYTES: u64 = 16 << 20;
-
-/// The network settings that go into a container's `/etc` files.
-#[derive(Debug, Clone)]
-pub struct EtcFileInput {
-    pub hostname: String,
-    /// The container's IP addresses.
-    pub addresses: Vec<IpAddr>,
-    /// The node's address as seen from the container, used for `host-gateway`.
-    pub gateway: Option<IpAddr>,
-    /// The directory with the `/etc` files of the container whose network is shared, if any.
-    pub shared_dir: Option<PathBuf>,
-}
 
 /// The node resources and settings that are needed to prepare a container's mounts.
 pub struct MountContext<'a> {
@@ -183,17 +167,7 @@ fn etc_file_mounts(
     }
     let dir = context.paths.files(record.id);
     fs::DirBuilder::new().recursive(true).mode(0o755).create(&dir).map_err(Error::io("create", &dir))?;
-    let spec = &record.spec;
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let shares_host = record.network == NetworkMode::Host;
-    let host_hosts = shares_host.then(|| read("/etc/hosts"));
-    let gateway = names.gateway.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    let hosts = etc_files::hosts(spec, &names.hostname, &names.addresses, gateway, host_hosts.as_deref());
-    let resolv = match record.network {
-        NetworkMode::Networks(_) => etc_files::resolv_conf(spec, &read("/etc/resolv.conf")),
-        _ => etc_files::host_resolv_conf(spec, &read("/etc/resolv.conf")),
-    };
-    let files = [("hosts", hosts), ("hostname", format!("{}\n", names.hostname)), ("resolv.conf", resolv)];
+    let files = etc_files::start_run(context.paths, record, names)?;
     let write = |(name, content): (&str, String)| {
         let path = dir.join(name);
         // Write in place, because a restarting container may still have the file open.
@@ -204,69 +178,6 @@ fn etc_file_mounts(
         Ok(bind(&format!("/etc/{name}"), path, record.spec.read_only, Propagation::Rprivate))
     };
     files.into_iter().map(write).collect()
-}
-
-/// Reads a container's hostname from the `hostname` file in `dir`.
-///
-/// # Errors
-/// Fails if the file cannot be read.
-pub fn hostname(dir: &Path) -> Result<String> {
-    Ok(read_etc_file(&dir.join("hostname"))?.trim().to_owned())
-}
-
-/// Returns open options with `O_NONBLOCK`. Without the flag, a container that holds a file lease on its `/etc` files
-/// could block open(2) for 45 seconds (fcntl(2), "Leases").
-fn nonblocking_options() -> fs::OpenOptions {
-    let mut options = fs::OpenOptions::new();
-    options.custom_flags(libc::O_NONBLOCK);
-    options
-}
-
-fn write_etc_file(path: &Path, text: &str) -> Result<()> {
-    let file = nonblocking_options().write(true).create(true).truncate(true).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(Error::io("write", path))
-}
-
-fn read_etc_file(path: &Path) -> Result<String> {
-    let read = || {
-        let mut text = String::new();
-        if nonblocking_options().read(true).open(path)?.take(MAX_ETC_FILE_BYTES + 1).read_to_string(&mut text)? as u64
-            > MAX_ETC_FILE_BYTES
-        {
-            return Err(io::Error::other(format!("the container has made it larger than {MAX_ETC_FILE_BYTES} bytes")));
-        }
-        Ok(text)
-    };
-    read().map_err(Error::io("read", path))
-}
-
-/// Updates a running container's `hosts` and `resolv.conf` from the networks in `before` to those in `after`.
-///
-/// # Errors
-/// Fails if a file cannot be read or written.
-pub fn update_network_files(
-    dir: &Path,
-    hostname: &str,
-    before: &ContainerRecord,
-    after: &ContainerRecord,
-) -> Result<()> {
-    let addresses = |record: &ContainerRecord| -> Vec<IpAddr> {
-        record.attachments.iter().flat_map(|attachment| attachment.addresses.clone()).collect()
-    };
-    let path = dir.join("hosts");
-    let hosts = read_etc_file(&path)?;
-    let hosts = etc_files::update_hosts(&hosts, &after.spec, hostname, &addresses(before), &addresses(after));
-    write_etc_file(&path, &hosts)?;
-    if before.attachments.is_empty() != after.attachments.is_empty() {
-        let host_file = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-        let path = dir.join("resolv.conf");
-        let text = match after.network {
-            NetworkMode::Networks(_) => etc_files::resolv_conf(&after.spec, &host_file),
-            _ => etc_files::host_resolv_conf(&after.spec, &host_file),
-        };
-        write_etc_file(&path, &text)?;
-    }
-    Ok(())
 }
 
 /// Resolves the owner of a secret or config file to a host UID and GID.

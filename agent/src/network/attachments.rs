@@ -32,6 +32,18 @@ pub struct HeldAddresses {
 }
 
 impl NetworkController {
+    /// Returns whether the container is on a network that has DNS names, which is any except the default bridge.
+    pub fn needs_embedded_dns(&self, record: &ContainerRecord) -> bool {
+        record.attachments.iter().any(|attachment| attachment.network != self.bridge.id)
+    }
+
+    /// Returns the address that `host-gateway` stands for. As in Docker, it is the gateway of the default bridge, so a
+    /// server on the host needs to listen on only one address for the containers of all networks.
+    pub fn host_gateway(&self) -> IpAddr {
+        let gateway = self.get_by_id(self.bridge.id).and_then(|bridge| bridge.gateways.first().copied());
+        gateway.unwrap_or(std::net::Ipv4Addr::LOCALHOST.into())
+    }
+
     /// Returns the standalone containers running on swarm networks, so that other nodes can discover them.
     pub fn standalone_endpoints(&self) -> Vec<StandaloneEndpoint> {
         let state = self.state.lock();

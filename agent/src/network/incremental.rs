@@ -45,7 +45,7 @@ pub fn incremental_plan(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inp
     }
     let added_only = Inputs { sandboxes: &added, ..*now };
     part.ports = standalone_ports(&part, &added_only).into_values().collect();
-    let mut names = empty_zones(&part.networks);
+    let mut names = empty_zones(now, &part.networks);
     add_containers(&mut names, &added_only);
     Some((part, names))
 }

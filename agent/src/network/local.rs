@@ -173,6 +173,7 @@ impl NetworkController {
             let mut state = self.state.lock();
             let Some(active) = state.sandboxes.get_mut(&record.id) else { return Ok(()) };
             wanted.ready = active.ready;
+            wanted.has_embedded_dns |= active.has_embedded_dns;
             std::mem::replace(active, wanted.into())
         };
         let applied = self.apply_now().await;

@@ -382,6 +382,7 @@ impl NetworkController {
         if record.network != NetworkMode::Host && !record.network.is_shared() {
             let mut active = self.build_sandbox(record, generation);
             active.ready = true;
+            active.has_embedded_dns |= !self.paths.direct_resolv_conf(record.id).exists();
             self.state.lock().sandboxes.insert(record.id, Arc::new(active));
         }
     }
@@ -441,6 +442,7 @@ impl NetworkController {
             ready: false,
             attachments: record.attachments.iter().zip(interface_names(&given)).filter_map(on).collect(),
             ports: record.ports.clone(),
+            has_embedded_dns: self.needs_embedded_dns(record),
             dns: record.spec.dns.clone(),
             has_ndots: record.spec.dns_options.iter().any(|option| option.starts_with("ndots:")),
             host_access: plan::host_access(&record.spec.extra_hosts),
@@ -495,7 +497,7 @@ impl NetworkController {
                 tracing::warn!(container = %id.short(), "worker thread terminated while removing a network namespace")
             }
         }
-        if ours.is_some_and(|active| !active.attachments.is_empty()) {
+        if ours.is_some_and(|active| active.has_embedded_dns || !active.attachments.is_empty()) {
             self.request_apply();
         }
     }

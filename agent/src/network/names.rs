@@ -19,7 +19,7 @@ impl Sandbox {
 
 /// Builds the node's DNS tables: all records, and the networks on which each container may resolve names.
 pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
-    let mut tables = empty_zones(&inputs.networks().filter_map(|network| network.plan()).collect::<Vec<_>>());
+    let mut tables = empty_zones(inputs, &inputs.networks().filter_map(|network| network.plan()).collect::<Vec<_>>());
     // If a container holds a service's VIP, the service name resolves to its task addresses instead.
     let attachments = inputs.sandboxes.values().flat_map(|active| &active.attachments);
     let held: BTreeSet<IpAddr> = attachments.flat_map(|on| on.addresses.iter().copied()).collect();
@@ -43,9 +43,10 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
     tables
 }
 
-/// Returns DNS tables with an empty zone for each network.
-pub(super) fn empty_zones(networks: &[NetworkPlan]) -> Tables {
-    let zones = networks.iter().map(|network| (network.id, Zone::new(&network.name)));
+/// Returns DNS tables with an empty zone for each network. As in Docker, the default bridge has no names.
+pub(super) fn empty_zones(inputs: &Inputs<'_>, networks: &[NetworkPlan]) -> Tables {
+    let named = networks.iter().filter(|network| network.id != inputs.bridge.id);
+    let zones = named.map(|network| (network.id, Zone::new(&network.name)));
     Tables { zones: zones.collect(), ..Tables::default() }
 }
 
@@ -67,7 +68,7 @@ pub(super) fn add_containers(tables: &mut Tables, inputs: &Inputs<'_>) {
             let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
             add_container(zone, (*id, active), on, inputs);
         }
-        if active.ready && !active.attachments.is_empty() {
+        if active.ready && active.has_embedded_dns {
             tables.clients.insert(*id, dns_client(inputs, active));
         }
     }
@@ -95,7 +96,7 @@ fn add_container(zone: &mut Zone, (id, active): (ContainerId, &Sandbox), on: &Sa
 
 fn dns_client(inputs: &Inputs<'_>, active: &Sandbox) -> DnsClient {
     let attachments = || active.attachments.iter();
-    let links = attachments().flat_map(|on| &on.links);
+    let links = attachments().filter(|on| on.network != inputs.bridge.id).flat_map(|on| &on.links);
     DnsClient {
         netns: active.netns.clone(),
         networks: attachments().map(|on| on.network).collect(),

@@ -45,6 +45,9 @@ pub struct Sandbox {
     pub attachments: Vec<SandboxAttachment>,
     /// The ports that the container itself publishes, each with its host port set.
     pub ports: Vec<PortSpec>,
+    /// Whether the container has the embedded DNS server. Once it has, it keeps the server for the rest of the run,
+    /// because its processes may have cached `resolv.conf`.
+    pub has_embedded_dns: bool,
     /// Upstream DNS servers for external names. If empty, the host's servers are used.
     pub dns: Vec<IpAddr>,
     /// Whether the container's DNS options include `ndots`.
