@@ -13,6 +13,7 @@ use model::{
 };
 
 use super::index::IndexKey;
+use super::links::resolve_links;
 use super::state::{Entry, State};
 use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
@@ -366,11 +367,11 @@ fn healthcheck(image: &image::manifest::Healthcheck) -> Healthcheck {
 }
 
 /// Appends `/tcp` to a port that has no protocol.
-fn with_protocol(port: &str) -> String {
+pub(super) fn with_protocol(port: &str) -> String {
     if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") }
 }
 
-fn parse_exposed_port(text: &str) -> Option<(u16, Protocol)> {
+pub(super) fn parse_exposed_port(text: &str) -> Option<(u16, Protocol)> {
     let (number, protocol) = text.split_once('/')?;
     let protocol = match protocol {
         "tcp" => Protocol::Tcp,
@@ -490,19 +491,6 @@ fn check_families(record: &ContainerRecord) -> Result<()> {
             Err(Error::Spec { key: "published address", value, reason })
         }
     }
-}
-
-/// Replaces the container names in links with IDs, so that links survive a rename.
-///
-/// # Errors
-/// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
-pub fn resolve_links(state: &State, mut network: NetworkMode) -> Result<NetworkMode> {
-    if let NetworkMode::Networks(specs) = &mut network {
-        for name in specs.iter_mut().flat_map(|spec| spec.links.values_mut()) {
-            *name = state.resolve(name)?.short();
-        }
-    }
-    Ok(network)
 }
 
 fn choose_name(state: &State, name: Option<String>) -> Result<String> {

@@ -212,10 +212,14 @@ impl ContainerManagerInner {
             Ok(()) => self.refresh_addresses(id),
             Err(error) => Some(Err(error)),
         };
-        let record = match addressed {
+        let linked = match addressed {
             None => return,
-            Some(Ok(record)) => record,
-            Some(Err(error)) => {
+            Some(Ok(record)) => self.with_links(record).await,
+            Some(Err(error)) => Err(error),
+        };
+        let record = match linked {
+            Ok(record) => record,
+            Err(error) => {
                 self.hooks.lock().remove(&id);
                 let StartFailure { code, message } = error.into();
                 return self.dispatch(id, Event::StartFailed { generation, code, error: message });
@@ -228,6 +232,9 @@ impl ContainerManagerInner {
         };
         match started {
             Ok(StartedRun { pid, started_at, child }) => {
+                if generation > 1 {
+                    self.update_links_to(&record).await;
+                }
                 self.emit_resource_events(&record, "connect", "mount");
                 self.dispatch(id, Event::Started { generation, pid, started_at });
                 self.restart_sharers();

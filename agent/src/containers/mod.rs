@@ -10,6 +10,7 @@ mod driver;
 mod files;
 mod hooks;
 mod index;
+mod links;
 mod name_generator;
 mod networks;
 mod ops;

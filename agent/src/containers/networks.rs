@@ -4,7 +4,7 @@ use model::event::EventType;
 use model::ipam::CreateNetwork;
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
 
-use super::create::resolve_links;
+use super::links::resolve_links;
 use super::{ContainerManager, ContainerManagerInner, State};
 use crate::network::NetworkView;
 use crate::record::{ContainerRecord, ContainerView};

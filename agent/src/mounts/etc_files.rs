@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use model::{ContainerSpec, NetworkMode};
+use model::{ContainerId, ContainerSpec, NetworkMode};
 
 use super::hosts_file;
 use super::resolv_conf::{DnsMode, ResolvConf};
@@ -86,6 +86,17 @@ pub fn update_hosts(paths: &Paths, hostname: &str, before: &ContainerRecord, aft
     let path = paths.files(after.id).join("hosts");
     let text = hosts_file::update(&read_etc_file(&path)?, &after.spec, hostname, &addresses(before), &addresses(after));
     write_etc_file(&path, &text)
+}
+
+/// Sets the addresses of the link `alias` in a running container's `hosts`.
+///
+/// # Errors
+/// Fails if the file cannot be read or written.
+pub fn update_link(paths: &Paths, id: ContainerId, alias: &str, addresses: &[IpAddr]) -> Result<()> {
+    let path = paths.files(id).join("hosts");
+    let before = read_etc_file(&path)?;
+    let after = hosts_file::update_link(&before, alias, addresses);
+    if after == before { Ok(()) } else { write_etc_file(&path, &after) }
 }
 
 /// Points a running container's `resolv.conf` to the embedded DNS server, unless it already points there or the

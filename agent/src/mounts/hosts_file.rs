@@ -63,6 +63,17 @@ pub fn update(text: &str, spec: &ContainerSpec, hostname: &str, before: &[IpAddr
     kept
 }
 
+/// Replaces the address in each entry of the link `alias` with the one in `addresses` that has the same family.
+pub fn update_link(text: &str, alias: &str, addresses: &[IpAddr]) -> String {
+    let updated = |line: &str| {
+        let (old, names) = line.split_once('\t').filter(|(_, names)| names.split(' ').next() == Some(alias))?;
+        let old: IpAddr = old.parse().ok()?;
+        let new = addresses.iter().find(|new| new.is_ipv4() == old.is_ipv4())?;
+        Some(format!("{new}\t{names}"))
+    };
+    text.split_inclusive('\n').map(|line| updated(line).unwrap_or_else(|| line.to_owned())).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -76,6 +87,13 @@ mod tests {
         assert_eq!(joined, "127.0.0.1\tlocalhost\n10.0.0.2\tweb\n10.9.9.9 by-hand\n10.1.0.2\tweb\n");
         let left = update(&joined, &spec, "web", &[a, b], &[b]);
         assert_eq!(left, "127.0.0.1\tlocalhost\n10.9.9.9 by-hand\n10.1.0.2\tweb\n");
+    }
+
+    #[test]
+    fn link_update_changes_only_the_entries_of_its_alias() {
+        let text = "10.0.0.2\tdb pg\nfd00::2\tdb pg\n10.0.0.3\tdb2 db\n";
+        let updated = update_link(text, "db", &["10.0.0.9".parse().unwrap()]);
+        assert_eq!(updated, "10.0.0.9\tdb pg\nfd00::2\tdb pg\n10.0.0.3\tdb2 db\n");
     }
 
     #[test]

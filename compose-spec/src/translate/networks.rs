@@ -170,7 +170,7 @@ fn parse_field<T: std::str::FromStr<Err: std::fmt::Display>>(
 /// Returns the network mode of the service's containers. The network that provides the default route is listed first.
 pub fn network_mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> NetworkMode {
     let networks = fields.take("networks").and_then(Node::as_map);
-    let links = links(fields);
+    let links = links(project, fields);
     let mac = mac_address(fields, errors);
     if mac.is_some() && fields.text("network_mode").is_some_and(|mode| mode != "bridge") {
         fields.invalid("mac_address", "cannot be combined with a network_mode other than bridge", errors);
@@ -238,12 +238,24 @@ pub fn use_container_endpoints(spec: &mut ServiceSpec) {
     }
 }
 
-/// Returns the link aliases, which only this service can resolve. Links without an alias are skipped, because every
-/// service on the network already resolves those names.
-fn links(fields: &Fields) -> BTreeMap<String, String> {
-    let texts = fields.texts("links").into_iter().chain(fields.texts("external_links"));
-    let links = texts.filter_map(|text| text.split_once(':').map(|(name, alias)| (alias.to_owned(), name.to_owned())));
-    links.filter(|(alias, name)| alias != name).collect()
+/// Returns the link aliases, which only this service can resolve, each with its service or container. As in Compose, a
+/// linked service is also known by the name of its first container, with and without the project's name.
+fn links(project: &Project, fields: &Fields) -> BTreeMap<String, String> {
+    let split = |text: &String| {
+        let (name, alias) = text.split_once(':').unwrap_or((text, text));
+        (alias.to_owned(), name.to_owned())
+    };
+    let is_on_bridge = fields.text("network_mode").as_deref() == Some("bridge");
+    let mut links = BTreeMap::new();
+    for (alias, service) in fields.texts("links").iter().map(split) {
+        links.insert(format!("{service}{}1", project.separator), service.clone());
+        links.extend(is_on_bridge.then(|| (project.scoped_name(&[&service, "1"]), service.clone())));
+        links.insert(alias, service);
+    }
+    links.extend(fields.texts("external_links").iter().map(split));
+    // Only the default bridge has no DNS names of its own.
+    links.retain(|alias, name| is_on_bridge || alias != name);
+    links
 }
 
 /// Sort key for network attachments: gateway priority, then priority, then name. Docker chooses the default route in
