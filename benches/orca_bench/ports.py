@@ -66,7 +66,12 @@ class Paths:
         file = self.sandbox.dir / "bench.yml"
         file.write_text(PROJECT % tuple(PORTS))
         orca.run("compose", "-p", "bench", "-f", file, "up", "-d")
-        web, client = (inspect(orca, f"bench-{name}-1") for name in ("web", "client"))
+        self.serve(inspect(orca, "bench-web-1")["State"]["Pid"])
+        # Only the services of a stack have VIPs.
+        file.write_text("".join(line for line in PROJECT.splitlines(keepends=True) if "ports:" not in line))
+        orca.run("stack", "deploy", "-c", file, "balanced")
+        tasks = (orca.run("ps", "-q", "--filter", f"name=balanced_{name}").strip() for name in ("web", "client"))
+        web, client = (inspect(orca, task) for task in tasks)
         self.serve(web["State"]["Pid"])
         pid = client["State"]["Pid"]
         (network,) = web["NetworkSettings"]["Networks"].values()

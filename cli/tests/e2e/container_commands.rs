@@ -50,8 +50,9 @@ fn paused_container_stays_paused_until_unpaused_or_stopped() {
 #[test]
 fn rename_updates_dns_shell_completion_and_stored_state() {
     let mut node = Node::start().with_busybox();
-    node.ok(&["run", "-d", "--name", "old", "busybox", "sleep", "1000"]);
-    node.ok(&["run", "-d", "--name", "peer", "busybox", "sleep", "1000"]);
+    node.ok(&["network", "create", "named"]);
+    node.ok(&["run", "-d", "--name", "old", "--network", "named", "busybox", "sleep", "1000"]);
+    node.ok(&["run", "-d", "--name", "peer", "--network", "named", "busybox", "sleep", "1000"]);
     assert_eq!(node.ok(&["rename", "old", "new"]), "");
     node.ok(&["exec", "peer", "nslookup", "new"]);
     node.fails(1, &["exec", "peer", "nslookup", "old"]);

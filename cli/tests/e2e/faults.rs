@@ -147,7 +147,9 @@ fn run_with_crash(node: &mut Node, subcommand: &'static str, victim: Component, 
 #[test]
 fn killed_netd_restarts_automatically() {
     let node = Node::start().with_busybox();
-    node.ok(&["run", "-d", "--name", "web", "-p", "8094:80", "busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]);
+    node.ok(&["network", "create", "named"]);
+    let run = ["run", "-d", "--name", "web", "--network", "named", "-p", "8094:80"];
+    node.ok(&[&run[..], &["busybox", "httpd", "-f", "-p", "80", "-h", "/etc"]].concat());
     let first = leak_check::netd_pid(&node).unwrap();
     kill(first);
     node.wait_for("a new netd is running", || leak_check::netd_pid(&node).is_some_and(|netd| netd != first));

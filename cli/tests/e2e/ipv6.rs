@@ -191,17 +191,8 @@ fn compose_networks_support_ipv6() {
     assert_eq!(network["EnableIPv6"], true);
 
     assert_eq!(exec(&node, "sixes-tool-1", "cat /sys/class/net/eth0/mtu"), "1400\n");
-    // As with IPv4, the service has a VIP that is distinct from its containers' addresses.
-    let answers = exec(&node, "sixes-tool-1", "nslookup -type=aaaa tasks.web");
-    assert!(answers.contains("fd00:79::9"), "{answers}");
     let answers = exec(&node, "sixes-tool-1", "nslookup -type=aaaa web");
-    let vip = answers.split_whitespace().find(|word| word.starts_with("fd00:79:")).unwrap();
-    assert!(vip != "fd00:79::9", "{answers}");
-    let page = format!("wget -qO- 'http://[{vip}]/passwd'");
-    assert!(exec(&node, "sixes-tool-1", &page).contains("root:"));
-    let from_node = |node: &Node| node.get(&format!("http://[{vip}]/passwd")).is_some();
-    assert!(from_node(&node), "the node itself can reach the VIP");
-    assert!(node.get(&format!("http://[{vip}]:81/passwd")).is_none());
+    assert!(answers.contains("fd00:79::9"), "{answers}");
     assert!(exec(&node, "sixes-tool-1", "ping -6 -c 1 -w 5 web").contains("1 packets received"));
     assert!(exec(&node, "sixes-tool-1", "ping -4 -c 1 -w 5 10.79.0.254").contains("1 packets received"));
     for url in ["127.0.0.1:8090", "[::1]:8090", "[2001:db8::1]:8090"] {
@@ -210,4 +201,28 @@ fn compose_networks_support_ipv6() {
     node.ok(&["up", "-d", "-f", file]);
     node.ok(&["down", "-f", file]);
     node.wait_for("the network's routes are removed", || !node.in_host(&["ip", "-6", "route"]).contains("fd00:79:"));
+}
+
+const STACK: &str = r#"
+services:
+  web: {image: busybox, command: [httpd, -f, -p, "80", -h, /etc], stop_grace_period: 0s}
+networks:
+  default: {enable_ipv6: true, ipam: {config: [{subnet: "fd00:7a::/64"}]}}
+"#;
+
+#[test]
+fn stack_service_has_an_ipv6_vip() {
+    let node = start();
+    node.ok(&["stack", "deploy", "-c", node.file("stack.yml", STACK).to_str().unwrap(), "sixes"]);
+    let task = node.ok(&["ps", "-q"]);
+    let address = |name: &str| {
+        let answers = exec(&node, task.trim(), &format!("nslookup -type=aaaa {name} || true"));
+        answers.split_whitespace().find(|word| word.starts_with("fd00:7a:")).map(str::to_owned)
+    };
+    node.wait_for("the task is listed", || address("tasks.web").is_some());
+    let vip = address("web").unwrap();
+    assert_ne!(Some(&vip), address("tasks.web").as_ref());
+    node.wait_for("the node reaches the VIP", || node.get(&format!("http://[{vip}]/passwd")).is_some());
+    assert!(exec(&node, task.trim(), &format!("wget -qO- 'http://[{vip}]/passwd'")).contains("root:"));
+    assert!(node.get(&format!("http://[{vip}]:81/passwd")).is_none());
 }

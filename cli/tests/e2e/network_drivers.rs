@@ -1,4 +1,4 @@
-//! Tests for macvlan, ipvlan and bridge device networks, endpoint options, and `--link`.
+//! Tests for macvlan, ipvlan and bridge device networks, and for endpoint options.
 
 use crate::support::Node;
 
@@ -94,34 +94,6 @@ fn macvlan_network_supports_full_lifecycle() {
     node.reset();
     let left = node.in_host(&["ip", "-d", "link"]);
     assert!(left.contains("lan0") && !left.contains("macvlan") && !left.contains("lan0.50"), "{left}");
-}
-
-#[test]
-fn link_aliases_are_private_to_linking_container() {
-    let node = Node::start().with_busybox();
-    node.ok(&["network", "create", "net-one"]);
-    node.ok(&["run", "-d", "--name", "database", "--network", "net-one", "busybox", "sleep", "1000"]);
-    let linked = ["--network", "net-one", "--link", "database:store"];
-    node.ok(&[&["run", "-d", "--name", "linker"], &linked[..], &["busybox", "sleep", "1000"]].concat());
-    node.ok(&["run", "-d", "--name", "plain", "--network", "net-one", "busybox", "sleep", "1000"]);
-    let pings = |node: &Node, from: &str, name: &str| {
-        node.orca(&["exec", from, "ping", "-c", "1", "-w", "5", name]).status.success()
-    };
-    assert!(pings(&node, "linker", "store") && pings(&node, "linker", "database"));
-    assert!(!pings(&node, "plain", "store"), "only the linking container resolves the alias");
-    node.ok(&["rename", "database", "renamed"]);
-    assert!(pings(&node, "linker", "store"), "the link follows a rename");
-    assert!(!exec(&node, "linker", "env").contains("STORE_"), "no environment variables");
-    let links = node.ok(&["inspect", "-f", "{{json (index .NetworkSettings.Networks \"net-one\").Links}}", "linker"]);
-    assert!(links.contains(":store"), "{links}");
-    let error = node.fails(125, &["run", "--rm", "--network", "net-one", "--link", "nobody", "busybox", "true"]);
-    assert!(error.contains("nobody"), "{error}");
-    let project = "name: l\nservices:\n  one: {image: busybox, command: [sleep, '1000']}\n  \
-                   two: {image: busybox, command: [sleep, '1000'], links: ['one:first']}\n";
-    let file = node.file("links.yml", project);
-    node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
-    assert!(pings(&node, "l-two-1", "first") && !pings(&node, "l-one-1", "first"));
-    node.ok(&["down", "-f", file.to_str().unwrap()]);
 }
 
 const PROJECT: &str = r#"

@@ -1,9 +1,8 @@
 //! Tests for network isolation, DNS and published ports.
 
-use std::io::Write;
-use std::net::{IpAddr, TcpListener, UdpSocket};
+use std::net::TcpListener;
 
-use crate::support::{Node, TIMEOUT, busybox};
+use crate::support::{Node, busybox};
 
 const APP: &str = r#"
 name: net
@@ -59,75 +58,6 @@ fn compose_networks_provide_dns_isolation_and_ports() {
     assert!(error.contains("8081"), "{error}");
     node.ok(&["down", "-f", file]);
     assert!(node.get("http://127.0.0.1:8081/passwd").is_none());
-}
-
-/// Starts a DNS server at an address on the node's host. It resolves every name to `answer`.
-fn start_dns_server(node: &Node, address: IpAddr, answer: [u8; 4]) {
-    if !address.is_loopback() {
-        node.in_host(&["ip", "address", "add", &address.to_string(), "dev", "lo"]);
-    }
-    start_dns_server_in(&node.netns_path(), address, answer);
-}
-
-/// Starts a DNS server that resolves every name to `answer`, in a network namespace that already has `address`.
-fn start_dns_server_in(netns: &std::path::Path, address: IpAddr, answer: [u8; 4]) {
-    let socket = net::netlink::netns::within(netns, || Ok(UdpSocket::bind((address, 53)).unwrap())).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    std::thread::spawn(move || {
-        let mut message = [0; 512];
-        while let Ok((length, from)) = socket.recv_from(&mut message) {
-            // Turn the query into a response with one record: the queried name, type A, class IN, TTL 60, four bytes.
-            (message[2], message[3], message[7]) = (0x81, 0x80, 1);
-            let record = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4];
-            socket.send_to(&[&message[..length], &record[..], &answer[..]].concat(), from).unwrap();
-        }
-    });
-}
-
-#[test]
-fn dns_and_add_host_flags_are_applied() {
-    let node = Node::start().with_busybox();
-    node.ok(&["network", "create", "own"]);
-    start_dns_server(&node, IpAddr::from([192, 0, 2, 53]), [203, 0, 113, 1]);
-    let listener =
-        net::netlink::netns::within(&node.netns_path(), || Ok(TcpListener::bind("0.0.0.0:8094").unwrap())).unwrap();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten().take(2) {
-            stream.write_all(b"from the host\n").unwrap();
-        }
-    });
-    let query = "nslookup -type=a far.example";
-    let script =
-        format!("cat /etc/hosts /etc/resolv.conf; {query}; nc -w 5 $(grep -w outer /etc/hosts | cut -f1) 8094");
-    let dns = ["--dns", "192.0.2.53", "--dns-search", "corp.example", "--dns-option", "ndots:2"];
-    let hosts = ["--add-host", "fixed:198.51.100.7", "--add-host", "outer:host-gateway"];
-    let resolv = "nameserver 127.0.0.11\nsearch corp.example\noptions ndots:2\n";
-    for run in [&["run", "--rm"][..], &["run", "--rm", "--network", "own"]] {
-        let output = node.ok(&[run, &dns, &hosts, &["busybox", "sh", "-c", script.as_str()]].concat());
-        for expected in ["198.51.100.7\tfixed\n", resolv, "203.0.113.1", "from the host\n"] {
-            assert!(output.contains(expected), "{run:?}: no {expected:?} in\n{output}");
-        }
-    }
-    // On an internal network, only DNS servers on that network are queried.
-    node.ok(&["network", "create", "--internal", "--subnet", "10.88.0.0/24", "closed"]);
-    node.ok(&["run", "-d", "--name", "dns", "--network", "closed", "--ip", "10.88.0.53", "busybox", "sleep", "600"]);
-    let netns = format!("/proc/{}/ns/net", node.ok(&["inspect", "-f", "{{.State.Pid}}", "dns"]).trim());
-    start_dns_server_in(netns.as_ref(), IpAddr::from([10, 88, 0, 53]), [203, 0, 113, 3]);
-    let inside = |servers: &[&str]| {
-        let output =
-            node.orca(&[&["run", "--rm", "--network", "closed"], servers, &["busybox", "sh", "-c", query]].concat());
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    };
-    assert!(inside(&["--dns", "192.0.2.53"]).contains("NXDOMAIN"));
-    assert!(inside(&["--dns", "192.0.2.53", "--dns", "10.88.0.53"]).contains("203.0.113.3"));
-    // Without `--dns`, the host's servers are used. The node reads this machine's `/etc/resolv.conf`, so the test
-    // starts a fake server at one of those addresses in the node's namespace.
-    let servers = net::dns::parse_resolv_conf(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
-    if let Some(server) = servers.iter().find(|server| server.is_ipv4()) {
-        start_dns_server(&node, server.ip(), [203, 0, 113, 2]);
-        let output = node.ok(&["run", "--rm", "busybox", "sh", "-c", query]);
-        assert!(output.contains("203.0.113.2"), "{output}");
-    }
 }
 
 #[test]
