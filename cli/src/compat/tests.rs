@@ -230,7 +230,7 @@ fn no_rule_is_stale() {
     );
 }
 
-const INTRO: &str = "# Docker's command line\n\nThis page lists every command and flag of Docker 28 and Compose 5 with its status in Orca:\n\n- **done**: works as Docker documents it, or better.\n- **only** a value: accepted with this value, which matches Orca's fixed behaviour.\n- **planned** or **refused**: rejected with an error that names it and gives the reason shown.\n\nThe list and the reasons are in `cli/src/compat`. A test checks this page against the CLI; regenerate it with\n`ORCA_BLESS=1 cargo test -p orca compat`.\n\nOverlay networks are always encrypted, with or without `network create -d overlay --opt encrypted`.\n\n`--link` gives a container DNS names for other containers, but does not set variables such as `DB_PORT_5432_TCP_ADDR` and `DB_ENV_…`.\nDocker 28 deprecates these variables, and Docker 29 no longer sets them. A name still resolves to the container after its address changes.\n";
+const INTRO: &str = "# Docker's command line\n\nThis page lists every command and flag of Docker 28 and Compose 5 with its status in Orca:\n\n- **done**: works as Docker documents it, or better.\n- **only** a value: accepted with this value, which matches Orca's fixed behaviour.\n- **planned** or **refused**: rejected with an error that names it and gives the reason shown.\n\nThe list and the reasons are in `cli/src/compat`. A test checks this page against the CLI; regenerate it with\n`ORCA_BLESS=1 cargo test -p orca compat`.\n\nOverlay networks are always encrypted, with or without `network create -d overlay --opt encrypted`.\n";
 
 fn document(root: &Command) -> String {
     let mut text = INTRO.to_owned();
