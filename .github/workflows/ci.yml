@@ -18,6 +18,8 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --cgroupns=host --init --volume /mnt/orca-tmp:/tmp
     steps:
+      # Docker creates the volume's directory with mode 0755. apt and the tests write to /tmp as other users.
+      - run: chmod 1777 /tmp
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
