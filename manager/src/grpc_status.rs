@@ -77,6 +77,7 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::CannotBeGlobal { .. }
         | ApplyError::JobRestarts { .. }
         | ApplyError::Immutable { .. }
+        | ApplyError::TaskOfSwarmService { .. }
         | ApplyError::Singleton { .. }
         | ApplyError::CannotRebalance { .. }
         | ApplyError::NotInStack { .. }

@@ -63,13 +63,13 @@ impl ServiceSpec {
     }
 }
 
-/// The prefix of Compose's bookkeeping labels. They change whenever anything else changes, so diffs ignore them.
-const COMPOSE_LABEL_PREFIX: &str = "com.docker.compose.";
-
 fn container(before: &ContainerSpec, after: &ContainerSpec) -> Vec<&'static str> {
+    // Compose's own labels change whenever anything else changes, so they are ignored.
     let labels = |spec: &ContainerSpec| {
         let labels = spec.labels.clone().into_iter();
-        labels.filter(|(key, _)| !key.starts_with(COMPOSE_LABEL_PREFIX)).collect::<std::collections::BTreeMap<_, _>>()
+        labels
+            .filter(|(key, _)| !key.starts_with(crate::compose_label::PREFIX))
+            .collect::<std::collections::BTreeMap<_, _>>()
     };
     let mut words = changed_keys!(
         ContainerSpec, before, after,

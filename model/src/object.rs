@@ -96,6 +96,8 @@ pub struct Service {
     /// improves the balance.
     #[serde(default)]
     pub rebalances: bool,
+    #[serde(default)]
+    pub slots: crate::SlotHistory,
 }
 
 /// The previous spec of a service, kept for rollback.
@@ -123,6 +125,7 @@ impl Service {
             previous,
             update,
             rebalances,
+            slots: crate::SlotHistory::default(),
         }
     }
 
@@ -134,6 +137,11 @@ impl Service {
     /// Returns the highest `spec_version` that a task of this service can have.
     pub fn newest_version(&self) -> u64 {
         self.spec_version.max(self.previous.as_ref().map_or(0, |previous| previous.spec_version))
+    }
+
+    /// Returns whether the service's mode provides for a task in `slot`. Always true for a global service.
+    pub fn has_slot(&self, slot: u32) -> bool {
+        self.spec.mode.slots().is_none_or(|replicas| self.slots.contains(replicas, slot))
     }
 
     /// Returns whether the service should have containers: it is neither scaled to zero nor being removed.

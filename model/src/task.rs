@@ -281,6 +281,11 @@ impl TaskStatus {
             })
     }
 
+    /// Returns whether the container is running although one of its hooks has failed.
+    pub fn is_running_with_error(&self) -> bool {
+        self.error.is_some() && self.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Running)
+    }
+
     /// Returns whether `next` may replace this status: its revision is newer, and the state does not move backward or
     /// leave a terminal state.
     pub fn accepts(&self, next: &Self) -> bool {

@@ -48,6 +48,7 @@ impl From<model::Service> for types::Service {
             previous,
             update,
             rebalances,
+            slots,
         } = service;
         Self {
             id: id.to_string(),
@@ -61,6 +62,8 @@ impl From<model::Service> for types::Service {
             previous: previous.map(|previous| (*previous).into()),
             update: update.map(Into::into),
             rebalances,
+            skipped_slots: slots.skipped.into_iter().collect(),
+            added_slots: slots.added.into_iter().collect(),
         }
     }
 }
@@ -81,6 +84,8 @@ impl TryFrom<types::Service> for model::Service {
             previous,
             update,
             rebalances,
+            skipped_slots,
+            added_slots,
         } = service;
         Ok(Self {
             id: parse_field("service.id", id)?,
@@ -94,6 +99,10 @@ impl TryFrom<types::Service> for model::Service {
             previous: previous.map(TryInto::try_into).transpose()?.map(Box::new),
             update: update.map(TryInto::try_into).transpose()?,
             rebalances,
+            slots: model::SlotHistory {
+                skipped: skipped_slots.into_iter().collect(),
+                added: added_slots.into_iter().collect(),
+            },
         })
     }
 }

@@ -110,6 +110,7 @@ fn intent_action(number: i32) -> Result<IntentAction, Status> {
         Ok(api::control::IntentAction::Stop) => Ok(IntentAction::Stop),
         Ok(api::control::IntentAction::Start) => Ok(IntentAction::Start),
         Ok(api::control::IntentAction::Restart) => Ok(IntentAction::Restart),
+        Ok(api::control::IntentAction::Remove) => Ok(IntentAction::Remove),
         Err(_) => Err(Status::invalid_argument(format!("invalid action {number}: expected stop, start or restart"))),
     }
 }

@@ -1,11 +1,10 @@
 //! Applies and removes stacks.
 
-use std::collections::BTreeMap;
-
 use api::control::{
     ApplyStackRequest, ApplyStackResponse, Recreate as WireRecreate, RemoveStackRequest, RemoveStackResponse,
 };
 use model::ContainerSpec;
+use model::compose_label::CONFIG_HASH;
 use tonic::Status;
 
 use super::{ControlApi, to_status};
@@ -21,11 +20,6 @@ fn recreate(number: i32) -> Result<Recreate, Status> {
     }
 }
 
-/// The label that holds Docker Compose's hash of a service's definition.
-const CONFIG_HASH_LABEL: &str = "com.docker.compose.config-hash";
-/// The Docker Compose labels that record where the Compose files are.
-const PATH_LABELS: [&str; 2] = ["com.docker.compose.project.working_dir", "com.docker.compose.project.config_files"];
-
 /// Converts the request to a state machine command.
 pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<ApplyStack, Status> {
     let stack = request
@@ -34,9 +28,6 @@ pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<
     let mut stack = model::Stack::try_from(stack).map_err(Status::from)?;
     for spec in &mut stack.services {
         let before = state.service_named(&spec.name).map(|before| &before.spec.container);
-        if let Some(before) = before {
-            keep_path_labels(&mut spec.container.labels, &before.labels);
-        }
         if !state.has_feature_level(2) || before.is_some_and(|before| predates_unset_env(before, &spec.container)) {
             spec.container.unset_env.clear();
         }
@@ -55,24 +46,10 @@ pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<
     })
 }
 
-/// Keeps the previous values of [`PATH_LABELS`] if the service definition is unchanged. As a result, deploying the same
-/// file from another directory, such as a new CI checkout, changes nothing.
-fn keep_path_labels(labels: &mut BTreeMap<String, String>, before: &BTreeMap<String, String>) {
-    if labels.get(CONFIG_HASH_LABEL).is_none_or(|hash| before.get(CONFIG_HASH_LABEL) != Some(hash)) {
-        return;
-    }
-    for key in PATH_LABELS {
-        if let (Some(path), Some(known)) = (labels.get_mut(key), before.get(key)) {
-            path.clone_from(known);
-        }
-    }
-}
-
 /// Returns whether `before` is the same definition as `now`, but was deployed before managers supported `unset_env`. A
 /// difference in `unset_env` alone must not recreate the containers.
 fn predates_unset_env(before: &ContainerSpec, now: &ContainerSpec) -> bool {
-    let is_same =
-        before.labels.get(CONFIG_HASH_LABEL).is_some_and(|hash| now.labels.get(CONFIG_HASH_LABEL) == Some(hash));
+    let is_same = before.labels.get(CONFIG_HASH).is_some_and(|hash| now.labels.get(CONFIG_HASH) == Some(hash));
     is_same && before.env == now.env && before.unset_env.is_empty()
 }
 
@@ -108,22 +85,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn same_file_in_another_directory_changes_nothing() {
-        let labels = |hash: &str, path: &str| {
-            BTreeMap::from(
-                [(CONFIG_HASH_LABEL, hash), (PATH_LABELS[0], path), ("own", path)]
-                    .map(|(key, value)| (key.into(), value.into())),
-            )
-        };
-        let kept = |hash| {
-            let mut moved = labels(hash, "/checkout/2");
-            keep_path_labels(&mut moved, &labels("a", "/checkout/1"));
-            (moved[PATH_LABELS[0]].clone(), moved["own"].clone())
-        };
-        assert_eq!(kept("a"), ("/checkout/1".into(), "/checkout/2".into()));
-        assert_eq!(kept("b"), ("/checkout/2".into(), "/checkout/2".into()));
+    fn missing_unset_env_is_ignored_only_for_an_unchanged_definition() {
         let container = |hash: &str, unset: &[&str]| ContainerSpec {
-            labels: labels(hash, "/checkout"),
+            labels: [(CONFIG_HASH.to_owned(), hash.to_owned())].into(),
             unset_env: unset.iter().map(|name| (*name).to_owned()).collect(),
             ..ContainerSpec::default()
         };

@@ -78,7 +78,9 @@ pub(super) fn check_counts(projects: &LocalState) -> Result<(), LimitError> {
     let subnets =
         |network: &Network| network.subnets.len() + network.spec.subnets.len() + network.spec.ipam.ranges.len();
     let leases = |network: &Network| network.leases.values().map(Vec::len).sum::<usize>();
-    let replicas = |service: &Service| service.spec.mode.slots().unwrap_or(1) as usize;
+    let replicas = |service: &Service| {
+        service.slots.added.len().max(service.spec.mode.slots().unwrap_or(1) as usize) + service.slots.skipped.len()
+    };
     let ports = |service: &Service| service.spec.ports.len().max(service.endpoint.ports.len());
     let addresses = |service: &Service| service.spec.network.attachments().len().max(service.endpoint.vips.len());
     let within = |release: &Release| 1 + release.services.len() + release.networks.len();

@@ -57,9 +57,7 @@ pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
 fn evaluate_dependency(state: &State, service: &Service, other: &Service, dependency: &Dependency) -> DependencyStatus {
     let key = other.spec.key();
     let slots = other.spec.mode.slots();
-    let current = |task: &&Task| {
-        task.is_live() && task.spec_version == other.spec_version && slots.is_none_or(|slots| task.slot <= slots)
-    };
+    let current = |task: &&Task| task.is_live() && task.spec_version == other.spec_version && other.has_slot(task.slot);
     // For a global service, one task is enough.
     let wanted = slots.unwrap_or(1) as usize;
     let tasks: Vec<&Task> = state.tasks_of(other.id).filter(current).collect();
@@ -152,6 +150,10 @@ fn evaluate_task(service: &Service, task: &Task, condition: DependencyCondition)
         DependencyCondition::ServiceStarted
             if task.status.state == TaskState::Failed && (never_ran || task.status.error.is_some()) =>
         {
+            DependencyStatus::Failed(format!("{key} could not be started: {}", reason()))
+        }
+        // A container of `up` keeps running after a post-start hook has failed.
+        _ if task.status.is_running_with_error() && !service.spec.uses_rolling_updates() => {
             DependencyStatus::Failed(format!("{key} could not be started: {}", reason()))
         }
         DependencyCondition::ServiceStarted if task.status.state >= TaskState::Running => DependencyStatus::Met,

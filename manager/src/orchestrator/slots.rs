@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use model::{Availability, Node, NodeState, Service, SlotKey};
+use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey};
 
 use crate::state::State;
 
 /// The slots of a service that should have a task.
 pub enum DesiredSlots {
-    /// A fixed number of slots, numbered from 1.
-    Numbered(u32),
+    /// A fixed number of slots, numbered from 1 except for the numbers that the history skips.
+    Numbered(u32, SlotHistory),
     /// One slot per eligible node, for a global service.
     PerNode {
         /// Nodes that should have a task.
@@ -23,10 +23,10 @@ impl DesiredSlots {
     /// Computes the desired slots of `service`.
     pub fn new(state: &State, service: &Service) -> Self {
         if service.removing {
-            return Self::Numbered(0);
+            return Self::Numbered(0, SlotHistory::default());
         }
         if let Some(slots) = service.spec.mode.slots() {
-            return Self::Numbered(slots);
+            return Self::Numbered(slots, service.slots.clone());
         }
         let (mut active, mut keep_only) = (BTreeSet::new(), BTreeSet::new());
         for node in state.nodes.values().filter(|node| is_eligible(service, node)) {
@@ -42,7 +42,7 @@ impl DesiredSlots {
     /// Returns the slots that should have a task.
     pub fn iter(&self) -> Box<dyn Iterator<Item = SlotKey> + '_> {
         match self {
-            Self::Numbered(count) => Box::new((1..=*count).map(SlotKey::Slot)),
+            Self::Numbered(count, history) => Box::new(history.numbers(*count).map(SlotKey::Slot)),
             Self::PerNode { active, .. } => Box::new(active.iter().copied()),
         }
     }
@@ -50,7 +50,7 @@ impl DesiredSlots {
     /// Returns whether the slot should have a task.
     pub fn contains(&self, key: SlotKey) -> bool {
         match self {
-            Self::Numbered(count) => matches!(key, SlotKey::Slot(slot) if (1..=*count).contains(&slot)),
+            Self::Numbered(count, history) => matches!(key, SlotKey::Slot(slot) if history.contains(*count, slot)),
             Self::PerNode { active, .. } => active.contains(&key),
         }
     }

@@ -173,6 +173,7 @@ pub fn new_task(
         (None, Some(node)) if service.spec.uses_rolling_updates() => format!("{}.{node}.{id}", service.spec.name),
         (None, _) => service.spec.container_name_of(slot),
     };
+    let volumes_since = if service.slots.added.contains(&slot) { u64::MAX } else { service.volumes_since };
     Task {
         id,
         meta: Meta::default(),
@@ -186,7 +187,7 @@ pub fn new_task(
         intent: stopped(service.create_only),
         predecessor: None,
         // A slot's next container can only reuse the previous container's volumes if the service is pinned to one node.
-        volumes_since: service.spec.placement.node.map(|_| service.volumes_since),
+        volumes_since: service.spec.placement.node.map(|_| volumes_since),
         failed_attempts: 0,
         pinned_node,
         fencing_token: None,

@@ -315,4 +315,6 @@ pub enum IntentAction {
     Start,
     /// Stop the container and start it again.
     Restart,
+    /// Remove a container of a Compose project, and scale its service down by one.
+    Remove,
 }

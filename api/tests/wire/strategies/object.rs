@@ -82,6 +82,7 @@ prop_compose! {
         spec_version in any::<u64>(),
         volumes_since in any::<u64>(),
         (removing, create_only, rebalances) in any::<(bool, bool, bool)>(),
+        (skipped, added) in any::<([u32; 2], [u32; 2])>(),
         vips in few(vip()),
         ports in few(port_spec()),
         update in maybe(update_status()),
@@ -90,6 +91,7 @@ prop_compose! {
         let previous = update.is_some().then(|| Box::new(PreviousSpec { spec: spec.clone(), spec_version }));
         Service {
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
+            slots: model::SlotHistory { skipped: skipped.into_iter().collect(), added: added.into_iter().collect() },
         }
     }
 }

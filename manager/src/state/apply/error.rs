@@ -265,6 +265,9 @@ pub enum ApplyError {
     /// The service's tasks cannot be moved to other nodes.
     #[error("service {service} is not rebalanced: {reason}")]
     CannotRebalance { service: String, reason: &'static str },
+    /// A request tries to remove a task that its service would replace.
+    #[error("cannot remove task {task}: its service would replace it; scale the service down instead")]
+    TaskOfSwarmService { task: String },
     /// An update tries to change an immutable property of a service.
     #[error("service {service}: its {what} cannot be changed; remove the service and create it again")]
     Immutable {

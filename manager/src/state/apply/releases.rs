@@ -76,7 +76,7 @@ impl Draft<'_> {
             self.check_conflicts(&spec.name)?;
         }
         self.check_dependencies(stack)?;
-        self.restart_dependents(stack, &recreated, &mut ids);
+        self.restart_dependents(stack, &found.services, &recreated, &mut ids);
         if self.state.has_feature_level(2) {
             self.start_stopped(&found.services, &mut ids);
             self.mark_updates_as_rollback(stack);

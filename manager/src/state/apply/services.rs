@@ -61,7 +61,12 @@ impl Draft<'_> {
         let newest = newest.max(before.newest_version());
         let spec_version = if recreate { newest + 1 } else { before.spec_version };
         if !spec.uses_rolling_updates() {
-            return Service { spec, spec_version, previous: None, update: None, ..before };
+            let mut slots = before.slots.clone();
+            if recreate {
+                slots.added.clear();
+            }
+            slots.scale(before.spec.mode.slots().unwrap_or(0), spec.mode.slots().unwrap_or(0));
+            return Service { spec, spec_version, previous: None, update: None, slots, ..before };
         }
         // Any change to the service resumes a paused update.
         let begins = recreate || before.update.as_ref().is_some_and(|update| update.state.is_paused());
@@ -80,7 +85,7 @@ impl Draft<'_> {
         if let Some(previous) = previous.as_mut().filter(|_| is_scaled) {
             previous.spec.mode = spec.mode;
         }
-        Service { spec, spec_version, previous, update, ..before }
+        Service { spec, spec_version, previous, update, slots: Default::default(), ..before }
     }
 
     /// Returns the status of an update that starts now. The start time is later than the creation time of every task of

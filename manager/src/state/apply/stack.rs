@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use model::{Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task, TaskState};
+use model::{
+    ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task,
+    TaskState, compose_label,
+};
 
 use super::{ApplyError, Draft};
 use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, State};
@@ -86,7 +89,7 @@ impl Draft<'_> {
             self.check_conflicts(&spec.name)?;
         }
         self.check_dependencies(&apply.stack.name)?;
-        self.restart_dependents(&apply.stack.name, &recreated, &mut ids);
+        self.restart_dependents(&apply.stack.name, &apply.stack.services, &recreated, &mut ids);
         if apply.start_stopped {
             self.start_stopped(&apply.stack.services, &mut ids);
         }
@@ -179,10 +182,8 @@ impl Draft<'_> {
         let mut spec = spec.clone();
         let before = self.state.service_named(&spec.name).cloned();
         keep_replicas(&mut spec, before.as_ref(), &apply.keep_replicas);
-        if let Some(before) = before.as_ref().filter(|_| apply.recreate == Recreate::Never) {
-            keep_containers(&mut spec, &before.spec);
-        }
-        if apply.recreate != Recreate::Never || before.is_none() {
+        let unchanged = before.as_ref().filter(|_| apply.recreate == Recreate::Never);
+        if !unchanged.is_some_and(|before| keep_containers(&mut spec, &before.spec)) {
             self.pin_secrets_and_configs(&mut spec)?;
         }
         self.check_service(&spec)?;
@@ -197,12 +198,18 @@ impl Draft<'_> {
         if before.spec.uses_rolling_updates() && !spec.uses_rolling_updates() {
             return Err(ApplyError::Immutable { service: spec.name, what: "update strategy" });
         }
-        let differs = before.spec.needs_recreate(&spec) || changed.affects(&spec);
+        let declared_labels = spec.container.labels.clone();
+        copy_descriptive_labels(&mut spec.container, &before.spec.container);
+        let differs =
+            before.spec.needs_recreate(&spec) || changed.affects(&spec) || self.has_outdated_task(&before, &spec);
         let recreate = match apply.recreate {
             Recreate::Changed => differs || apply.force.iter().any(|key| key == spec.key()),
             Recreate::Force => true,
             Recreate::Never => false,
         };
+        if recreate {
+            spec.container.labels = declared_labels;
+        }
         let id = before.id;
         let create_only = apply.no_start || before.create_only && !apply.start_stopped;
         let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
@@ -213,6 +220,16 @@ impl Draft<'_> {
             self.put_service(Service { volumes_since, removing: false, create_only, ..after });
         }
         Ok(recreate.then_some(id))
+    }
+
+    /// Returns whether a Compose service still has a container that an earlier `up --no-recreate` has kept although its
+    /// definition had changed.
+    fn has_outdated_task(&self, service: &Service, spec: &ServiceSpec) -> bool {
+        let is_kept = |task: &&Task| task.is_live() && task.spec_version == service.spec_version;
+        let differs = |task: &Task| {
+            task.spec.network != spec.network || !is_same_container(&task.spec.container, &spec.container)
+        };
+        !spec.uses_rolling_updates() && self.state.tasks_of(service.id).filter(is_kept).any(differs)
     }
 
     /// Recreates the services that use a network, secret or config changed by this deployment, but that are not part of
@@ -245,7 +262,15 @@ impl Draft<'_> {
     /// A dependent with rolling updates is replaced task by task once its dependency is available again. A dependent
     /// that shares the dependency's network namespace is skipped here, because it would join the old container's
     /// namespace. The node restarts such a dependent once the new container exists.
-    pub(super) fn restart_dependents(&mut self, stack: &str, recreated: &BTreeSet<ServiceId>, ids: &mut IdSource) {
+    ///
+    /// As in Compose, any other dependent is restarted only if it is one of the `selected` services and is not stopped.
+    pub(super) fn restart_dependents(
+        &mut self,
+        stack: &str,
+        selected: &[ServiceSpec],
+        recreated: &BTreeSet<ServiceId>,
+        ids: &mut IdSource,
+    ) {
         let keys: BTreeSet<String> = recreated
             .iter()
             .filter_map(|id| self.state.services.get(id))
@@ -269,8 +294,10 @@ impl Draft<'_> {
             let after = self.with_new_spec(service, spec, true);
             self.put_service(after);
         }
-        let others = others.iter().map(|service| service.id).collect();
-        for task in self.live_tasks(others).filter(|task| !task.status.state.is_terminal()).collect::<Vec<_>>() {
+        let is_selected = |service: &&Service| selected.iter().any(|spec| spec.name == service.spec.name);
+        let others = others.iter().filter(is_selected).map(|service| service.id).collect();
+        let runs = |task: &Task| !task.status.state.is_terminal() && !task.intent.stopped;
+        for task in self.live_tasks(others).filter(runs).collect::<Vec<_>>() {
             self.set_run_request(task, IntentAction::Restart, ids);
         }
     }
@@ -359,16 +386,42 @@ pub(super) fn keep_replicas(spec: &mut ServiceSpec, before: Option<&Service>, ke
     }
 }
 
-/// Copies the container-related fields of `before` into `spec`, for deployments that must not recreate containers. The
-/// network, secret and config references are copied too, so that the next deployment still detects the pending change.
-fn keep_containers(spec: &mut ServiceSpec, before: &ServiceSpec) {
-    spec.container.clone_from(&before.container);
-    spec.network.clone_from(&before.network);
+/// Copies the fields of `before` into `spec` that cannot change unless the containers are recreated. Returns whether
+/// that includes the container's definition.
+///
+/// In a Compose project it does not, because replicas that are added get the new definition. For a service with rolling
+/// updates, the next deployment detects the pending change by comparing the specs.
+fn keep_containers(spec: &mut ServiceSpec, before: &ServiceSpec) -> bool {
     spec.container_name.clone_from(&before.container_name);
     spec.placement.clone_from(&before.placement);
-    if spec.container_ports().is_some() {
-        spec.ports.clone_from(&before.ports);
+    if spec.uses_rolling_updates() {
+        spec.container.clone_from(&before.container);
+        spec.network.clone_from(&before.network);
     }
+    spec.uses_rolling_updates()
+}
+
+/// Copies the labels that only describe how a container was created. As a result, `up --no-deps`, or deploying the same
+/// file from another directory, changes nothing.
+fn copy_descriptive_labels(to: &mut ContainerSpec, from: &ContainerSpec) {
+    for key in compose_label::DESCRIPTIVE {
+        match from.labels.get(key) {
+            Some(value) => to.labels.insert(key.to_owned(), value.clone()),
+            None => to.labels.remove(key),
+        };
+    }
+}
+
+/// Returns whether a task's container has the declared definition. Ignores the IDs of secrets and configs, which a task
+/// has even if its service has none.
+fn is_same_container(of_task: &ContainerSpec, declared: &ContainerSpec) -> bool {
+    let without_ids = |spec: &ContainerSpec| {
+        let mut spec = spec.clone();
+        spec.secrets.iter_mut().for_each(|file| file.id = None);
+        spec.configs.iter_mut().for_each(|file| file.id = None);
+        spec
+    };
+    of_task == declared || without_ids(of_task) == without_ids(declared)
 }
 
 pub(super) fn check_owner(

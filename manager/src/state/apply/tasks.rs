@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::{Meta, NodeId, NodeState, RunRequest, Service, ServiceId, Task, TaskId, TaskState, TaskStatus};
+use model::{
+    Meta, NodeId, NodeState, RunRequest, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, TaskStatus,
+};
 
 use super::{ApplyError, Draft, check_version};
 use crate::state::{Event, IdSource, IntentAction};
@@ -142,33 +144,64 @@ impl Draft<'_> {
     ) -> Result<(), ApplyError> {
         // Deduplicate the IDs, because handling a task once may replace it.
         for id in ids.iter().collect::<BTreeSet<_>>() {
-            let task = self.task(*id)?;
+            let mut task = self.task(*id)?;
+            let Some(service) = self.state.services.get(&task.service) else { continue };
+            let rolls = service.spec.uses_rolling_updates();
+            match action {
+                IntentAction::Remove if rolls => {
+                    return Err(ApplyError::TaskOfSwarmService { task: task.name });
+                }
+                // As with `docker start`, an explicit start does not wait for the service's dependencies.
+                IntentAction::Start | IntentAction::Restart if !rolls && task.desired == TaskState::Ready => {
+                    task.desired = TaskState::Running;
+                    self.put_task(task.clone());
+                }
+                _ => {}
+            }
             self.set_run_request(task, action, &mut new);
         }
         Ok(())
+    }
+
+    /// Removes the slot of `task` from its service. With its last slot, the service and its `pre_start` steps are
+    /// removed too.
+    fn remove_slot(&mut self, task: &Task) {
+        let found = self.state.services.get(&task.service).filter(|service| service.has_slot(task.slot));
+        let Some(mut service) = found.cloned() else { return };
+        if let ServiceMode::Replicated { replicas: replicas @ 2.. } = &mut service.spec.mode {
+            *replicas -= 1;
+            service.slots.remove(task.slot, *replicas);
+            return self.put_service(service);
+        }
+        let Some(member) = &service.spec.stack else { return };
+        let own = |other: &&Service| other.id == service.id || other.spec.owner() == member.key;
+        for other in self.state.services_of_stack(&member.stack).filter(own).cloned().collect::<Vec<_>>() {
+            self.put_service(Service { removing: true, ..other });
+        }
     }
 
     pub(super) fn set_run_request(&mut self, task: Task, action: IntentAction, new: &mut IdSource) {
         if task.desired > TaskState::Running {
             return;
         }
-        if action != IntentAction::Stop {
+        let restarts = task.intent.restarts;
+        let intent = match action {
+            IntentAction::Remove => return self.remove_slot(&task),
+            IntentAction::Stop => RunRequest { stopped: true, restarts },
+            IntentAction::Start => RunRequest { stopped: false, restarts },
+            IntentAction::Restart => RunRequest { stopped: false, restarts: restarts + 1 },
+        };
+        if !intent.stopped {
             self.clear_create_only(task.service);
         }
         if task.status.state.is_terminal() {
-            if action != IntentAction::Stop {
+            if !intent.stopped {
                 let is_taken = |bits| self.state.tasks.contains_key(&TaskId::from_random(bits));
                 let id = TaskId::from_random(new.next_unused(is_taken));
                 self.continue_task(task, id);
             }
             return;
         }
-        let restarts = task.intent.restarts;
-        let intent = match action {
-            IntentAction::Stop => RunRequest { stopped: true, restarts },
-            IntentAction::Start => RunRequest { stopped: false, restarts },
-            IntentAction::Restart => RunRequest { stopped: false, restarts: restarts + 1 },
-        };
         if intent != task.intent {
             self.put_task(Task { intent, ..task });
         }

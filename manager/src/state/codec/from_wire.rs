@@ -304,6 +304,7 @@ impl From<control::IntentAction> for IntentAction {
             control::IntentAction::Stop => Self::Stop,
             control::IntentAction::Start => Self::Start,
             control::IntentAction::Restart => Self::Restart,
+            control::IntentAction::Remove => Self::Remove,
         }
     }
 }

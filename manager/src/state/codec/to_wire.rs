@@ -239,6 +239,7 @@ impl From<IntentAction> for control::IntentAction {
             IntentAction::Stop => Self::Stop,
             IntentAction::Start => Self::Start,
             IntentAction::Restart => Self::Restart,
+            IntentAction::Remove => Self::Remove,
         }
     }
 }

@@ -328,7 +328,7 @@ fn no_start_creates_tasks_that_stay_stopped_until_started() {
     world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids }]);
     world.reconcile();
     assert!(!world.service("web").create_only && world.service("db").create_only, "each service is started separately");
-    assert_eq!(world.task("web").desired, TaskState::Ready, "web still waits for db");
+    assert_eq!(world.task("web").desired, TaskState::Running, "an explicit start does not wait for db");
     assert_eq!(world.service("web").endpoint.ports.len(), 1);
     world.up_with(app("one"), |apply| apply.start_stopped = true).unwrap();
     world.converge();

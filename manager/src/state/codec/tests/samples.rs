@@ -216,6 +216,7 @@ pub fn state() -> State {
         removing: true,
         create_only: false,
         rebalances: false,
+        slots: Default::default(),
         endpoint: endpoint(),
     });
     state.put_task(task());
