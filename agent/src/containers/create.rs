@@ -243,7 +243,7 @@ fn apply_image_config(record: &mut ContainerRecord, image: &Image) -> Result<Pol
     record.args = bundle::args(&record.spec, run)?;
     record.labels = run.labels.clone();
     record.labels.remove(BUILD_LABEL);
-    record.labels.extend(record.spec.labels.clone());
+    record.labels.extend(record.own_labels());
     policy(record, Some(run))
 }
 

@@ -4,6 +4,7 @@ mod view;
 
 use std::collections::BTreeMap;
 
+use model::compose_label::{self, ONE_OFF, PROJECT, SERVICE};
 use model::{
     AttachConfig, Attachment, ContainerId, ContainerPhase, ContainerSpec, ContainerStatus, NetworkMode, PortSpec,
     RunRequest, ServiceId, Task, TaskId, TaskStatus, Timestamp,
@@ -16,11 +17,6 @@ pub use view::{AttachmentView, ContainerView, MountView};
 /// The label of containers that execute a build's `RUN` step. They are hidden from listings, and the daemon removes
 /// leftover ones at startup.
 pub const BUILD_LABEL: &str = "io.orca.build";
-
-/// The Compose labels that identify a container's project and service, and mark one-off containers.
-const PROJECT: &str = "com.docker.compose.project";
-const SERVICE: &str = "com.docker.compose.service";
-const ONE_OFF: &str = "com.docker.compose.oneoff";
 
 /// A container as stored in the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +70,25 @@ impl ContainerRecord {
     /// Returns the Compose service that the container belongs to.
     pub fn service(&self) -> Option<&str> {
         self.spec.labels.get(SERVICE).map(String::as_str)
+    }
+
+    /// Returns the labels of the spec. For a container of a Compose project, adds the labels that differ between the
+    /// containers of one service.
+    pub fn own_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.spec.labels.clone();
+        let Some(service) = self.service().filter(|_| labels.contains_key(compose_label::VERSION)) else {
+            return labels;
+        };
+        labels.insert(compose_label::IMAGE.into(), self.image_id.clone());
+        let Some(TaskRef { slot, spec_version, volumes_since, .. }) = self.task else { return labels };
+        labels.insert(compose_label::CONTAINER_NUMBER.into(), slot.to_string());
+        // As in Compose, a container counts as a replacement if it inherits anonymous volumes.
+        if spec_version > 1 && volumes_since.is_some_and(|since| since < spec_version) {
+            let short = format!("{service}-{slot}");
+            let replaced = if self.name.ends_with(&short) { short } else { self.name.clone() };
+            labels.insert(compose_label::REPLACE.into(), replaced);
+        }
+        labels
     }
 
     /// Returns whether the container may run only while the node holds a lease.

@@ -105,8 +105,8 @@ impl StateMachine {
         }
     }
 
-    /// Handles a finished hook. A failed `post_start` hook fails the container. A failed `pre_stop` hook does not
-    /// prevent the container from stopping.
+    /// Handles a finished hook. A failed `post_start` hook fails the container, except that a container of `up` keeps
+    /// running, as in Docker Compose. A failed `pre_stop` hook does not prevent the container from stopping.
     pub(super) fn on_hook_finished(&mut self, phase: HookPhase, index: u32, result: HookResult) {
         if self.hook != Some((phase, index)) || !matches!(self.state, ContainerState::Running { .. }) {
             return;
@@ -116,7 +116,10 @@ impl StateMachine {
             (HookPhase::PostStart, HookResult::Passed) => self.post_start_passed += 1,
             (HookPhase::PostStart, HookResult::Failed(error)) => {
                 self.error = Some(error);
-                self.post_start_failed = true;
+                match self.policy.standalone || self.policy.restart.ends_unhealthy {
+                    true => self.post_start_failed = true,
+                    false => self.post_start_passed = self.policy.hooks.post_start,
+                }
             }
             (HookPhase::PostStart, HookResult::Killed(error)) => {
                 self.error = Some(error);

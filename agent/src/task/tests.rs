@@ -449,7 +449,7 @@ fn task_is_running_only_after_post_start_hooks() {
 #[test]
 fn failed_post_start_hook_fails_task_permanently() {
     let mut harness = Harness::starting(Policy {
-        restart: RestartPolicy { condition: RestartCondition::Always, ..RestartPolicy::default() },
+        restart: RestartPolicy { condition: RestartCondition::Always, ends_unhealthy: true, ..Default::default() },
         ..with_hooks(1, 1)
     });
     harness.started();
