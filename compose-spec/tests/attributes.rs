@@ -106,7 +106,15 @@ fn translate_project(project: &Value) -> Result<String, Option<Vec<(String, Stri
             // Remove the config hash. It changes with every key, so it would make every key look supported.
             let mut stack = stack;
             for service in &mut stack.services {
-                service.container.labels.remove("com.docker.compose.config-hash");
+                service.container.labels.remove(model::compose_label::CONFIG_HASH);
+                for mount in &mut service.container.mounts {
+                    if let model::MountSource::Volume { spec, .. } = &mut mount.source {
+                        spec.labels.remove(model::compose_label::CONFIG_HASH);
+                    }
+                }
+            }
+            for network in &mut stack.networks {
+                network.labels.remove(model::compose_label::CONFIG_HASH);
             }
             Ok(format!("{stack:?} {secrets:?} {indirect:?} {policy:?} {models:?}"))
         }

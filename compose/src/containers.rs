@@ -1,17 +1,16 @@
 //! Lists the containers of a project, and reads their Compose labels.
 
 use api::node::{Container, ListContainersRequest};
+use model::compose_label::{CONFIG_HASH, ONE_OFF, PROJECT, SERVICE, VERSION};
 
 use crate::error::Result;
 use crate::session::Session;
 
-/// The label that marks containers created by `compose run`.
-pub const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
-
 /// Returns the containers of a project, sorted by name. If `only` is not empty, returns only the containers of those
 /// services. Stopped containers are included only if `all` is set.
 pub async fn list(session: &Session, project: &str, only: &[String], all: bool) -> Result<Vec<Container>> {
-    let labels = [("com.docker.compose.project".to_owned(), project.to_owned())].into();
+    // Any container of an image that Compose has built has the project label, but not the config hash.
+    let labels = [(PROJECT.to_owned(), project.to_owned()), (CONFIG_HASH.to_owned(), String::new())].into();
     let mut containers = session
         .node()
         .list_containers(ListContainersRequest { all, labels, size: false })
@@ -30,7 +29,7 @@ pub fn replica_index(container: &Container) -> u32 {
 
 /// Returns whether a container was created by `compose run`.
 pub fn is_one_off(container: &Container) -> bool {
-    container.labels.get(ONE_OFF_LABEL).is_some_and(|value| value == "True")
+    container.labels.get(ONE_OFF).is_some_and(|value| value == "True")
 }
 
 /// Returns whether a container runs a `pre_start` hook.
@@ -40,5 +39,12 @@ pub fn is_step(container: &Container) -> bool {
 
 /// Returns the name of the Compose service that a container belongs to.
 pub fn service(container: &Container) -> &str {
-    container.labels.get("com.docker.compose.service").map_or("", String::as_str)
+    container.labels.get(SERVICE).map_or("", String::as_str)
+}
+
+/// Returns the project of a container that `up` has created for a service, or `None` for any other container. Ignores
+/// the labels of the image.
+pub fn project_of_replica(container: &Container) -> Option<&str> {
+    let labels = &container.spec.as_ref()?.labels;
+    labels.get(PROJECT).filter(|_| container.task.is_some() && labels.contains_key(VERSION)).map(String::as_str)
 }

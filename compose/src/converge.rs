@@ -1,18 +1,23 @@
-//! Decides whether an application has reached the requested state, given a snapshot of the project. Pure.
+//! Decides whether the containers of a service have reached a state, given a snapshot of the project. The messages are
+//! Compose's. Pure.
 
-use model::{ContainerPhase, Health, Service, Task, TaskState};
+use model::{ContainerPhase, Health, HealthTest, Service, Task, TaskState};
 
 use crate::state::ProjectState;
+
+/// The number of restarts after which a container that keeps crashing counts as unhealthy. Compose checks twice a
+/// second, so it notices a restarting container once the restart delay is about that long.
+const RESTARTS_UNTIL_UNHEALTHY: u32 = 3;
 
 /// The container state to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitCondition {
-    /// Every container is created and ready to start (`create`).
+    /// Every container is created, and the containers that the service no longer needs are removed.
     Created,
-    /// Every container has been started.
-    Started,
     /// Every container is running, and healthy if it has a health check (`--wait`).
     Serving,
+    /// Every container is healthy.
+    Healthy,
     /// Every container has exited with code 0.
     Completed,
 }
@@ -28,88 +33,72 @@ pub enum WaitStatus {
     Failed(String),
 }
 
-/// Evaluates a wait condition for the services in `keys`. `since` is the cluster state version that includes the
-/// requested change. An older snapshot always yields [`WaitStatus::Pending`].
-pub fn evaluate(view: &ProjectState, keys: &[String], condition: WaitCondition, since: u64) -> WaitStatus {
-    if view.version < since {
+impl FromIterator<Self> for WaitStatus {
+    /// Returns the first failure, or else `Pending` if any status is pending.
+    fn from_iter<I: IntoIterator<Item = Self>>(statuses: I) -> Self {
+        statuses.into_iter().fold(Self::Reached, |combined, status| match (combined, status) {
+            (failed @ Self::Failed(_), _) | (_, failed @ Self::Failed(_)) => failed,
+            (Self::Reached, Self::Reached) => Self::Reached,
+            _ => Self::Pending,
+        })
+    }
+}
+
+/// Evaluates a wait condition for the service with this key.
+pub fn evaluate(view: &ProjectState, key: &str, condition: WaitCondition) -> WaitStatus {
+    let Some(service) = view.service(key).filter(|service| !service.removing) else {
+        return WaitStatus::Failed(format!("service {key} no longer exists"));
+    };
+    let replicas = view.replicas(service);
+    let is_leaving = |task: &&Task| task.desired == TaskState::Remove || task.is_live() && !service.has_slot(task.slot);
+    let is_incomplete = replicas.len() < service.spec.mode.slots().unwrap_or(1) as usize
+        || view.tasks_of(service).iter().any(is_leaving);
+    let statuses = replicas.into_iter().map(|task| evaluate_task(service, task, condition));
+    statuses.chain(is_incomplete.then_some(WaitStatus::Pending)).collect()
+}
+
+/// Returns why a task's container could not be created or started, or `None` if there was no such error.
+pub fn start_error(task: &Task) -> Option<String> {
+    let reason = match task.status.state {
+        TaskState::Rejected => task.status.error.as_deref().unwrap_or("rejected by the node"),
+        TaskState::Failed => task.status.error.as_deref()?,
+        TaskState::Orphaned => "its node is down or was removed",
+        _ => return None,
+    };
+    Some(format!("{}: {reason}", task.name))
+}
+
+fn evaluate_task(service: &Service, task: &Task, condition: WaitCondition) -> WaitStatus {
+    let (name, state) = (&task.name, task.status.state);
+    if let Some(reason) = start_error(task) {
+        return WaitStatus::Failed(reason);
+    }
+    if condition == WaitCondition::Created {
+        return if state >= TaskState::Ready { WaitStatus::Reached } else { WaitStatus::Pending };
+    }
+    let Some(container) = task.status.container.as_ref().filter(|_| state >= TaskState::Running) else {
         return WaitStatus::Pending;
-    }
-    let mut result = WaitStatus::Reached;
-    for key in keys {
-        let Some(service) = view.service(key) else {
-            return WaitStatus::Failed(format!("service {key} no longer exists"));
-        };
-        match evaluate_service(view, service, condition) {
-            WaitStatus::Failed(reason) => return WaitStatus::Failed(reason),
-            WaitStatus::Pending => result = WaitStatus::Pending,
-            WaitStatus::Reached => {}
+    };
+    let code = container.exit_code.unwrap_or(0);
+    let has_exited = state.is_terminal() || task.intent.stopped && container.phase == ContainerPhase::Exited;
+    let test = task.spec.container.healthcheck.as_ref().and_then(|check| check.test.as_ref());
+    let needs_health = condition == WaitCondition::Healthy || test.is_some_and(|test| *test != HealthTest::Disabled);
+    let unhealthy = || WaitStatus::Failed(format!("container {name} is unhealthy"));
+    match (condition, container.phase, container.health) {
+        (WaitCondition::Completed, ..) if !has_exited => WaitStatus::Pending,
+        (WaitCondition::Completed, ..) if code == 0 => WaitStatus::Reached,
+        (WaitCondition::Completed, ..) => {
+            WaitStatus::Failed(format!("service {:?} didn't complete successfully: exit {code}", service.spec.key()))
         }
-    }
-    result
-}
-
-fn evaluate_service(view: &ProjectState, service: &Service, condition: WaitCondition) -> WaitStatus {
-    let slots = service.spec.mode.slots();
-    let current: Vec<&Task> = view
-        .current_tasks(service)
-        .into_iter()
-        .filter(|task| task.spec_version == service.spec_version)
-        .filter(|task| slots.is_none_or(|slots| task.slot <= slots))
-        .collect();
-    let mut result =
-        if current.len() < slots.unwrap_or(1) as usize { WaitStatus::Pending } else { WaitStatus::Reached };
-    if view.tasks_of(service).iter().any(|task| task.desired == TaskState::Remove) {
-        result = WaitStatus::Pending;
-    }
-    for task in current {
-        match evaluate_task(view, task, condition) {
-            WaitStatus::Failed(reason) => return WaitStatus::Failed(reason),
-            WaitStatus::Pending => result = WaitStatus::Pending,
-            WaitStatus::Reached => {}
+        _ if has_exited => WaitStatus::Failed(format!("container {name} exited ({code})")),
+        (_, _, Health::Unhealthy) => unhealthy(),
+        (_, ContainerPhase::Restarting, _) if needs_health && container.restart_count >= RESTARTS_UNTIL_UNHEALTHY => {
+            unhealthy()
         }
-    }
-    result
-}
-
-fn evaluate_task(view: &ProjectState, task: &Task, condition: WaitCondition) -> WaitStatus {
-    let status = &task.status;
-    let container = status.container.as_ref();
-    let code = container.and_then(|container| container.exit_code);
-    match (status.state, condition) {
-        (TaskState::Rejected, _) => {
-            let reason = status.error.as_deref().unwrap_or("rejected by the node");
-            WaitStatus::Failed(format!("{}: {reason}", task.name))
+        (WaitCondition::Healthy, ContainerPhase::Running, Health::None) => {
+            WaitStatus::Failed(format!("container {name} has no healthcheck configured"))
         }
-        // The container failed to start, or a post-start hook failed.
-        (TaskState::Failed, _) if status.error.is_some() => {
-            let reason = status.error.as_deref().unwrap_or_default();
-            WaitStatus::Failed(format!("{}: {reason}", task.name))
-        }
-        (TaskState::Failed, WaitCondition::Serving | WaitCondition::Completed) => {
-            WaitStatus::Failed(format!("{} exited with code {}", task.name, code.unwrap_or(1)))
-        }
-        (TaskState::Complete, WaitCondition::Serving | WaitCondition::Completed) if code != Some(0) => {
-            WaitStatus::Failed(format!("{} exited", task.name))
-        }
-        (TaskState::Orphaned, _) => WaitStatus::Failed(format!("{}: its node is down or was removed", task.name)),
-        (state, _) if state.is_terminal() => WaitStatus::Reached,
-        (state, WaitCondition::Created) => {
-            if state >= TaskState::Ready {
-                WaitStatus::Reached
-            } else {
-                WaitStatus::Pending
-            }
-        }
-        (TaskState::Running, WaitCondition::Started) => WaitStatus::Reached,
-        (TaskState::Running, WaitCondition::Serving) => match container.map(|c| (c.phase, c.health)) {
-            Some((_, Health::Unhealthy)) => WaitStatus::Failed(format!("{} is unhealthy", task.name)),
-            Some((ContainerPhase::Running, Health::None | Health::Healthy)) => WaitStatus::Reached,
-            _ => WaitStatus::Pending,
-        },
-        _ if view.blocked.contains(&task.id) => {
-            let why = view.waiting.get(&task.id).map_or("a dependency has failed", String::as_str);
-            WaitStatus::Failed(format!("{} cannot start: {why}", task.name))
-        }
+        (_, ContainerPhase::Running, Health::None | Health::Healthy) => WaitStatus::Reached,
         _ => WaitStatus::Pending,
     }
 }
@@ -161,86 +150,45 @@ mod tests {
         }
     }
 
-    fn evaluate_single(task: Task, condition: WaitCondition) -> WaitStatus {
-        let view = ProjectState { services: vec![service()], tasks: vec![task], version: 5, ..ProjectState::default() };
-        assert_eq!(
-            evaluate(&view, &["web".into()], condition, 6),
-            WaitStatus::Pending,
-            "an outdated snapshot must be pending"
-        );
-        evaluate(&view, &["web".into()], condition, 5)
+    fn view(task: Task) -> ProjectState {
+        ProjectState { services: vec![service()], tasks: vec![task], ..ProjectState::default() }
     }
 
     #[test]
-    fn serving_condition_requires_health_but_started_condition_does_not() {
-        let healths = [(Health::None, true), (Health::Healthy, true), (Health::Starting, false)];
-        for (health, serves) in healths {
-            let running = || task(TaskState::Running, health, None);
-            assert_eq!(evaluate_single(running(), WaitCondition::Started), WaitStatus::Reached);
-            assert_eq!(evaluate_single(running(), WaitCondition::Serving) == WaitStatus::Reached, serves);
+    fn conditions_are_evaluated_as_in_compose() {
+        use TaskState::{Complete, Failed, Preparing, Ready, Rejected, Running};
+        use WaitCondition::{Completed, Created, Healthy, Serving};
+        for (state, health, code, condition, expected) in [
+            (Preparing, Health::None, None, Created, "pending"),
+            (Ready, Health::None, None, Created, "reached"),
+            (Rejected, Health::None, None, Created, "web-1: rejected by the node"),
+            (Running, Health::None, None, Serving, "reached"),
+            (Running, Health::Starting, None, Serving, "pending"),
+            (Running, Health::Healthy, None, Healthy, "reached"),
+            (Running, Health::Unhealthy, None, Serving, "container web-1 is unhealthy"),
+            (Running, Health::None, None, Healthy, "container web-1 has no healthcheck configured"),
+            (Complete, Health::None, Some(0), Serving, "container web-1 exited (0)"),
+            (Running, Health::None, None, Completed, "pending"),
+            (Complete, Health::None, Some(0), Completed, "reached"),
+            (Failed, Health::None, Some(3), Completed, "service \"web\" didn't complete successfully: exit 3"),
+        ] {
+            let found = match evaluate(&view(task(state, health, code)), "web", condition) {
+                WaitStatus::Failed(reason) => reason,
+                other => format!("{other:?}").to_lowercase(),
+            };
+            assert_eq!(found, expected, "{state} {health:?} {condition:?}");
         }
-        assert!(matches!(
-            evaluate_single(task(TaskState::Running, Health::Unhealthy, None), WaitCondition::Serving),
-            WaitStatus::Failed(_)
-        ));
-        assert_eq!(
-            evaluate_single(task(TaskState::Starting, Health::None, None), WaitCondition::Started),
-            WaitStatus::Pending
-        );
-    }
-
-    #[test]
-    fn created_condition_is_met_when_task_is_ready() {
-        assert_eq!(
-            evaluate_single(task(TaskState::Ready, Health::None, None), WaitCondition::Created),
-            WaitStatus::Reached
-        );
-        assert_eq!(
-            evaluate_single(task(TaskState::Preparing, Health::None, None), WaitCondition::Created),
-            WaitStatus::Pending
-        );
-        assert!(matches!(
-            evaluate_single(task(TaskState::Rejected, Health::None, None), WaitCondition::Created),
-            WaitStatus::Failed(_)
-        ));
-    }
-
-    #[test]
-    fn result_for_exited_task_depends_on_wait_condition() {
-        assert_eq!(
-            evaluate_single(task(TaskState::Complete, Health::None, Some(0)), WaitCondition::Serving),
-            WaitStatus::Reached
-        );
-        assert!(matches!(
-            evaluate_single(task(TaskState::Failed, Health::None, Some(3)), WaitCondition::Serving),
-            WaitStatus::Failed(_)
-        ));
-        assert_eq!(
-            evaluate_single(task(TaskState::Failed, Health::None, Some(3)), WaitCondition::Started),
-            WaitStatus::Reached
-        );
-        assert!(matches!(
-            evaluate_single(task(TaskState::Rejected, Health::None, None), WaitCondition::Started),
-            WaitStatus::Failed(_)
-        ));
-        let mut failed = task(TaskState::Failed, Health::None, Some(127));
-        failed.status.error = Some("no such program".into());
-        assert_eq!(
-            evaluate_single(failed, WaitCondition::Started),
-            WaitStatus::Failed("web-1: no such program".into())
-        );
     }
 
     #[test]
     fn task_with_outdated_spec_does_not_meet_wait_condition() {
         let old = || Task { spec_version: 1, ..task(TaskState::Running, Health::None, None) };
-        assert_eq!(evaluate_single(old(), WaitCondition::Started), WaitStatus::Pending);
+        assert_eq!(evaluate(&view(old()), "web", WaitCondition::Serving), WaitStatus::Pending);
         // A task that is being replaced must not count, or stopping the service would miss the replacement task.
         let new = || task(TaskState::Ready, Health::None, None);
         let removing = Task { desired: TaskState::Remove, ..new() };
         for (task, is_complete) in [(new(), true), (old(), false), (removing, false)] {
-            let view = ProjectState { services: vec![service()], tasks: vec![task], ..ProjectState::default() };
-            assert_eq!(view.has_all_tasks(&["web".into()]), is_complete);
+            assert_eq!(view(task).has_all_tasks(&["web".into()]), is_complete);
         }
     }
 }

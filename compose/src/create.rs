@@ -5,18 +5,24 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::control::plan_request::Change;
 use api::control::{ApplyStackRequest, PlanAction, Recreate};
-use api::node::CreateVolumeRequest;
+use api::node::Container;
 use compose_spec::Project;
-use model::{Stack, Timestamp, VolumeSpec};
+use model::compose_label::CONFIG_HASH;
+use model::{ServiceMode, ServiceSpec, Stack, Task, Timestamp, VolumeSpec};
 
-use crate::converge::WaitCondition;
-use crate::error::{Error, Result};
+use crate::deployment::Deployment;
+use crate::error::Result;
+use crate::graph::ServiceGraph;
 use crate::hooks::{Hooks, PendingImages};
-use crate::orphans::OrphanPolicy;
+use crate::lifecycle::Lifecycle;
+use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
-use crate::reporter::TaskProgress;
+use crate::progress::{Baseline, Progress};
 use crate::session::Session;
-use crate::{containers, diverged_volumes, dry_run, lifecycle, local_node, name_conflict, orphans, stale_images, wait};
+use crate::startup::Startup;
+use crate::state::ProjectState;
+use crate::volumes::VolumeChanges;
+use crate::{containers, down, dry_run, local_node, name_conflict, shared, stale_images};
 
 /// A loaded project, and the settings from its files that a [`Stack`] does not hold.
 #[derive(Debug)]
@@ -58,39 +64,9 @@ pub struct RecreateOptions<'a> {
     pub volumes: bool,
     /// The time between the stop signal and SIGKILL for replaced containers. `None` uses each container's grace period.
     pub timeout: Option<Duration>,
-}
-
-/// A stack that has been submitted to the managers.
-#[derive(Debug)]
-pub struct Deployment {
-    /// The stack as it was submitted.
-    pub stack: Stack,
-    /// The keys of the stack's services.
-    pub keys: Vec<String>,
-    /// The cluster state version that includes the submitted stack.
-    pub since: u64,
-    /// The time just before the request was sent.
-    pub submitted_at: Timestamp,
-    /// Whether the client still has to start the stopped containers in dependency order.
-    ordered_start: bool,
-}
-
-impl Deployment {
-    /// Starts any remaining containers and shows progress until the wait condition is met.
-    pub async fn wait(&self, session: &Session, goal: WaitCondition, timeout: Option<Duration>) -> Result<()> {
-        let mut progress = session.reporter().task_progress();
-        wait::with_timeout(timeout, self.start(session, &mut *progress, goal)).await
-    }
-
-    /// Like [`wait`](Self::wait), but uses an existing progress display and has no timeout.
-    pub async fn start(&self, session: &Session, progress: &mut dyn TaskProgress, goal: WaitCondition) -> Result<()> {
-        let (project, keys) = (&self.stack.name, &self.keys);
-        let since = match self.ordered_start {
-            true => lifecycle::start_in_order(session, progress, project, keys, self.since).await?,
-            false => self.since,
-        };
-        wait::converge(session, progress, project, keys, goal, since).await
-    }
+    /// The service for which `compose run` creates a one-off container. Its images, networks and volumes are prepared,
+    /// but its own containers are left as they are.
+    pub one_off: Option<&'a str>,
 }
 
 /// The request that [`create`] would send, and the additional steps that are not part of the managers' plan.
@@ -106,7 +82,7 @@ pub struct PreparedRequest {
 /// Prepares images and volumes, then submits the stack to the managers. Does not wait for the containers.
 ///
 /// # Errors
-/// Returns [`Error::NameConflict`], [`Error::Preflight`], or the error of a hook or request.
+/// Returns [`crate::Error::Preflight`], or the error of a hook or request.
 pub async fn create<H: Hooks>(
     session: &Session,
     hooks: &mut H,
@@ -116,16 +92,35 @@ pub async fn create<H: Hooks>(
 ) -> Result<Deployment, H::Error> {
     bind_to_node(session, &app, &mut stack).await?;
     hooks.ensure_images(&service_keys(&stack)).await?;
-    let outdated = options.outdated_services(session, hooks, app.project).await?;
-    orphans::handle(session, app.project, options.orphans).await?;
-    local_node::preflight(session, &stack).await?;
-    diverged_volumes::recreate(session, hooks, &stack, options.assume_yes).await?;
-    for (name, spec) in app.unused_volumes {
-        let request = CreateVolumeRequest { name: Some(name), spec: Some(spec.into()) };
-        session.node().create_volume(request).await.map_err(Error::from)?;
+    let lifecycle = Lifecycle { session, project: &app.project.name, timeout: options.recreate.timeout };
+    let (mut view, mut containers) = ProjectState::with_containers(session, lifecycle.project).await?;
+    shared::check_owners(app.project, &stack, &containers)?;
+    let volumes = VolumeChanges::find(session, &stack, &app.unused_volumes).await?;
+    let stale = options.stale_containers(hooks, &stack, &containers).await?;
+    Orphans::find(app.project, &view, &containers)
+        .to_remove(session, &view, options.orphans)
+        .remove(lifecycle, &view)
+        .await?;
+    leave_out_one_off(&mut stack, &view, options.recreate.one_off);
+    local_node::preflight(session, &options.checkable(&stack)).await?;
+    let is_recreated = volumes.apply(lifecycle, hooks, &stack, options.assume_yes).await?;
+    let kept_replicas = options.kept_replicas(app.kept_replicas);
+    let scaled =
+        stack.services.iter().filter(|spec| !options.no_recreate && !kept_replicas.iter().any(|key| key == spec.key()));
+    let surplus: Vec<&Container> = scaled.flat_map(|spec| outdated_surplus(spec, &containers, &stale)).collect();
+    if is_recreated || !surplus.is_empty() {
+        down::remove_replicas(session, lifecycle.project, &surplus).await?;
+        surplus.iter().for_each(|container| session.reporter().done("Container", &container.name, "Removed"));
+        (view, containers) = ProjectState::with_containers(session, lifecycle.project).await?;
     }
-    let request = options.request(&stack, &outdated, app.kept_replicas);
-    Ok(submit(session, stack, request, options).await?)
+    let mut request = options.request(&stack, &containers, &stale, kept_replicas);
+    let mut plan = dry_run::plan(session, request.clone(), false).await?;
+    let sharers = shared::stale_sharers(app.project, &stack, &containers, &replaced_services(&stack, &plan));
+    if !sharers.is_empty() && !options.no_recreate {
+        request.force.extend(sharers);
+        plan = dry_run::plan(session, request.clone(), false).await?;
+    }
+    Ok(submit(lifecycle, stack, request, &plan, view).await?)
 }
 
 /// Reports the steps that [`create`] would take.
@@ -139,7 +134,10 @@ pub async fn dry_run<H: Hooks>(
     let project = app.project;
     let PreparedRequest { before, implicit, request } = prepare(session, hooks, app, stack, options).await?;
     session.report_dry_run(before);
-    orphans::dry_run(session, project, options.orphans).await?;
+    let (view, containers) = ProjectState::with_containers(session, &project.name).await?;
+    let orphans = Orphans::find(project, &view, &containers).to_remove(session, &view, options.orphans);
+    down::dry_run_containers(Lifecycle::new(session, &project.name), &view, &orphans.services, &orphans.one_offs)
+        .await?;
     session.report_dry_run(implicit);
     session.report_dry_run(dry_run::steps(session, Change::ApplyStack(request)).await?);
     Ok(())
@@ -155,26 +153,25 @@ pub async fn prepare<H: Hooks>(
 ) -> Result<PreparedRequest, H::Error> {
     bind_to_node(session, &app, &mut stack).await?;
     let PendingImages { to_pull: pulled, to_build: built } = hooks.pending_images(&service_keys(&stack)).await?;
+    let (view, containers) = ProjectState::with_containers(session, &stack.name).await?;
+    shared::check_owners(app.project, &stack, &containers)?;
+    let (recreated, implicit) = VolumeChanges::find(session, &stack, &app.unused_volumes).await?.dry_run();
+    let stale = options.stale_containers(hooks, &stack, &containers).await?;
+    leave_out_one_off(&mut stack, &view, options.recreate.one_off);
     // Skip the preflight check for images that would be pulled or built first.
-    let mut checkable = stack.clone();
+    let mut checkable = options.checkable(&stack);
     checkable
         .services
         .retain(|service| ![&pulled, &built].iter().any(|images| images.contains(&service.container.image)));
-    let outdated = options.outdated_services(session, hooks, app.project).await?;
     local_node::preflight(session, &checkable).await?;
-    let renewed =
-        if options.assume_yes { diverged_volumes::find_diverged(session, &stack).await? } else { BTreeSet::new() };
     let before = built.into_iter().map(|image| DryRunStep::new("Image", image, "Built"));
     let before = before.chain(pulled.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
-    let before = before.chain(renewed.into_iter().map(|name| DryRunStep::new("Volume", name, "Recreated")));
-    let before =
-        before.chain(app.unused_volumes.into_iter().map(|(name, _)| DryRunStep::new("Volume", name, "Created")));
-    let implicit = dry_run::new_volumes(session, &stack).await?;
-    let request = options.request(&stack, &outdated, app.kept_replicas);
+    let before = before.chain(recreated.into_iter().filter(|_| options.assume_yes));
+    let request = options.request(&stack, &containers, &stale, options.kept_replicas(app.kept_replicas));
     Ok(PreparedRequest { before: before.collect(), implicit, request })
 }
 
-/// Checks that the project's name is free on the connected node, pins the services to that node, and resolves external
+/// Warns if the project's name is taken on the connected node, pins the services to that node, and resolves external
 /// networks to the node's local networks.
 async fn bind_to_node(session: &Session, app: &Application<'_>, stack: &mut Stack) -> Result<()> {
     name_conflict::check(session, app.project, app.is_remote).await?;
@@ -186,33 +183,81 @@ fn service_keys(stack: &Stack) -> BTreeSet<&str> {
     stack.services.iter().map(|service| service.key()).collect()
 }
 
+/// Removes the service of a one-off container from the stack. The managers keep a network only while a service uses it,
+/// so if the stack has such networks and the service has no containers, it stays with zero replicas.
+fn leave_out_one_off(stack: &mut Stack, view: &ProjectState, one_off: Option<&str>) {
+    let Some(key) = one_off else { return };
+    let holds_networks = !stack.networks.is_empty() && view.service(key).is_none_or(|it| !it.wants_containers());
+    stack.services.retain(|spec| spec.owner() != key || holds_networks && spec.key() == key);
+    for spec in stack.services.iter_mut().filter(|spec| spec.key() == key) {
+        spec.mode = ServiceMode::Replicated { replicas: 0 };
+    }
+}
+
+/// Returns the outdated containers that scaling a service down removes. As in Compose, they go before the containers
+/// that are up to date. Returns nothing if all containers are outdated.
+fn outdated_surplus<'a>(
+    spec: &ServiceSpec,
+    containers: &'a [Container],
+    stale: &BTreeSet<String>,
+) -> Vec<&'a Container> {
+    let is_own =
+        |it: &&Container| containers::service(it) == spec.key() && it.task.is_some() && !containers::is_step(it);
+    let is_outdated = |it: &&Container| {
+        stale.contains(&it.id) || it.labels.get(CONFIG_HASH) != spec.container.labels.get(CONFIG_HASH)
+    };
+    let (mut outdated, current): (Vec<_>, Vec<_>) = containers.iter().filter(is_own).partition(is_outdated);
+    let wanted = spec.mode.slots().filter(|_| !current.is_empty()).map_or(usize::MAX, |replicas| replicas as usize);
+    outdated.sort_by_key(|container| std::cmp::Reverse(containers::replica_index(container)));
+    outdated.truncate((outdated.len() + current.len()).saturating_sub(wanted));
+    outdated
+}
+
+/// Returns the keys of the services whose containers the plan recreates.
+fn replaced_services<'a>(stack: &'a Stack, plan: &Plan) -> BTreeSet<&'a str> {
+    let services = plan.reply.services.iter();
+    let replaced = services.filter(|service| service.tasks.iter().any(|task| task.action() == PlanAction::Replaced));
+    replaced.filter_map(|service| Some(stack.services.iter().find(|spec| spec.name == service.name)?.key())).collect()
+}
+
+/// Stops the containers that the plan affects if that must happen first, and sends the request.
 async fn submit(
-    session: &Session,
+    lifecycle: Lifecycle<'_>,
     stack: Stack,
     request: ApplyStackRequest,
-    options: &CreateOptions<'_>,
+    plan: &Plan,
+    mut view: ProjectState,
 ) -> Result<Deployment> {
-    let (start, recreate_options) = (options.start, options.recreate);
-    let submitted_at = now();
-    let planned = dry_run::plan(session, request.clone(), false).await?;
-    let to_stop = match recreate_options.timeout {
-        Some(_) => containers_to_stop(session, &stack.name, &planned).await?,
-        None => Vec::new(),
+    let (session, graph) = (lifecycle.session, ServiceGraph::from_specs(&stack.services));
+    let (mut progress, keys) = (Progress::new(session), graph.keys(&[]));
+    let planned = |action: PlanAction| -> Vec<Task> {
+        let tasks =
+            plan.reply.services.iter().flat_map(|service| &service.tasks).filter(|task| task.action() == action);
+        let names: BTreeSet<&str> = tasks.map(|task| task.name.as_str()).collect();
+        view.tasks.iter().filter(|task| names.contains(task.name.as_str())).cloned().collect()
     };
-    // The managers enforce the start order only for new containers.
-    let ordered_start = start && lifecycle::needs_ordered_start(session, &stack).await?;
-    let request = ApplyStackRequest { start_stopped: start && !ordered_start, ..request };
-    let since = session.control().apply_stack(request).await?.into_inner().version;
-    if let Some(timeout) = recreate_options.timeout
-        && let Err(error) = lifecycle::stop_with_timeout(session, to_stop, timeout).await
-    {
-        // Only warn: the managers have accepted the stack, so the container is still stopped, using its default grace
-        // period.
-        session.reporter().warn(&format!("failed to stop a container with the given timeout: {error}"));
+    let (removed, replaced, dependents) =
+        (planned(PlanAction::Stopped), planned(PlanAction::Replaced), planned(PlanAction::Restarted));
+    let unchanged = plan.reply.steps.iter().filter(|step| step.action() == PlanAction::Unchanged);
+    let unchanged: BTreeSet<&str> = unchanged.map(|step| step.name.as_str()).collect();
+    for task in view.tasks_of_keys(&keys).filter(|task| unchanged.contains(task.name.as_str())) {
+        progress.done(&task.name, "Running");
     }
-    session.reporter().submitted(&planned);
-    let keys = stack.services.iter().map(|service| service.key().to_owned()).collect();
-    Ok(Deployment { stack, keys, since, submitted_at, ordered_start })
+    // A dependent with `restart: true` stays stopped until its new dependency meets the condition.
+    if !dependents.is_empty() {
+        lifecycle.stop_tasks(&dependents, &mut progress).await?;
+        view = ProjectState::current(session, &stack.name).await?;
+    }
+    let (baseline, startup) = (Baseline::new(&view, &keys), Startup::new(graph, &view));
+    let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
+    lifecycle.stop_within_timeout(&[removed, replaced].concat()).await?;
+    // The managers order only the starts of new containers. If an existing container must start too, they would take its
+    // previous run for the one that its dependents wait for, so the client starts all containers.
+    let no_start = request.no_start || startup.has_stopped_containers();
+    let submitted_at = now();
+    let request = ApplyStackRequest { start_stopped: !no_start, no_start, ..request };
+    let since = session.control().apply_stack(request).await?.into_inner().version;
+    Ok(Deployment { stack, submitted_at, progress, since, baseline, startup, removed: removed_ids })
 }
 
 fn now() -> Timestamp {
@@ -221,20 +266,40 @@ fn now() -> Timestamp {
 }
 
 impl CreateOptions<'_> {
-    /// Returns the services to recreate because their image name now refers to a different image.
-    async fn outdated_services<H: Hooks>(
+    /// Returns the IDs of the containers to recreate because an image name now refers to a different image.
+    async fn stale_containers<H: Hooks>(
         &self,
-        session: &Session,
         hooks: &mut H,
-        project: &Project,
+        stack: &Stack,
+        containers: &[Container],
     ) -> Result<BTreeSet<String>, H::Error> {
-        if self.no_recreate { Ok(BTreeSet::new()) } else { stale_images::services(session, hooks, project).await }
+        if self.no_recreate { Ok(BTreeSet::new()) } else { stale_images::find(hooks, stack, containers).await }
     }
 
-    fn request(&self, stack: &Stack, outdated: &BTreeSet<String>, mut keep_replicas: Vec<String>) -> ApplyStackRequest {
+    /// Returns the part of the stack that must pass the preflight check. Ports are needed only to start a container.
+    fn checkable(&self, stack: &Stack) -> Stack {
+        let mut checkable = stack.clone();
+        checkable.services.retain(|spec| spec.mode.slots() != Some(0));
+        checkable.services.iter_mut().filter(|_| !self.start).for_each(|spec| spec.ports.clear());
+        checkable
+    }
+
+    /// Returns the services that keep their replica count. An explicit `--scale` overrides `x-orca-replicas: keep`.
+    fn kept_replicas(&self, mut declared: Vec<String>) -> Vec<String> {
+        declared.retain(|key| !self.scale.iter().any(|(scaled, _)| scaled == key));
+        declared
+    }
+
+    fn request(
+        &self,
+        stack: &Stack,
+        containers: &[Container],
+        stale: &BTreeSet<String>,
+        keep_replicas: Vec<String>,
+    ) -> ApplyStackRequest {
         let (start, recreate_options) = (self.start, self.recreate);
-        // An explicit `--scale` overrides `x-orca-replicas: keep`.
-        keep_replicas.retain(|key| !self.scale.iter().any(|(scaled, _)| scaled == key));
+        let outdated: BTreeSet<&str> =
+            containers.iter().filter(|it| stale.contains(&it.id)).map(containers::service).collect();
         let recreate = if self.no_recreate { Recreate::Never } else { Recreate::Changed };
         let force = |key: &str| match recreate_options.services.is_empty()
             || recreate_options.services.iter().any(|name| name == key)
@@ -255,13 +320,4 @@ impl CreateOptions<'_> {
             renew_volumes: recreate_options.volumes,
         }
     }
-}
-
-/// Returns the running containers that the plan removes or replaces.
-async fn containers_to_stop(session: &Session, project: &str, planned: &Plan) -> Result<Vec<String>> {
-    let tasks = planned.reply.services.iter().flat_map(|service| &service.tasks);
-    let tasks = tasks.filter(|task| matches!(task.action(), PlanAction::Removed | PlanAction::Replaced));
-    let names: BTreeSet<&str> = tasks.map(|task| task.name.as_str()).collect();
-    let containers = containers::list(session, project, &[], false).await?;
-    Ok(containers.into_iter().filter(|it| names.contains(it.name.as_str())).map(|it| it.id).collect())
 }

@@ -1,222 +1,206 @@
-//! Stops an application, dependents first, and removes its resources.
+//! Stops containers and removes them, together with the resources of their project.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::control::plan_request::Change;
-use api::control::{ListServicesRequest, RemoveStackRequest};
+use api::control::{ControlTasksRequest, IntentAction, RemoveStackRequest};
 use api::node::{
     Container, ListVolumesRequest, RemoveContainerRequest, RemoveImageRequest, RemoveVolumeRequest,
     StopContainerRequest,
 };
+use futures::future::try_join_all;
+use model::compose_label::PROJECT;
+use tonic::{Code, Status};
 
+use crate::converge::WaitStatus;
 use crate::error::{Error, Result};
+use crate::graph::ServiceGraph;
+use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
+use crate::progress::{Baseline, Progress};
 use crate::session::Session;
-use crate::state::StateWatch;
-use crate::{containers, dry_run, lifecycle};
-
-/// The parts of a project to remove.
-///
-/// Call [`remove_one_offs`](Self::remove_one_offs), [`remove_services`](Self::remove_services) and
-/// [`remove_data`](Self::remove_data) in that order. The steps are separate so that the caller can shut down provider
-/// services between them.
-#[derive(Debug)]
-pub struct Removal {
-    /// The name of the project.
-    pub project: String,
-    /// The keys of the deployed services to remove.
-    pub services: Vec<String>,
-    /// Whether to remove the containers that `compose run` created for these services.
-    pub one_offs: bool,
-    /// Whether to remove the anonymous volumes of those one-off containers.
-    pub one_off_volumes: bool,
-    /// The anonymous volumes to remove, as returned by [`anonymous_volumes`]. Leave empty to keep them.
-    pub anonymous_volumes: Vec<String>,
-    /// Whether to remove all named volumes of the project.
-    pub named_volumes: bool,
-    pub images: BTreeSet<String>,
-    /// The time between the stop signal and SIGKILL. `None` uses each container's grace period.
-    pub timeout: Option<Duration>,
-}
-
-impl Removal {
-    /// Removes the containers created by `compose run`, if `one_offs` is set. Call this first, because those containers
-    /// may use the services' resources.
-    pub async fn remove_one_offs(&self, session: &Session) -> Result<()> {
-        for container in self.find_one_offs(session).await? {
-            let timeout = self.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
-            let stop = StopContainerRequest { container: container.id.clone(), timeout, signal: None };
-            let remove = RemoveContainerRequest { container: container.id, force: true, volumes: self.one_off_volumes };
-            for done in [
-                session.node().stop_container(stop).await.map(drop),
-                session.node().remove_container(remove).await.map(drop),
-            ] {
-                // A container started with `--rm` may already have been removed.
-                match done {
-                    Err(status) if status.code() != tonic::Code::NotFound => return Err(status.into()),
-                    _ => {}
-                }
-            }
-            session.reporter().done("Container", &container.name, "Removed");
-        }
-        Ok(())
-    }
-
-    /// Removes the services, and waits until their containers are gone.
-    pub async fn remove_services(&self, session: &Session) -> Result<()> {
-        if self.services.is_empty() {
-            return Ok(());
-        }
-        if self.timeout.is_some() {
-            lifecycle::stop_in_order(session, &self.project, &self.services, self.timeout).await?;
-        }
-        remove_services(session, &self.project, &self.services).await
-    }
-
-    /// Removes the selected volumes and images. An image that is still in use only causes a warning.
-    pub async fn remove_data(self, session: &Session) -> Result<()> {
-        remove_anonymous(session, self.anonymous_volumes).await?;
-        if self.named_volumes {
-            remove_volumes(session, &self.project).await?;
-        }
-        remove_images(session, self.images).await
-    }
-
-    /// Reports the steps that removing the one-off containers and the services would take.
-    pub async fn dry_run_containers(&self, session: &Session) -> Result<()> {
-        let found = self.find_one_offs(session).await?.into_iter();
-        session.report_dry_run(found.map(|container| DryRunStep::new("Container", container.name, "Removed")));
-        if !self.services.is_empty() {
-            let request = RemoveStackRequest { stack: self.project.clone(), services: self.services.clone() };
-            session.report_dry_run(dry_run::steps(session, Change::RemoveStack(request)).await?);
-        }
-        Ok(())
-    }
-
-    /// Reports the steps that [`remove_data`](Self::remove_data) would take.
-    pub async fn dry_run_data(self, session: &Session) -> Result<()> {
-        let mut removed = self.anonymous_volumes;
-        if self.named_volumes {
-            removed.extend(project_volumes(session, &self.project).await?.into_iter().map(|volume| volume.name));
-        }
-        session.report_dry_run(removed.into_iter().map(|volume| DryRunStep::new("Volume", volume, "Removed")));
-        session.report_dry_run(self.images.into_iter().map(|image| DryRunStep::new("Image", image, "Removed")));
-        Ok(())
-    }
-
-    async fn find_one_offs(&self, session: &Session) -> Result<Vec<Container>> {
-        if !self.one_offs {
-            return Ok(Vec::new());
-        }
-        let mut found = containers::list(session, &self.project, &[], true).await?;
-        found.retain(|container| containers::is_one_off(container) && belongs_to(container, &self.services));
-        Ok(found)
-    }
-}
-
-/// Returns the sorted keys of a project's deployed services. A `pre_start` hook is reported under the key of the
-/// service that owns it.
-pub async fn deployed_services(session: &Session, project: &str) -> Result<Vec<String>> {
-    let request = ListServicesRequest { stack: Some(project.to_owned()) };
-    let reply = session.control().list_services(request).await?.into_inner();
-    let keys: BTreeSet<String> = reply.services.into_iter().filter_map(|service| owner(service.spec?)).collect();
-    Ok(keys.into_iter().collect())
-}
-
-/// Removes the services with these keys, and waits until their containers are gone. `keys` must not be empty, because
-/// the managers would then remove the whole project.
-pub async fn remove_services(session: &Session, project: &str, keys: &[String]) -> Result<()> {
-    let request = RemoveStackRequest { stack: project.to_owned(), services: keys.to_vec() };
-    let version = session.control().remove_stack(request).await?.into_inner().version;
-    wait_until_gone(session, project, keys, version).await?;
-    wait_for_containers(session, project, keys).await
-}
-
-/// Returns the service's key in the Compose file. For a `pre_start` hook, returns the key of the service that owns the
-/// hook.
-pub(crate) fn owner(spec: api::types::ServiceSpec) -> Option<String> {
-    spec.step_of.or(spec.stack.map(|member| member.key))
-}
-
-fn belongs_to(container: &Container, keys: &[String]) -> bool {
-    keys.iter().any(|key| key == containers::service(container))
-}
-
-/// Returns the anonymous volumes of these services' containers. Call this before removing the containers.
-pub async fn anonymous_volumes(session: &Session, project: &str, keys: &[String]) -> Result<Vec<String>> {
-    let containers = containers::list(session, project, &[], true).await?;
-    let ids: BTreeSet<&str> = containers
-        .iter()
-        .filter(|container| belongs_to(container, keys) && !containers::is_one_off(container))
-        .map(|container| container.id.as_str())
-        .collect();
-    let volumes = session.node().list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
-    let anonymous = volumes.into_iter().filter(|volume| volume.anonymous);
-    let anonymous = anonymous.filter(|volume| volume.used_by.iter().any(|user| ids.contains(user.as_str())));
-    Ok(anonymous.map(|volume| volume.name).collect())
-}
-
-/// Removes the anonymous volumes of deleted containers. As with `rm -v`, volumes that other containers use are kept.
-pub async fn remove_anonymous(session: &Session, volumes: Vec<String>) -> Result<()> {
-    for volume in volumes {
-        match session.node().remove_volume(RemoveVolumeRequest { volume, force: true }).await {
-            Err(status) if status.code() != tonic::Code::FailedPrecondition => return Err(status.into()),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-async fn remove_images(session: &Session, images: BTreeSet<String>) -> Result<()> {
-    for image in images {
-        let request = RemoveImageRequest { image: image.clone(), force: false, platform: None };
-        match session.node().remove_image(request).await {
-            Ok(_) => session.reporter().done("Image", &image, "Removed"),
-            Err(status) if status.code() == tonic::Code::NotFound => {}
-            Err(status) if status.code() == tonic::Code::FailedPrecondition => {
-                session.reporter().warn(&format!("image {image} was not removed: {}", status.message()));
-            }
-            Err(status) => return Err(status.into()),
-        }
-    }
-    Ok(())
-}
-
-/// Shows progress until these services are removed. If the project has no services left, also waits until its networks
-/// are removed. `since` is the cluster state version that includes the removal request.
-pub async fn wait_until_gone(session: &Session, stack: &str, keys: &[String], since: u64) -> Result<()> {
-    let mut watch = StateWatch::open(session, stack).await?;
-    let mut progress = session.reporter().task_progress();
-    loop {
-        let view = watch.next().await?;
-        let named =
-            |service: &model::Service| keys.iter().any(|key| key == service.spec.key() || key == service.spec.owner());
-        let is_selected = |id| view.services.iter().any(|service| service.id == id && named(service));
-        let tasks: Vec<model::Task> = view.tasks.iter().filter(|task| is_selected(task.service)).cloned().collect();
-        progress.update(&tasks, &view.waiting);
-        let removed = !view.services.iter().any(named);
-        let all_removed = removed && (!view.services.is_empty() || view.networks == 0);
-        if view.version >= since && all_removed {
-            return Ok(());
-        }
-    }
-}
+use crate::state::ProjectState;
+use crate::{containers, dry_run};
 
 /// How long to wait for a stopped container to be removed. Deleting its files can be slow.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Waits until the containers of these services are removed. A task disappears when its process exits, but the
+/// The data that `down` removes after the containers.
+#[derive(Debug, Default)]
+pub struct Data {
+    /// The anonymous volumes, as returned by [`anonymous_volumes`].
+    pub anonymous_volumes: Vec<String>,
+    pub named_volumes: Vec<String>,
+    pub images: BTreeSet<String>,
+}
+
+impl Data {
+    /// Removes the volumes and images. As in Compose, one that is still in use is reported and kept.
+    pub async fn remove(self, session: &Session) -> Result<()> {
+        remove_anonymous(session, self.anonymous_volumes).await?;
+        for volume in self.named_volumes {
+            let request = RemoveVolumeRequest { volume: volume.clone(), force: false };
+            report_removal(session, "Volume", &volume, session.node().remove_volume(request).await.map(drop))?;
+        }
+        for image in self.images {
+            let request = RemoveImageRequest { image: image.clone(), force: false, platform: None };
+            report_removal(session, "Image", &image, session.node().remove_image(request).await.map(drop))?;
+        }
+        Ok(())
+    }
+
+    /// Reports the steps that [`remove`](Self::remove) would take.
+    pub fn dry_run(self, session: &Session) {
+        let volumes = self.anonymous_volumes.into_iter().chain(self.named_volumes);
+        session.report_dry_run(volumes.map(|volume| DryRunStep::new("Volume", volume, "Removed")));
+        session.report_dry_run(self.images.into_iter().map(|image| DryRunStep::new("Image", image, "Removed")));
+    }
+}
+
+fn report_removal(session: &Session, kind: &str, name: &str, result: Result<(), Status>) -> Result<()> {
+    match result {
+        Ok(()) => session.reporter().done(kind, name, "Removed"),
+        Err(status) if status.code() == Code::NotFound => {}
+        Err(status) if status.code() == Code::FailedPrecondition => {
+            session.reporter().done(kind, name, "Resource is still in use");
+        }
+        Err(status) => return Err(status.into()),
+    }
+    Ok(())
+}
+
+/// Stops and removes containers of `compose run`. With `volumes`, also removes their anonymous volumes.
+pub async fn remove_one_offs(
+    lifecycle: Lifecycle<'_>,
+    one_offs: &[Container],
+    volumes: bool,
+    progress: &mut Progress,
+) -> Result<()> {
+    let timeout = lifecycle.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
+    // A container started with `--rm` may already have been removed.
+    let ignore_missing = |result: Result<(), Status>| match result {
+        Err(status) if status.code() != Code::NotFound => Err(status),
+        _ => Ok(()),
+    };
+    one_offs.iter().for_each(|container| progress.working(&container.name, "Stopping"));
+    let removals = one_offs.iter().map(|container| async move {
+        let (mut node, container) = (lifecycle.session.node(), container.id.clone());
+        let stop = StopContainerRequest { container: container.clone(), timeout, signal: None };
+        ignore_missing(node.stop_container(stop).await.map(drop))?;
+        ignore_missing(
+            node.remove_container(RemoveContainerRequest { container, force: true, volumes }).await.map(drop),
+        )
+    });
+    try_join_all(removals).await?;
+    for Container { name, .. } in one_offs {
+        progress.done(name, "Stopped");
+        progress.working(name, "Removing");
+        progress.done(name, "Removed");
+    }
+    Ok(())
+}
+
+/// Stops and removes the deployed services among `keys`, dependents first, and waits until their containers are gone.
+pub async fn remove_services(
+    lifecycle: Lifecycle<'_>,
+    view: &ProjectState,
+    keys: &[String],
+    progress: &mut Progress,
+) -> Result<()> {
+    let Some(request) = removal_request(lifecycle.project, view, keys) else { return Ok(()) };
+    if lifecycle.timeout.is_some() {
+        lifecycle.stop(&ServiceGraph::deployed(view), keys, progress).await?;
+    }
+    let keys = request.services.clone();
+    let since = lifecycle.session.control().remove_stack(request).await?.into_inner().version;
+    wait_until_gone(lifecycle, view, &keys, since, progress).await
+}
+
+/// Returns the request that removes the deployed services among `keys` and their `pre_start` steps, or `None` if there
+/// are none. A request without services would remove the whole project.
+fn removal_request(project: &str, view: &ProjectState, keys: &[String]) -> Option<RemoveStackRequest> {
+    let specs = view.services.iter().map(|service| &service.spec);
+    let selected = specs.filter(|spec| keys.iter().any(|key| key == spec.key() || key == spec.owner()));
+    let services: Vec<String> = selected.map(|spec| spec.key().to_owned()).collect();
+    (!services.is_empty()).then(|| RemoveStackRequest { stack: project.to_owned(), services })
+}
+
+/// Reports the steps that [`remove_one_offs`] and [`remove_services`] would take.
+pub async fn dry_run_containers(
+    lifecycle: Lifecycle<'_>,
+    view: &ProjectState,
+    keys: &[String],
+    one_offs: &[Container],
+) -> Result<()> {
+    let session = lifecycle.session;
+    session.report_dry_run(one_offs.iter().map(|container| DryRunStep::new("Container", &container.name, "Removed")));
+    if let Some(request) = removal_request(lifecycle.project, view, keys) {
+        session.report_dry_run(dry_run::steps(session, Change::RemoveStack(request)).await?);
+    }
+    Ok(())
+}
+
+/// Shows progress until these services are removed and the node no longer lists their containers. If the project has no
+/// services left, also waits until the managers have removed its networks.
+///
+/// `before` is a snapshot from before the removal request, and `since` is the state version that includes the request.
+pub async fn wait_until_gone(
+    lifecycle: Lifecycle<'_>,
+    before: &ProjectState,
+    keys: &[String],
+    since: u64,
+    progress: &mut Progress,
+) -> Result<()> {
+    let baseline = Baseline::new(before, keys);
+    let gone = lifecycle.wait(since, |view| {
+        baseline.report(view, &[], progress);
+        let is_left = keys.iter().any(|key| view.service(key).is_some_and(|service| service.removing));
+        if is_left || view.services.is_empty() && view.networks > 0 { WaitStatus::Pending } else { WaitStatus::Reached }
+    });
+    gone.await?;
+    let services: Vec<String> = keys.iter().filter_map(|key| Some(before.service(key)?.id.to_string())).collect();
+    let is_removed =
+        |container: &Container| container.task.as_ref().is_some_and(|task| services.contains(&task.service));
+    wait_while_listed(lifecycle.session, lifecycle.project, is_removed).await
+}
+
+/// Removes individual containers of a project's services, and waits until they are gone. Running containers are stopped
+/// first. Each service is scaled down accordingly, so its containers return only with the next `up`.
+pub async fn remove_replicas(session: &Session, project: &str, replicas: &[&Container]) -> Result<()> {
+    let tasks: Vec<String> =
+        replicas.iter().filter_map(|container| Some(container.task.as_ref()?.task.clone())).collect();
+    if tasks.is_empty() {
+        return Ok(());
+    }
+    let request = ControlTasksRequest { tasks: tasks.clone(), action: IntentAction::Remove.into() };
+    let since = session.control().control_tasks(request).await?.into_inner().version;
+    let services: Vec<&str> = replicas.iter().map(|container| containers::service(container)).collect();
+    let gone = Lifecycle::new(session, project).wait(since, |view| {
+        let has_task = view.tasks.iter().any(|task| tasks.contains(&task.id.to_string()));
+        let has_service = view.services.iter().any(|it| it.removing && services.contains(&it.spec.owner()));
+        if has_task || has_service { WaitStatus::Pending } else { WaitStatus::Reached }
+    });
+    gone.await?;
+    let ids: Vec<String> = replicas.iter().map(|container| container.id.clone()).collect();
+    wait_until_unlisted(session, project, &ids).await
+}
+
+/// Waits until the node no longer lists the containers with these IDs.
+pub(crate) async fn wait_until_unlisted(session: &Session, project: &str, ids: &[String]) -> Result<()> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+    wait_while_listed(session, project, |container| ids.contains(&container.id)).await
+}
+
+/// Waits until the node lists no container that `is_removed` accepts. A task disappears when its process exits, but the
 /// container's files and volumes are released slightly later.
-pub async fn wait_for_containers(session: &Session, project: &str, keys: &[String]) -> Result<()> {
+async fn wait_while_listed(session: &Session, project: &str, is_removed: impl Fn(&Container) -> bool) -> Result<()> {
     let deadline = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
     loop {
-        let left = containers::list(session, project, &[], true).await?;
-        let left: Vec<String> = left
-            .iter()
-            .filter(|container| belongs_to(container, keys) && !containers::is_one_off(container))
-            .map(|container| container.name.clone())
-            .collect();
+        let listed = containers::list(session, project, &[], true).await?;
+        let left: Vec<String> = listed.into_iter().filter(&is_removed).map(|container| container.name).collect();
         if left.is_empty() {
             return Ok(());
         }
@@ -230,16 +214,43 @@ pub async fn wait_for_containers(session: &Session, project: &str, keys: &[Strin
     }
 }
 
-async fn project_volumes(session: &Session, project: &str) -> Result<Vec<api::node::Volume>> {
-    let labels = [("com.docker.compose.project".to_owned(), project.to_owned())].into();
-    Ok(session.node().list_volumes(ListVolumesRequest { labels, size: false }).await?.into_inner().volumes)
+/// Returns the anonymous volumes of these containers. Call this before removing the containers.
+pub async fn anonymous_volumes(session: &Session, containers: &[&Container]) -> Result<Vec<String>> {
+    let ids: BTreeSet<&str> = containers.iter().map(|container| container.id.as_str()).collect();
+    let volumes = session.node().list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
+    let anonymous = volumes.into_iter().filter(|volume| volume.anonymous);
+    let anonymous = anonymous.filter(|volume| volume.used_by.iter().any(|user| ids.contains(user.as_str())));
+    Ok(anonymous.map(|volume| volume.name).collect())
 }
 
-async fn remove_volumes(session: &Session, project: &str) -> Result<()> {
-    for volume in project_volumes(session, project).await? {
-        let request = RemoveVolumeRequest { volume: volume.name.clone(), force: false };
-        session.node().remove_volume(request).await?;
-        session.reporter().done("Volume", &volume.name, "Removed");
+/// Removes the anonymous volumes of deleted containers. As with `rm -v`, volumes that other containers use are kept.
+pub async fn remove_anonymous(session: &Session, volumes: Vec<String>) -> Result<()> {
+    for volume in volumes {
+        match session.node().remove_volume(RemoveVolumeRequest { volume, force: true }).await {
+            Err(status) if status.code() != Code::FailedPrecondition => return Err(status.into()),
+            _ => {}
+        }
     }
     Ok(())
+}
+
+/// Returns the names of the existing volumes that `down --volumes` removes: those that `file` declares, except external
+/// ones. Without a file, returns the volumes that were created for the project.
+pub async fn named_volumes(
+    session: &Session,
+    project: &str,
+    file: Option<&compose_spec::Project>,
+) -> Result<Vec<String>> {
+    let declares = |file: &compose_spec::Project, name: &str| {
+        file.volumes.values().any(|volume| {
+            volume.get("name").and_then(|node| node.as_str()) == Some(name)
+                && volume.get("external").and_then(|node| node.as_bool()) != Some(true)
+        })
+    };
+    let mut volumes = session.node().list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
+    volumes.retain(|volume| match file {
+        Some(file) => declares(file, &volume.name),
+        None => volume.labels.get(PROJECT).is_some_and(|owner| owner == project),
+    });
+    Ok(volumes.into_iter().map(|volume| volume.name).collect())
 }

@@ -3,12 +3,8 @@
 //!
 //! The dry-run connection, not this module, prevents changes: the connection rejects every mutating RPC.
 
-use std::collections::BTreeSet;
-
 use api::control::plan_request::Change;
 use api::control::{ApplyStackRequest, GetClusterRequest, PlanRequest};
-use api::node::ListVolumesRequest;
-use model::{MountSource, Stack};
 
 use crate::error::Result;
 use crate::plan::{DryRunStep, Plan};
@@ -32,20 +28,4 @@ pub async fn plan(session: &Session, request: ApplyStackRequest, save: bool) -> 
     let reply = session.control().plan(request).await?.into_inner();
     let nodes = session.control().get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
     Ok(Plan { name, reply, nodes })
-}
-
-/// Returns a "Created" step for each named volume of the stack that does not exist yet. In a real run, the node that
-/// runs the containers creates these volumes.
-pub async fn new_volumes(session: &Session, stack: &Stack) -> Result<Vec<DryRunStep>> {
-    let mounts = stack.services.iter().flat_map(|service| &service.container.mounts);
-    let named = mounts.filter_map(|mount| match &mount.source {
-        MountSource::Volume { name: Some(name), .. } => Some(name.clone()),
-        _ => None,
-    });
-    let mut names: BTreeSet<String> = named.collect();
-    let request = ListVolumesRequest { labels: Default::default(), size: false };
-    for volume in session.node().list_volumes(request).await?.into_inner().volumes {
-        names.remove(&volume.name);
-    }
-    Ok(names.into_iter().map(|name| DryRunStep::new("Volume", name, "Created")).collect())
 }

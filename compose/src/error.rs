@@ -21,15 +21,6 @@ pub enum Error {
     /// The node's preflight checks found these problems.
     #[error("{}", .0.join("\n"))]
     Preflight(Vec<String>),
-    /// A project with the same default name is running from another directory.
-    #[error(
-        "a project named {name} is already running from {directory}: rename this one with `name:` in its Compose file or -p NAME, or use -p {name} to operate on the running project"
-    )]
-    NameConflict {
-        name: String,
-        /// The directory of the running project.
-        directory: String,
-    },
     /// The application did not reach the requested state.
     #[error("{0}")]
     NotConverged(String),

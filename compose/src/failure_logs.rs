@@ -31,7 +31,7 @@ pub async fn append_logs(session: &Session, project: &str, reason: String) -> St
 
 /// Returns whether `reason` mentions the container or its service by name.
 fn is_mentioned(container: &Container, reason: &str) -> bool {
-    reason.split([' ', ':']).any(|word| word == container.name || word == containers::service(container))
+    reason.split([' ', ':', '"']).any(|word| word == container.name || word == containers::service(container))
 }
 
 fn last_lines(text: &str) -> impl Iterator<Item = &str> {

@@ -3,10 +3,10 @@
 //! The caller loads the project and connects to a daemon. This crate prints nothing: a [`Session`] pairs the connection
 //! with a [`Reporter`], which receives progress and warnings.
 //!
-//! - [`create`], [`scale`]: submit a project to the managers
+//! - [`create`]: submit a project to the managers
 //! - [`lifecycle`]: start, stop and restart services in dependency order
 //! - [`down`], [`orphans`]: remove services and their resources
-//! - [`wait`]: wait for services to converge
+//! - [`ServiceGraph`]: select services and order them by their dependencies
 //! - [`dry_run`]: plan changes without making them
 //! - [`StateWatch`], [`containers`]: read a project's state
 #![forbid(unsafe_code)]
@@ -15,29 +15,34 @@
 pub mod containers;
 mod converge;
 pub mod create;
-mod diverged_volumes;
+mod deployment;
 pub mod down;
 pub mod dry_run;
 mod error;
 mod failure_logs;
+mod graph;
 mod hooks;
 pub mod lifecycle;
 pub mod local_node;
 pub mod name_conflict;
 pub mod orphans;
 mod plan;
+mod progress;
 mod reporter;
-pub mod scale;
 mod session;
+mod shared;
 mod stale_images;
+mod startup;
 mod state;
 pub mod version_skew;
-pub mod wait;
+mod volumes;
 
-pub use converge::WaitCondition;
+pub use deployment::Deployment;
 pub use error::{DETACHED_NOTICE, Error, Result};
+pub use graph::ServiceGraph;
 pub use hooks::{Hooks, PendingImages};
 pub use plan::{DryRunStep, Plan};
-pub use reporter::{Reporter, TaskProgress};
+pub use progress::Progress;
+pub use reporter::{Reporter, StepDisplay, StepStatus};
 pub use session::Session;
 pub use state::{ProjectState, StateWatch};

@@ -1,26 +1,29 @@
 //! Detects two applications that have the same default project name because their directories have the same name.
-//! Without this check, `up` or `down` in one directory would stop the other application.
+//! As in Compose, they are one project, so `up` or `down` in one directory affects the other application.
 
 use std::path::Path;
 
 use api::node::Container;
 use compose_spec::Project;
+use model::compose_label;
 
 use crate::containers;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::session::Session;
 
-/// Fails if the project is named after its directory, and a running project from another directory has the same name.
+/// Warns if the project is named after its directory, and a running project from another directory has the same name.
 /// Remote projects are exempt, because each version is fetched into a different directory.
 pub async fn check(session: &Session, project: &Project, is_remote: bool) -> Result<()> {
     let (name, directory) = (&project.name, &project.directory);
     if !project.named_by_directory || is_remote {
         return Ok(());
     }
-    match conflicting_directory(&containers::list(session, name, &[], false).await?, directory) {
-        None => Ok(()),
-        Some(other) => Err(Error::NameConflict { name: name.clone(), directory: other.to_owned() }),
+    if let Some(other) = conflicting_directory(&containers::list(session, name, &[], false).await?, directory) {
+        session.reporter().warn(&format!(
+            "a project named {name} is already running from {other}, and this command applies to it; to keep the two apart, set `name:` in the Compose file or use -p NAME"
+        ));
     }
+    Ok(())
 }
 
 /// Returns the project directory of the running containers if it differs from `project_dir`. A project whose Compose
@@ -29,8 +32,8 @@ fn conflicting_directory<'a>(running: &'a [Container], project_dir: &Path) -> Op
     let project_dir = project_dir.canonicalize().ok()?;
     running.iter().find_map(|container| {
         let label = |key: &str| container.labels.get(key).map(String::as_str);
-        let directory = label("com.docker.compose.project.working_dir")?;
-        let file = label("com.docker.compose.project.config_files")?.split(',').next()?;
+        let directory = label(compose_label::WORKING_DIR)?;
+        let file = label(compose_label::CONFIG_FILES)?.split(',').next()?;
         let file_exists = Path::new(file).is_file();
         let is_other = file_exists && Path::new(directory).canonicalize().is_ok_and(|real| real != project_dir);
         is_other.then_some(directory)

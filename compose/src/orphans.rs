@@ -1,59 +1,71 @@
-//! Handles orphans: deployed services that are no longer in the Compose file.
+//! Handles orphans: the containers of services that the Compose file does not define, and one-off containers that have
+//! exited.
 
-use std::collections::BTreeSet;
-
-use api::control::plan_request::Change;
-use api::control::{ListServicesRequest, RemoveStackRequest};
+use api::node::Container;
+use api::types::ContainerPhase;
 use compose_spec::Project;
 
 use crate::error::Result;
+use crate::lifecycle::Lifecycle;
+use crate::progress::Progress;
 use crate::session::Session;
-use crate::{down, dry_run};
+use crate::state::ProjectState;
+use crate::{containers, down};
 
-/// How to handle deployed services that are no longer in the Compose file.
+/// How to handle the orphans of a project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OrphanPolicy {
     Remove,
-    /// Keep the orphaned services, and report a warning that names them.
+    /// Keep the orphans, and report a warning that names them.
     Warn,
-    /// Keep the orphaned services without a warning.
+    /// Keep the orphans without a warning.
     Ignore,
 }
 
-/// Applies `policy` to the project's orphans, and waits until any removal is complete.
-pub async fn handle(session: &Session, project: &Project, policy: OrphanPolicy) -> Result<()> {
-    let orphans = to_remove(session, project, policy).await?;
-    if orphans.is_empty() {
-        return Ok(());
-    }
-    down::remove_services(session, &project.name, &orphans).await
+/// The orphans to remove.
+#[derive(Debug, Default)]
+pub struct Orphans {
+    /// The keys of the deployed services that the file does not define, even with all profiles enabled.
+    pub services: Vec<String>,
+    pub one_offs: Vec<Container>,
 }
 
-/// Reports the steps that [`handle`] would take.
-pub async fn dry_run(session: &Session, project: &Project, policy: OrphanPolicy) -> Result<()> {
-    let services = to_remove(session, project, policy).await?;
-    if !services.is_empty() {
-        let request = RemoveStackRequest { stack: project.name.clone(), services };
-        session.report_dry_run(dry_run::steps(session, Change::RemoveStack(request)).await?);
+impl Orphans {
+    /// Returns the orphans among the deployed services and the project's `containers`.
+    pub fn find(project: &Project, view: &ProjectState, containers: &[Container]) -> Self {
+        let specs = view.services.iter().filter(|service| !service.removing).map(|service| &service.spec);
+        let services = specs.filter(|spec| project.any_service(spec.owner()).is_none());
+        let has_exited = |container: &&Container| {
+            let phase = container.status.as_ref().map(|status| status.phase());
+            containers::is_one_off(container) && matches!(phase, Some(ContainerPhase::Exited | ContainerPhase::Dead))
+        };
+        Self {
+            services: services.map(|spec| spec.key().to_owned()).collect(),
+            // A container that was started with `--rm` removes itself.
+            one_offs: containers.iter().filter(has_exited).filter(|it| !it.auto_remove).cloned().collect(),
+        }
     }
-    Ok(())
-}
 
-/// Returns the orphans that `policy` removes, and warns about those that it keeps.
-async fn to_remove(session: &Session, project: &Project, policy: OrphanPolicy) -> Result<Vec<String>> {
-    let services = session.control().list_services(ListServicesRequest { stack: Some(project.name.clone()) }).await?;
-    let known: BTreeSet<String> = project.all_services().map(|service| service.name.to_owned()).collect();
-    let present = services.into_inner().services.into_iter().filter(|service| !service.removing);
-    let keys: BTreeSet<String> = present.filter_map(|service| service.spec).filter_map(down::owner).collect();
-    let orphans: Vec<String> = keys.difference(&known).cloned().collect();
-    if policy == OrphanPolicy::Remove || orphans.is_empty() {
-        return Ok(orphans);
+    /// Returns the orphans that `policy` removes, and warns about those that it keeps.
+    pub(crate) fn to_remove(self, session: &Session, view: &ProjectState, policy: OrphanPolicy) -> Self {
+        if policy == OrphanPolicy::Remove {
+            return self;
+        }
+        let replicas = view.tasks_of_keys(&self.services).map(|task| task.name.as_str());
+        let names: Vec<&str> = replicas.chain(self.one_offs.iter().map(|container| container.name.as_str())).collect();
+        if policy == OrphanPolicy::Warn && !names.is_empty() {
+            session.reporter().warn(&format!(
+                "Found orphan containers ({}) for this project. If you removed or renamed this service in your compose file, you can run this command with the --remove-orphans flag to clean it up.",
+                names.join(", ")
+            ));
+        }
+        Self::default()
     }
-    if policy == OrphanPolicy::Warn {
-        let names = orphans.join(", ");
-        session
-            .reporter()
-            .warn(&format!("services {names} are no longer in the Compose file; remove them with --remove-orphans"));
+
+    /// Stops and removes the orphans, and waits until they are gone.
+    pub(crate) async fn remove(&self, lifecycle: Lifecycle<'_>, view: &ProjectState) -> Result<()> {
+        let mut progress = Progress::new(lifecycle.session);
+        down::remove_one_offs(lifecycle, &self.one_offs, false, &mut progress).await?;
+        down::remove_services(lifecycle, view, &self.services, &mut progress).await
     }
-    Ok(Vec::new())
 }

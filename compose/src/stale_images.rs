@@ -1,49 +1,50 @@
-//! Finds services that must be recreated although their definition is unchanged, because a build or pull moved their
-//! tag to a new image.
+//! Finds containers that must be recreated although their definition is unchanged, because a build or pull moved a tag
+//! to a new image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::node::Container;
-use compose_spec::Project;
+use model::{ContainerSpec, MountSource, Stack};
 
 use crate::containers;
-use crate::error::Result;
 use crate::hooks::Hooks;
-use crate::session::Session;
 
-/// Returns the services whose image name now resolves to a different image than the one that their containers use.
-/// Skips services whose image no longer exists locally.
-pub async fn services<H: Hooks>(
-    session: &Session,
+/// Returns the IDs of the stack's containers whose image, or an image that they mount, is no longer the image of that
+/// name. Ignores images that no longer exist locally.
+pub async fn find<H: Hooks>(
     hooks: &mut H,
-    project: &Project,
+    stack: &Stack,
+    containers: &[Container],
 ) -> Result<BTreeSet<String>, H::Error> {
-    let containers = containers::list(session, &project.name, &[], true).await?;
-    let deployed: BTreeSet<&str> = containers.iter().map(containers::service).collect();
-    let mut images: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for service in project.services().filter(|service| deployed.contains(service.name)) {
-        images.entry(project.image_name(service)).or_default().push(service.name);
-    }
-    let mut current_ids = BTreeMap::new();
-    for (image, services) in images {
-        if let Some(id) = hooks.image_id(&image).await? {
-            current_ids.extend(services.into_iter().map(|service| (service, id.clone())));
+    let mut current: BTreeMap<String, Option<String>> = BTreeMap::new();
+    let mut stale = BTreeSet::new();
+    let is_selected =
+        |container: &&Container| stack.services.iter().any(|spec| spec.key() == containers::service(container));
+    for container in containers.iter().filter(is_selected) {
+        for (name, id) in images_in_use(container) {
+            if !current.contains_key(&name) {
+                current.insert(name.clone(), hooks.image_id(&name).await?);
+            }
+            if current.get(&name).and_then(Option::as_ref).is_some_and(|current| *current != id) {
+                stale.insert(container.id.clone());
+            }
         }
     }
-    Ok(with_stale_image(&containers, &current_ids))
+    Ok(stale)
 }
 
-/// Returns the services that have a container whose image differs from `current_ids`, the image ID of each service.
-/// Ignores `pre_start` hooks, which may use other images, and one-off containers, which are never recreated.
-fn with_stale_image(containers: &[Container], current_ids: &BTreeMap<&str, String>) -> BTreeSet<String> {
-    let replicas =
-        containers.iter().filter(|container| !containers::is_step(container) && !containers::is_one_off(container));
-    let stale = replicas.filter(|container| {
-        // A container that has no image yet will use the current one.
-        let has_image = !container.image_id.is_empty();
-        has_image && current_ids.get(containers::service(container)).is_some_and(|id| container.image_id != *id)
+/// Returns the name and ID of each image that a replica uses. Returns nothing for `pre_start` hooks, which run again
+/// only with their service, and for one-off containers, which are never recreated.
+fn images_in_use(container: &Container) -> Vec<(String, String)> {
+    let is_replica = !containers::is_step(container) && !containers::is_one_off(container);
+    let spec = container.spec.clone().filter(|_| is_replica).and_then(|spec| ContainerSpec::try_from(spec).ok());
+    // A container that has no image yet will use the current one.
+    let Some(spec) = spec.filter(|_| !container.image_id.is_empty()) else { return Vec::new() };
+    let mounted = spec.mounts.into_iter().filter_map(|mount| match mount.source {
+        MountSource::Image { image, id, .. } => Some((image, id?)),
+        _ => None,
     });
-    stale.map(|container| containers::service(container).to_owned()).collect()
+    std::iter::once((spec.image, container.image_id.clone())).chain(mounted).collect()
 }
 
 #[cfg(test)]
@@ -52,20 +53,14 @@ mod tests {
 
     #[test]
     fn stale_image_check_ignores_pre_start_hooks_and_one_off_containers() {
-        let container = |service: &str, image: &str, more: Option<(&str, &str)>| {
-            let labels = [("com.docker.compose.service", service)].into_iter().chain(more);
-            let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-            Container { image_id: image.into(), labels, ..Container::default() }
+        let used = |image_id: &str, label: Option<(&str, &str)>| {
+            let labels = label.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+            let spec = Some(ContainerSpec { image: "app".into(), ..ContainerSpec::default() }.into());
+            images_in_use(&Container { image_id: image_id.into(), labels, spec, ..Container::default() })
         };
-        let containers = [
-            container("pulled", "old", None),
-            container("same", "new", None),
-            container("same", "old", Some((containers::ONE_OFF_LABEL, "True"))),
-            container("same", "old", Some(("com.docker.compose.hook", "pre_start"))),
-            container("unmade", "", None),
-            container("gone", "old", None),
-        ];
-        let current_ids = ["pulled", "same", "unmade"].into_iter().map(|service| (service, "new".to_owned())).collect();
-        assert_eq!(with_stale_image(&containers, &current_ids), BTreeSet::from(["pulled".to_owned()]));
+        assert_eq!(used("old", None), [("app".to_owned(), "old".to_owned())]);
+        assert_eq!(used("old", Some((model::compose_label::ONE_OFF, "True"))), []);
+        assert_eq!(used("old", Some(("com.docker.compose.hook", "pre_start"))), []);
+        assert_eq!(used("", None), []);
     }
 }

@@ -7,10 +7,12 @@ use api::client::PolicyChannel;
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::control::control_client::ControlClient;
 use api::control::{StackState, WatchStackRequest};
+use api::node::Container;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use model::{DependencyCondition, Service, SlotKey, Task, TaskId};
 use tonic::{Status, Streaming};
 
+use crate::containers;
 use crate::error::{Error, Result};
 use crate::session::Session;
 
@@ -47,7 +49,52 @@ impl TryFrom<StackState> for ProjectState {
     }
 }
 
+/// How long to wait for the managers to learn what a node has already reported to the client.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
 impl ProjectState {
+    /// Returns the project's containers on this node, and a snapshot that includes their latest starts and exits. The
+    /// managers learn of those with a delay, so a command that directly follows `kill` would otherwise miss the exit.
+    pub async fn with_containers(session: &Session, project: &str) -> Result<(Self, Vec<Container>)> {
+        let (mut watch, containers) =
+            tokio::try_join!(StateWatch::open(session, project), containers::list(session, project, &[], true))?;
+        let mut view = watch.next().await?;
+        let deadline = tokio::time::Instant::now() + REPORT_TIMEOUT;
+        while view.lags_behind(&containers) {
+            let Ok(next) = tokio::time::timeout_at(deadline, watch.next()).await else { break };
+            view = next?;
+        }
+        Ok((view, containers))
+    }
+
+    /// Like [`with_containers`](Self::with_containers), but returns only the snapshot.
+    pub async fn current(session: &Session, project: &str) -> Result<Self> {
+        Ok(Self::with_containers(session, project).await?.0)
+    }
+
+    fn lags_behind(&self, containers: &[Container]) -> bool {
+        let live = self.tasks.iter().filter(|task| task.is_live());
+        let known: BTreeMap<String, &Task> = live.map(|task| (task.id.to_string(), task)).collect();
+        let lags = |container: &Container| {
+            let (task, actual) = (known.get(&container.task.as_ref()?.task)?, container.status.as_ref()?);
+            let reported = task.status.container.as_ref().map_or(0, |it| it.started_at.max(it.finished_at).0);
+            Some(reported < actual.started_at.max(actual.finished_at))
+        };
+        containers.iter().any(|container| lags(container) == Some(true))
+    }
+
+    /// Returns all tasks of the services with these keys.
+    pub(crate) fn tasks_of_keys<'a>(&'a self, keys: &'a [String]) -> impl Iterator<Item = &'a Task> {
+        keys.iter().filter_map(|key| self.service(key)).flat_map(|service| self.tasks_of(service))
+    }
+
+    /// Returns the current tasks of a service, except those that are about to be replaced or removed.
+    pub(crate) fn replicas(&self, service: &Service) -> Vec<&Task> {
+        let mut tasks = self.current_tasks(service);
+        tasks.retain(|task| task.is_live() && task.spec_version == service.spec_version && service.has_slot(task.slot));
+        tasks
+    }
+
     /// Returns the service with the given key.
     pub fn service(&self, key: &str) -> Option<&Service> {
         self.services.iter().find(|service| service.spec.key() == key)

@@ -150,6 +150,11 @@ impl LogMux {
         self.sources.get(container).is_some_and(|(index, _)| self.active.contains(index))
     }
 
+    /// Returns whether `container` has begun a run after `time`.
+    pub fn has_run_after(&self, container: &str, time: Timestamp) -> bool {
+        self.sources.get(container).is_some_and(|(_, run)| *run > time)
+    }
+
     /// Returns whether the logs are complete: no container has a read failure that it has not recovered from.
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()

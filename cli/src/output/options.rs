@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, ValueEnum};
 
@@ -154,7 +155,17 @@ pub fn is_coloured(to_terminal: bool) -> bool {
 
 /// Returns the style of the progress output on standard error.
 pub fn style() -> Style {
-    resolve_style(current(), terminal::stderr_is_terminal())
+    match IS_SILENCED.load(Ordering::Relaxed) {
+        true => Style::Quiet,
+        false => resolve_style(current(), terminal::stderr_is_terminal()),
+    }
+}
+
+static IS_SILENCED: AtomicBool = AtomicBool::new(false);
+
+/// Suppresses all further progress output, regardless of `--progress`.
+pub fn silence_progress() {
+    IS_SILENCED.store(true, Ordering::Relaxed);
 }
 
 fn resolve_style(options: OutputOptions, to_terminal: bool) -> Style {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use compose::{StepDisplay, StepStatus};
 use model::{ContainerPhase, Health, Task, TaskId, TaskState};
 
 use super::options::{self, Style};
@@ -46,7 +47,7 @@ impl Progress {
     /// Updates the display with the current state of `tasks`. `waiting` holds the reason why each waiting task has not
     /// started.
     pub fn update(&mut self, tasks: &[Task], waiting: &BTreeMap<TaskId, String>) {
-        let tenths = u64::try_from(self.started.elapsed().as_millis() / 100).unwrap_or(u64::MAX);
+        let tenths = self.tenths();
         let mut changed = Vec::new();
         for task in tasks {
             let (message, settled, failed) = task_status(task, waiting);
@@ -62,6 +63,10 @@ impl Progress {
             Style::Tty => self.draw(),
             _ => changed.iter().for_each(|(name, line)| print_line(self.style, "Container", name, line)),
         }
+    }
+
+    fn tenths(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis() / 100).unwrap_or(u64::MAX)
     }
 
     /// Marks the containers whose task no longer exists as removed.
@@ -98,9 +103,20 @@ impl Progress {
         self.drawn = self.shown.len() + self.notes.values().map(lines).sum::<usize>();
         text.eprint();
     }
+}
 
-    /// Stops redrawing, so that other output can follow. The lines already drawn stay on the screen.
-    pub fn stop_redrawing(&mut self) {
+impl StepDisplay for Progress {
+    fn step(&mut self, container: &str, text: &str, status: StepStatus) {
+        let (settled, failed) = (status != StepStatus::Working, status == StepStatus::Failed);
+        let line = Line { message: text.into(), settled, failed, tenths: self.tenths() };
+        if self.style != Style::Tty {
+            return print_line(self.style, "Container", container, &line);
+        }
+        self.shown.insert(container.to_owned(), line);
+        self.draw();
+    }
+
+    fn stop_redrawing(&mut self) {
         if self.style == Style::Tty {
             self.style = Style::Quiet;
         }
@@ -136,7 +152,7 @@ fn print_line(style: Style, kind: &str, name: &str, line: &Line) {
             };
             serde_json::json!({ "id": format!("{kind} {name}"), "status": status, "text": message }).to_string()
         }
-        Style::Tty | Style::Plain => format!(" {kind} {name}  {message}"),
+        Style::Tty | Style::Plain => format!(" {kind} {} {message}", printable(name)),
     };
     eprintln!("{text}");
 }

@@ -1,16 +1,14 @@
 //! Prints the progress and warnings of the `compose` crate's workflows.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::client::Connection;
 use api::client::retry::ConnectionEvent;
-use compose::{DryRunStep, Plan, Reporter, Session, TaskProgress};
-use model::{Task, TaskId};
+use compose::{DryRunStep, Reporter, Session, StepDisplay};
 
 use super::progress::{self, Progress};
 use super::table::printable;
-use super::{dry_run, options, plan_summary};
+use super::{dry_run, options};
 
 /// Returns a session on this connection that reports to standard error.
 pub fn session(connection: &Connection) -> Session {
@@ -28,13 +26,6 @@ impl Reporter for StderrReporter {
         progress::done(kind, name, status);
     }
 
-    fn submitted(&self, plan: &Plan) {
-        for service in &plan.reply.services {
-            let changes = plan_summary::changes(plan, service);
-            progress::done("Service", &service.name, changes.trim_start_matches([':', ' ']));
-        }
-    }
-
     fn dry_run_step(&self, step: &DryRunStep) {
         dry_run::print([step.clone()]);
     }
@@ -46,17 +37,11 @@ impl Reporter for StderrReporter {
         }
     }
 
-    fn task_progress(&self) -> Box<dyn TaskProgress> {
+    fn display(&self) -> Box<dyn StepDisplay> {
         Box::new(Progress::new())
     }
 
     fn sanitize(&self, line: &str) -> String {
         printable(line)
-    }
-}
-
-impl TaskProgress for Progress {
-    fn update(&mut self, tasks: &[Task], waiting: &BTreeMap<TaskId, String>) {
-        Progress::update(self, tasks, waiting);
     }
 }

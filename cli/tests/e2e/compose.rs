@@ -141,7 +141,10 @@ services:
     assert!(String::from_utf8_lossy(&output.stderr).contains("helper-1  | aside\n"), "{output:?}");
     assert_eq!(text.matches("| one\n").count(), 2, "each run's output is printed once:\n{text}");
     let output = node.orca(&["up", "-f", file.to_str().unwrap(), "job"]);
-    assert!(output.status.success() && output.stdout.starts_with(b"job-1  | working\n"), "{output:?}");
+    assert!(
+        output.status.success() && output.stdout.starts_with(b"Attaching to job-1\njob-1  | working\n"),
+        "{output:?}"
+    );
     assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "jobs-helper-1\n", "dependencies keep running");
     let logs = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap(), "logs"], args].concat());
     assert!(!logs(&[]).contains("hidden") && logs(&["quiet"]).contains("hidden"));
@@ -207,14 +210,14 @@ services:
         let mut child = up.stdout(file(&stdout_file)).stderr(file(&stderr_file)).spawn().unwrap();
         let text = || std::fs::read_to_string(&stderr_file).unwrap();
         let is_shown = || std::fs::read_to_string(&stdout_file).unwrap().contains(output);
-        node.wait_for("up is waiting for db to become healthy", || text().contains("db-1  Started") && is_shown());
+        node.wait_for("up is waiting for db to become healthy", || text().contains("db-1 Started") && is_shown());
         rustix::process::kill_process(rustix::process::Pid::from_child(&child), rustix::process::Signal::INT).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(130), "{}", text());
         text()
     };
     let running = || node.ok(&["ps", "--format", "{{.Names}}"]);
     let text = interrupted(&["up"], "db-1   | begins\n");
-    assert!(text.contains("Gracefully stopping") && running().is_empty(), "{text}{}", running());
+    assert!(text.contains("Gracefully Stopping") && running().is_empty(), "{text}{}", running());
     let text = interrupted(&["up", "-d"], "");
     assert!(
         text.contains("continuing in background") && text.contains("`orca up -d` to start any containers"),
@@ -237,7 +240,7 @@ services:
 "#,
     );
     let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
-    assert!(error.contains("first exited with code 1\nbroken-first-1 | no such table"), "{error}");
+    assert!(error.contains("didn't complete successfully: exit 1\nbroken-first-1 | no such table"), "{error}");
     node.ok(&["down", "-f", file.to_str().unwrap()]);
     node.file(
         "compose.yml",
@@ -249,7 +252,7 @@ services:
 "#,
     );
     let error = node.fails(1, &["up", "-d"]);
-    assert!(error.contains("first is unhealthy\nbroken-first-1 | no answer"), "{error}");
+    assert!(error.contains("broken-first-1 is unhealthy\nbroken-first-1 | no answer"), "{error}");
     node.ok(&["down"]);
 }
 

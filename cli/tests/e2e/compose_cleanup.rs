@@ -14,20 +14,20 @@ fn images(node: &Node) -> String {
 }
 
 #[test]
-fn kill_with_remove_orphans_flag_removes_orphans() {
+fn kill_with_remove_orphans_flag_also_kills_orphans() {
     let node = Node::start().with_busybox();
     node.file("compose.yml", FILE);
     node.ok(&["up", "-d"]);
     node.file("compose.yml", &FILE.replace("  web:", "  front:"));
     let stderr = String::from_utf8(node.orca(&["compose", "--dry-run", "kill", "--remove-orphans"]).stderr).unwrap();
     assert!(
-        stderr.contains("Container shop-web-1  Removed") && stderr.contains("Container shop-db-1  Killed"),
+        stderr.contains("Container shop-web-1 Killed") && stderr.contains("Container shop-db-1 Killed"),
         "{stderr}"
     );
     node.ok(&["compose", "kill", "--remove-orphans", "-s", "KILL"]);
-    node.wait_for("db has exited", || node.ok(&["ps", "-q"]).is_empty());
-    assert_eq!(node.ok(&["ps", "-a", "--format", "{{.Names}}"]), "shop-db-1\n");
-    node.ok(&["compose", "down"]);
+    node.wait_for("both containers have exited", || node.ok(&["ps", "-q"]).is_empty());
+    assert_eq!(node.ok(&["ps", "-aq"]).lines().count(), 2);
+    node.ok(&["compose", "down", "--remove-orphans"]);
 }
 
 #[test]
@@ -53,7 +53,7 @@ services:
     node.ok(&["compose", "start", "--wait", "slow"]);
     assert_eq!(health("shop-slow-1"), "healthy\n");
     let error = node.fails(1, &["compose", "start", "--wait", "--wait-timeout", "1", "never"]);
-    assert!(error.contains("was not ready within 1 s"), "{error}");
+    assert!(error.contains("application not healthy after 1s"), "{error}");
     assert_eq!(health("shop-never-1"), "starting\n");
     node.ok(&["compose", "start", "never"]);
     node.ok(&["compose", "down", "-t", "0"]);
@@ -73,7 +73,7 @@ fn all_resources_flag_creates_unused_resources() {
     node.file("compose.yml", &format!("{FILE}networks: {{lonely: {{}}}}\n"));
     let error = node.fails(1, &["compose", "--all-resources", "up", "-d"]);
     assert!(error.contains("network shop_lonely"), "{error}");
-    node.ok(&["compose", "down", "-v"]);
+    node.ok(&["compose", "-p", "shop", "down", "-v"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "");
 }
 
@@ -94,7 +94,7 @@ services:
     node.file("compose.yml", file);
     node.ok(&["up", "-d"]);
     let stderr = String::from_utf8(node.orca(&["compose", "--dry-run", "down", "--rmi", "local"]).stderr).unwrap();
-    assert!(stderr.contains("Image shop-made  Removed") && !stderr.contains("Image named"), "{stderr}");
+    assert!(stderr.contains("Image shop-made Removed") && !stderr.contains("Image named"), "{stderr}");
     node.ok(&["compose", "down", "-t", "0", "--rmi", "local"]);
     let left = images(&node);
     assert!(!left.contains("shop-made") && left.contains("named") && left.contains("busybox"), "{left}");
@@ -102,7 +102,7 @@ services:
     node.ok(&["run", "-d", "--init", "--name", "user", "busy", "sleep", "1000"]);
     let ended = node.orca(&["compose", "down", "-t", "0", "--rmi", "all"]);
     let stderr = String::from_utf8(ended.stderr).unwrap();
-    assert!(ended.status.success() && stderr.contains("image busy was not removed"), "{stderr}");
+    assert!(ended.status.success() && stderr.contains("Image busy Resource is still in use"), "{stderr}");
     let left = images(&node);
     assert!(!left.contains("shop-made") && !left.contains("named") && left.contains("busy\n"), "{left}");
     node.fails(1, &["compose", "down", "--rmi", "some"]);
@@ -150,8 +150,9 @@ services:
     let mut by_variable = node.orca_command(&["compose", "config", "--images"]);
     let output = by_variable.env("COMPOSE_COMPATIBILITY", "1").output().unwrap();
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "busybox\nshop_made\n");
-    let name = node.ok(&["compose", "--compatibility", "run", "-d", "web", "true"]);
-    assert!(name.starts_with("shop_web_run_"), "{name}");
+    let id = node.ok(&["compose", "--compatibility", "run", "-d", "web", "true"]);
+    let name = node.ok(&["inspect", "-f", "{{.Name}}", id.trim()]);
+    assert!(name.starts_with("/shop_web_run_"), "{name}");
     node.ok(&["compose", "down", "-t", "0", "--remove-orphans"]);
     assert_eq!(node.ok(&["ps", "-aq"]), "");
 }
@@ -179,7 +180,7 @@ volumes: {{data: {{{options}}}}}
     assert!(stderr.contains("volume shop_data does not match the Compose file"), "{stderr}");
     node.ok(&["exec", "shop-web-1", "test", "-e", "/data/old"]);
     let stderr = String::from_utf8(node.orca(&["compose", "--dry-run", "up", "-d", "--yes"]).stderr).unwrap();
-    assert!(stderr.contains("Volume shop_data  Recreated"), "{stderr}");
+    assert!(stderr.contains("Volume shop_data Recreated"), "{stderr}");
     node.ok(&["up", "-d", "-y"]);
     node.fails(1, &["exec", "shop-web-1", "test", "-e", "/data/old"]);
     assert!(node.ok(&["exec", "shop-web-1", "grep", " /data ", "/proc/mounts"]).starts_with("tmpfs "));
@@ -213,7 +214,7 @@ fn up_recreates_service_when_tag_points_to_new_image() {
 }
 
 #[test]
-fn same_project_name_from_another_directory_is_rejected() {
+fn same_project_name_from_another_directory_causes_a_warning() {
     let node = Node::start().with_busybox();
     let file = FILE.replace("name: shop\n", "");
     let [one, two] = ["one", "two"].map(|parent| node.file(&format!("{parent}/app/compose.yml"), &file));
@@ -221,8 +222,8 @@ fn same_project_name_from_another_directory_is_rejected() {
     node.ok(&["up", "-d", "-f", one]);
     let running = || node.ok(&["ps", "-q", "--no-trunc"]);
     let before = running();
-    for args in [&["up", "-d", "-f", two][..], &["compose", "--dry-run", "-f", two, "up"], &["down", "-f", two]] {
-        let error = node.fails(1, args);
+    for args in [&["up", "-d", "-f", two][..], &["compose", "--dry-run", "-f", two, "down"]] {
+        let error = String::from_utf8(node.orca(args).stderr).unwrap();
         assert!(
             error.contains("is already running from") && error.contains("/one/app") && error.contains("-p NAME"),
             "{error}"

@@ -31,7 +31,7 @@ fn container_commands_work_on_services() {
     compose(&["up", "-d"]);
     compose(&["pause", "db"]);
     assert!(compose(&["ps", "db"]).contains("(Paused)"));
-    compose(&["unpause"]);
+    compose(&["unpause", "db"]);
     assert!(!compose(&["ps", "db"]).contains("(Paused)"));
     assert!(compose(&["top"]).starts_with("SERVICE") && compose(&["top", "web"]).contains("sleep 1000"));
     assert_eq!(compose(&["stats", "--no-stream", "--format", "json"]).lines().count(), 2);
@@ -45,10 +45,8 @@ fn container_commands_work_on_services() {
     assert!(compose(&["ps"]).contains("shop-db-2"));
     compose(&["kill", "db"]);
     assert!(!compose(&["ps"]).contains("shop-db"));
-    node.wait_for("the managers see the kill and start db again", || {
-        compose(&["start", "db"]);
-        compose(&["ps"]).contains("shop-db-2")
-    });
+    compose(&["start", "db"]);
+    assert!(compose(&["ps"]).contains("shop-db-2"));
     assert_eq!(compose(&["rm", "-sf", "db"]), "Going to remove shop-db-1, shop-db-2\n");
     assert!(!node.ok(&["ps", "-a"]).contains("shop-db"));
     assert!(node.ok(&["ps"]).contains("shop-web-1"));
@@ -79,8 +77,8 @@ fn run_creates_one_off_container() {
     assert_eq!(compose(&["run", "--rm", "-T", "-e", "EXTRA=1", "web", "sh", "-c", script]), "front 1\nknows\n0\n");
     let rows = node.ok(&["ps", "-a"]);
     assert!(rows.contains("shop-db-1") && !rows.contains("shop-web"), "{rows}");
-    let name = compose(&["run", "-d", "--name", "mine", "--service-ports", "web"]);
-    assert_eq!(name, "mine\n");
+    let id = compose(&["run", "-d", "--name", "mine", "--service-ports", "web"]);
+    assert_eq!(id, node.ok(&["inspect", "-f", "{{.Id}}", "mine"]));
     assert_eq!(node.ok(&["port", "mine", "80"]), "0.0.0.0:8080\n[::]:8080\n");
     assert_eq!(node.ok(&["exec", "mine", "cat", "/data/x"]), "x\n");
     node.ok(&["rm", "-f", "mine"]);

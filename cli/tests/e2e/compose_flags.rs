@@ -84,9 +84,8 @@ services:
     // Naming a service that has no containers is not an error. Naming a service that is not in the file is an error.
     assert_eq!((compose(&["ps", "-q", "db"]), compose(&["stop", "db"])), (String::new(), String::new()));
     compose(&["down", "db"]);
-    assert!(node.fails(1, &["compose", "ps", "-q", "dp"]).contains("No such service: dp"));
-    assert!(node.fails(1, &["compose", "start", "db"]).contains("no container to start"));
-    assert!(node.fails(1, &["compose", "-p", "other", "start"]).contains("no container to start"));
+    assert!(node.fails(1, &["compose", "ps", "-q", "dp"]).contains("no such service: dp"));
+    assert!(node.fails(1, &["compose", "-p", "other", "start"]).contains("no container found for project"));
     node.file("jobs.yml", "services: {job: {image: busybox, profiles: [jobs]}}");
     assert!(node.fails(1, &["up", "-d", "-f", "jobs.yml"]).contains("no service selected"));
     // `exec` and `run` take variables from `.env`, and `--entrypoint` accepts several words.
@@ -101,7 +100,7 @@ services:
     // `-t 0` overrides the ten-minute grace period of the container being replaced.
     node.file("compose.yml", &file.replace("0.05", "0.06"));
     compose(&["up", "-d", "-t", "0", "web"]);
-    assert!(compose(&["top", "web"]).starts_with("SERVICE   #"));
+    assert!(compose(&["top", "web"]).starts_with("SERVICE  #"));
     let images: serde_json::Value = serde_json::from_str(&compose(&["images", "--format", "json"])).unwrap();
     assert_eq!(images[0]["Repository"], "busybox");
     compose(&["down", "-t", "0", "--remove-orphans"]);
@@ -114,7 +113,7 @@ fn output_flags_and_orphans_are_handled_like_compose() {
     let compose = |args: &[&str]| node.ok(&[&["compose"], args].concat());
     let stderr = |args: &[&str]| stdout_and_stderr(&node.orca(&[&["compose"], args].concat())).1;
     // Progress is plain text, JSON or suppressed. Conflicting flags and unknown values are rejected.
-    assert!(stderr(&["--progress", "plain", "up", "-d"]).contains(" Container shop-web-1  Started\n"));
+    assert!(stderr(&["--progress", "plain", "up", "-d"]).contains(" Container shop-web-1 Started\n"));
     assert_eq!(stderr(&["--progress", "quiet", "restart", "-t", "0"]), "");
     let lines = stderr(&["--progress=json", "up", "-d", "--force-recreate"]);
     let objects: Vec<serde_json::Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();

@@ -148,13 +148,14 @@ fn anonymous_volumes_are_renewed_and_removed_on_request() {
     node.ok(&["volume", "prune", "-f"]);
     assert_eq!(volume_count(&node), 2);
     node.fails(1, &["up", "-d", "-V", "--no-recreate"]);
-    // A replica that is scaled up again gets its previous volumes back.
+    // A replica that is scaled up again gets new volumes.
     node.ok(&["up", "-d", "--scale", "db=2"]);
     assert_eq!(volume_count(&node), 4);
     node.ok(&["exec", "shop-db-2", "sh", "-c", "echo mine > /data/x"]);
     node.ok(&["up", "-d", "--scale", "db=1"]);
+    node.ok(&["volume", "prune", "-f"]);
     node.ok(&["up", "-d", "--scale", "db=2"]);
-    assert_eq!(node.ok(&["exec", "shop-db-2", "cat", "/data/x"]), "mine\n");
+    assert_eq!(node.ok(&["exec", "shop-db-2", "ls", "/data"]), "");
     assert_eq!((read(&node).as_str(), volume_count(&node)), ("second\nsecond\n", 4));
     // A one-off container's volumes are removed with `--rm` and kept without it.
     assert_eq!(node.ok(&["compose", "run", "--rm", "-T", "db", "echo", "once"]), "once\n");

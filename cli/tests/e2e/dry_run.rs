@@ -69,55 +69,55 @@ fn dry_run_changes_nothing_for_any_command() {
     let initial = stable_snapshot(&node);
     let up = dry_run(&["up", "-d"]);
     let expected = [
-        "Volume dry_data  Created",
-        "Network dry_default  Created",
-        "Container dry-db-1  Created",
-        "Container dry-db-1  Started",
-        "Container dry-db-1  Healthy",
-        "Container dry-web-1  Started",
+        "Volume dry_data Created",
+        "Network dry_default Created",
+        "Container dry-db-1 Created",
+        "Container dry-db-1 Started",
+        "Container dry-db-1 Healthy",
+        "Container dry-web-1 Started",
     ];
     let mut rest = up.iter();
     assert!(expected.iter().all(|step| rest.any(|found| found == step)), "{up:?}");
     assert!(dry_run(&["create"]).iter().all(|step| step.ends_with("Created")));
-    assert_eq!(dry_run(&["run", "--rm", "--name", "once", "web", "true"]).last().unwrap(), "Container once  Started");
+    assert_eq!(dry_run(&["run", "--rm", "--name", "once", "web", "true"]).last().unwrap(), "Container once Started");
     assert_eq!(dry_run(&["scale", "web=2"]).iter().filter(|step| step.starts_with("Container dry-web-")).count(), 4);
     assert_eq!(dry_run(&["up", "-d", "web", "--no-deps"]).len(), 3);
     node.file("other.yml", "name: dry\nservices: {far: {image: 'registry.invalid/far:1'}}");
     let pulled = node.orca(&["up", "-d", "-f", "other.yml", "--dry-run"]);
     let pulled = String::from_utf8_lossy(&pulled.stderr).into_owned();
-    assert!(pulled.contains("DRY-RUN MODE -  Image registry.invalid/far:1  Pulled"), "{pulled}");
-    assert!(pulled.contains("DRY-RUN MODE -  Container dry-far-1  Started"), "{pulled}");
+    assert!(pulled.contains("DRY-RUN MODE -  Image registry.invalid/far:1 Pulled"), "{pulled}");
+    assert!(pulled.contains("DRY-RUN MODE -  Container dry-far-1 Started"), "{pulled}");
     assert_eq!(snapshot(&node), initial);
 
     node.ok(&["up", "-d", "--wait", "-f", file]);
     let running = stable_snapshot(&node);
-    assert_eq!(dry_run(&["up", "-d"]), ["Container dry-db-1  Running", "Container dry-web-1  Running"]);
+    assert_eq!(dry_run(&["up", "-d"]), ["Container dry-db-1 Running", "Container dry-web-1 Running"]);
     let forced = dry_run(&["up", "-d", "--force-recreate", "--no-deps", "web"]);
     assert_eq!(
         forced,
         [
-            "Container dry-db-1  Running",
-            "Container dry-web-1  Stopped",
-            "Container dry-web-1  Removed",
-            "Container dry-web-1  Created",
-            "Container dry-web-1  Started"
+            "Container dry-db-1 Running",
+            "Container dry-web-1 Stopped",
+            "Container dry-web-1 Removed",
+            "Container dry-web-1 Created",
+            "Container dry-web-1 Started"
         ]
     );
-    assert_eq!(dry_run(&["stop"]), ["Container dry-web-1  Stopped", "Container dry-db-1  Stopped"]);
-    assert_eq!(dry_run(&["restart", "db"]), ["Container dry-db-1  Restarted"]);
+    assert_eq!(dry_run(&["stop"]), ["Container dry-web-1 Stopped", "Container dry-db-1 Stopped"]);
+    assert_eq!(dry_run(&["restart", "db"]), ["Container dry-db-1 Restarted"]);
     assert_eq!(dry_run(&["start"]), [""; 0]);
-    assert_eq!(dry_run(&["pause", "db"]), ["Container dry-db-1  Paused"]);
-    assert_eq!(dry_run(&["kill", "web"]), ["Container dry-web-1  Killed"]);
-    assert_eq!(dry_run(&["exec", "web", "rm", "-rf", "/"]), ["Command \"rm -rf /\" in dry-web-1  Executed"]);
+    assert_eq!(dry_run(&["pause", "db"]), ["Container dry-db-1 Paused"]);
+    assert_eq!(dry_run(&["kill", "web"]), ["Container dry-web-1 Killed"]);
+    assert_eq!(dry_run(&["exec", "web", "rm", "-rf", "/"]), ["Command \"rm -rf /\" in dry-web-1 Executed"]);
     assert_eq!(dry_run(&["cp", file, "web:/x"]).len(), 1);
-    assert_eq!(dry_run(&["commit", "web", "mine"]), ["Container dry-web-1  Committed"]);
+    assert_eq!(dry_run(&["commit", "web", "mine"]), ["Container dry-web-1 Committed"]);
     assert_eq!(dry_run(&["pull", "--policy", "missing"]), [""; 0]);
-    assert_eq!(dry_run(&["publish", "-y", "127.0.0.1:1/app"]), ["Application 127.0.0.1:1/app  Published"]);
-    assert_eq!(dry_run(&["rm", "-sf", "web"]), ["Container dry-web-1  Stopped", "Container dry-web-1  Removed"]);
+    assert_eq!(dry_run(&["publish", "-y", "127.0.0.1:1/app"]), ["Application 127.0.0.1:1/app Published"]);
+    assert_eq!(dry_run(&["rm", "-sf", "web"]), ["Container dry-web-1 Stopped", "Container dry-web-1 Removed"]);
     let down = dry_run(&["down", "-v"]);
-    assert_eq!(down[..2], ["Container dry-web-1  Stopped", "Container dry-web-1  Removed"], "dependents first");
-    assert_eq!(down.last().unwrap(), "Volume dry_data  Removed");
-    assert!(down.contains(&"Network dry_default  Removed".to_owned()));
+    assert_eq!(down[..2], ["Container dry-web-1 Stopped", "Container dry-web-1 Removed"], "dependents first");
+    assert_eq!(down.last().unwrap(), "Volume dry_data Removed");
+    assert!(down.contains(&"Network dry_default Removed".to_owned()));
     let refused = node.fails(1, &["compose", "-f", file, "--dry-run", "attach", "--no-stdin", "web"]);
     assert!(refused.contains("does not support --dry-run"), "a command without dry-run support is rejected: {refused}");
     assert_eq!(stable_snapshot(&node), running);

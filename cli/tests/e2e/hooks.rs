@@ -53,7 +53,7 @@ fn post_start_and_pre_stop_hooks_run_in_order() {
 }
 
 #[test]
-fn failing_post_start_hook_stops_container_and_fails_up() {
+fn failing_post_start_hook_fails_up_and_blocks_dependents() {
     let node = Node::start().with_busybox();
     let text = r#"
 name: failing
@@ -71,7 +71,7 @@ services:
     let error = node.fails(1, &["up", "-d", "-f", file]);
     assert!(error.contains("failing-app-1: post_start hook 1"), "{error}");
     assert!(error.contains("exited with status 3: the table is locked"), "{error}");
-    assert!(node.ok(&["ps", "-q"]).is_empty(), "up fails only after the container has exited");
+    assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "failing-app-1\n", "the container keeps running");
     node.file("compose.yml", &text.replace("exit 3", "exit 0"));
     node.ok(&["up", "-d", "-f", file]);
     assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "up succeeds once the hook is fixed");
@@ -225,7 +225,7 @@ services:
     let file = node.file("compose.yml", text);
     let file = file.to_str().unwrap();
     let error = node.fails(1, &["up", "-d", "-f", file]);
-    assert!(error.contains("app-pre_start-0 exited with code 3"), "{error}");
+    assert!(error.contains("\"app-pre_start-0\" didn't complete successfully: exit 3"), "{error}");
     assert!(node.ok(&["ps", "-q"]).is_empty(), "neither the service nor its dependents have started");
     assert!(
         node.ok(&["compose", "-f", file, "logs", "app"]).contains("the table is locked"),

@@ -55,7 +55,7 @@ fn provider_plugin_is_invoked_and_sets_variables_for_dependents() {
         assert_eq!(code, Some(0), "{args:?}: {error}\n{}", node.daemon_log());
         error
     };
-    assert!(ok(&["--dry-run", "up", "-d"]).contains("DRY-RUN MODE -  Service db  Provided"));
+    assert!(ok(&["--dry-run", "up", "-d"]).contains("DRY-RUN MODE -  Service db Provided"));
     assert_eq!(calls(), "", "a dry run does not invoke the provider");
     assert!(ok(&["up", "-d"]).contains(" db  makes it"));
     assert_eq!(calls(), "compose --project-name=cloudy up --size=small db REGION=north\n");

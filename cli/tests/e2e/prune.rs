@@ -136,8 +136,6 @@ services:
         assert_eq!(names().len(), 3);
     };
     up();
-    let error = node.fails(1, &["rm", "-f", "shop-web-1"]);
-    assert!(error.contains("the service would recreate it"), "{error}");
     assert!(node.fails(1, &["rm", "shop-db-1"]).contains("is running"));
     let all = node.ok(&["ps", "-aq"]);
     let removed = node.ok(&["rm", "-f"].into_iter().chain(all.lines()).collect::<Vec<_>>());

@@ -137,11 +137,7 @@ fn compose_plan_predicts_changes_made_by_up() {
         "{}",
         combined_output(&up)
     );
-    assert!(
-        combined_output(&up).contains(" Service shop-web  (command): replace 1 task on "),
-        "{}",
-        combined_output(&up)
-    );
+    assert!(combined_output(&up).contains(" Container shop-web-1 Recreated"), "{}", combined_output(&up));
     node.file("compose.yml", "name: shop\nservices: {web: {image: 'app:9', command: 'true'}}\n");
     let refused = node.orca(&["plan", "-o", "plan"]);
     assert!(

@@ -1,4 +1,4 @@
-//! Computes a service's config hash exactly as Docker Compose does.
+//! Computes the config hashes of services, networks and volumes exactly as Docker Compose does.
 
 use ring::digest::{SHA256, digest};
 
@@ -15,6 +15,24 @@ pub fn service_hash(service: &Node, excluded: &[&str]) -> String {
     sha256_hex(go_json(&service_json(service, excluded)).as_bytes())
 }
 
+/// Returns the hex SHA-256 of a network's JSON.
+pub fn network_hash(network: &Node) -> String {
+    let mut network = network.clone();
+    if let Some(map) = network.as_map_mut() {
+        map.entry("ipam".to_owned()).or_insert_with(|| Node::new(Value::Map(Map::new()), Span::default()));
+    }
+    sha256_hex(go_json(&to_json("networks", network)).as_bytes())
+}
+
+/// Returns the hex SHA-256 of a volume's JSON, with the default driver filled in.
+pub fn volume_hash(volume: &Node) -> String {
+    let mut volume = volume.clone();
+    if let Some(map) = volume.as_map_mut() {
+        map.entry("driver".to_owned()).or_insert_with(|| Node::string("local".to_owned(), Span::default()));
+    }
+    sha256_hex(go_json(&to_json("volumes", volume)).as_bytes())
+}
+
 /// Converts the service to Docker Compose's JSON form, with the same key order.
 fn service_json(service: &Node, excluded: &[&str]) -> serde_json::Value {
     let mut node = service.clone();
@@ -26,12 +44,17 @@ fn service_json(service: &Node, excluded: &[&str]) -> serde_json::Value {
             deploy.shift_remove("replicas");
         }
     }
+    to_json("services", node)
+}
+
+/// Converts one entry of a top-level section to JSON.
+fn to_json(section: &str, node: Node) -> serde_json::Value {
     let span = Span::default();
-    let services = Node::new(Value::Map(Map::from_iter([("s".to_owned(), node)])), span);
-    let project = Node::new(Value::Map(Map::from_iter([("services".to_owned(), services)])), span);
+    let entries = Node::new(Value::Map(Map::from_iter([("s".to_owned(), node)])), span);
+    let project = Node::new(Value::Map(Map::from_iter([(section.to_owned(), entries)])), span);
     let mut value = json::to_ordered_value(&typed::without_extensions(&project, &typed::PROJECT), &typed::PROJECT);
     json::apply_docker_quirks(&mut value);
-    value["services"]["s"].take()
+    value[section]["s"].take()
 }
 
 /// Encodes JSON like Go's `encoding/json`, which escapes HTML special characters.

@@ -18,7 +18,9 @@ where
     let Some(text) = fields.text(key) else { return T::default() };
     let named = match text.strip_prefix("service:") {
         None => text,
-        Some(name) if project.service(name).is_some() => format!("container:{}", project.first_container_name(name)),
+        Some(name) if project.any_service(name).is_some() => {
+            format!("container:{}", project.first_container_name(name))
+        }
         Some(name) => {
             fields.invalid(key, format!("no such service: {name}"), errors);
             return T::default();

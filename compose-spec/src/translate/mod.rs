@@ -9,6 +9,7 @@ mod fields;
 mod file_objects;
 mod hooks;
 mod isolation;
+mod labels;
 mod mounts;
 mod networks;
 mod policies;
@@ -22,10 +23,9 @@ mod tests;
 use std::collections::BTreeMap;
 
 use model::{ServiceMode, ServiceSpec, Stack, StackMember, VolumeSpec};
-use ring::digest::{SHA256, digest};
 
 use crate::error::{Error, Errors};
-use crate::files::{Files, path_string};
+use crate::files::Files;
 use crate::node::Node;
 use crate::profiles;
 use crate::project::Project;
@@ -57,6 +57,8 @@ pub struct TranslateOptions {
     pub has_model_runner: bool,
     /// Whether the project is deployed as a stack, whose tasks get rolling updates according to `update_config`.
     pub is_stack: bool,
+    /// The absolute paths given with `--env-file`, which are recorded in a label.
+    pub env_files: Vec<String>,
 }
 
 /// Translates a project into a stack. The contents of secrets and configs are read through `files`.
@@ -97,7 +99,9 @@ pub fn unused_resources(project: &Project) -> Result<UnusedResources, Errors> {
     }
     for (key, node) in project.volumes.iter().filter(|(key, node)| !used.volumes.contains_key(*key) && is_managed(node))
     {
-        unused.volumes.push((name(key, node), mounts::volume_spec(project, key, node, &mut errors)));
+        let mut spec = mounts::volume_spec(project, key, node, &mut errors);
+        spec.labels.extend(labels::of_resource(crate::config::hash::volume_hash(node)));
+        unused.volumes.push((name(key, node), spec));
     }
     Errors(errors).into_result().map_err(|errors| errors.with_file_names(&project.sources))?;
     Ok(unused)
@@ -124,6 +128,9 @@ fn build_stack(project: &mut Project, options: &TranslateOptions, files: &dyn Fi
             stack.services.extend(pre_start::hook_services(project, service, &mut spec, &mut errors));
             stack.services.push(spec);
         }
+    }
+    if !options.is_stack {
+        labels::add_to_resources(project, &mut stack);
     }
     Errors(errors).into_result()?;
     Ok(stack)
@@ -177,7 +184,7 @@ fn service_spec(
     fields.take("x-orca-replicas");
     spec.singleton = singleton(&fields, errors);
     fields.finish(errors);
-    add_compose_labels(project, service, stack, &mut spec);
+    labels::add_to_service(project, service, options, &mut spec);
     spec
 }
 
@@ -250,45 +257,4 @@ fn is_period(text: &str) -> bool {
     let number = |part: &str| part.len() > 1 && part[..part.len() - 1].bytes().all(|b| b.is_ascii_digit());
     let ends = text.ends_with(['w', 'd', 'h', 'm', 's']);
     ends && units.into_iter().all(number)
-}
-
-/// Adds Docker Compose's container labels, which other tools rely on.
-fn add_compose_labels(project: &Project, service: Service, stack: &Stack, spec: &mut ServiceSpec) {
-    let mut dependencies: Vec<String> = service
-        .map("depends_on")
-        .map(|(name, node)| {
-            let condition = node.get("condition").and_then(crate::node::Node::as_str).unwrap_or("service_started");
-            let restart = spec.depends_on.get(name).is_some_and(|dependency| dependency.restart);
-            format!("{name}:{condition}:{restart}")
-        })
-        .collect();
-    dependencies.sort();
-    let hash = config_hash(project, service, stack, spec);
-    let labels = &mut spec.container.labels;
-    let mut put = |key: &str, value: String| {
-        labels.insert(format!("com.docker.compose.{key}"), value);
-    };
-    put("project", project.name.clone());
-    put("service", service.name.to_owned());
-    put("oneoff", "False".into());
-    put("config-hash", hash);
-    put("project.working_dir", path_string(&project.directory));
-    put("project.config_files", project.files.join(","));
-    put("depends_on", dependencies.join(","));
-}
-
-/// Returns the config hash over a service's attributes and the contents of its configs. Secret contents are excluded,
-/// because a hash in a label would let anyone test guesses.
-fn config_hash(project: &Project, service: Service, stack: &Stack, spec: &ServiceSpec) -> String {
-    let service_hash = project.label_hash(service.name).unwrap_or_default();
-    if spec.container.configs.is_empty() {
-        return service_hash;
-    }
-    let mut covered = service_hash.into_bytes();
-    for file in &spec.container.configs {
-        if let Some(config) = stack.configs.iter().find(|config| config.name == file.config) {
-            covered.extend(digest(&SHA256, &config.data).as_ref());
-        }
-    }
-    digest(&SHA256, &covered).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }

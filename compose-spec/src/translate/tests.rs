@@ -441,7 +441,7 @@ fn applies_service_selection_and_scale() {
 }
 
 #[test]
-fn config_hash_changes_with_image_and_config_content_but_not_scale() {
+fn config_hash_changes_with_image_but_not_with_scale_or_config_content() {
     let hash = |text: &'static str| {
         stack(text).services.last().unwrap().container.labels["com.docker.compose.config-hash"].clone()
     };
@@ -450,7 +450,7 @@ fn config_hash_changes_with_image_and_config_content_but_not_scale() {
         hash(base),
         hash("name: p\nservices: {a: {image: x, scale: 2, configs: [{source: c}]}}\nconfigs: {c: {content: one}}\n")
     );
-    assert_ne!(hash(base), hash("name: p\nservices: {a: {image: x, configs: [c]}}\nconfigs: {c: {content: two}}\n"));
+    assert_eq!(hash(base), hash("name: p\nservices: {a: {image: x, configs: [c]}}\nconfigs: {c: {content: two}}\n"));
     assert_ne!(hash(base), hash("name: p\nservices: {a: {image: y, configs: [c]}}\nconfigs: {c: {content: one}}\n"));
 }
 

@@ -6,6 +6,7 @@ use api::image::{BuildDone, BuildStart};
 use clap::Args;
 use compose::DryRunStep;
 use compose_spec::{BuildConfig, Service};
+use model::compose_label;
 
 use super::project::{LoadMode, LoadedProject, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
@@ -217,6 +218,9 @@ fn ordered_builds(
         }
     }
     wanted.sort();
+    // A Dockerfile may start from the image of a service that `depends_on` names.
+    let by_dependency = compose_spec::dependency_order(&loaded.project).unwrap_or_default();
+    wanted.sort_by_key(|name| by_dependency.iter().position(|other| other == name));
     let mut order: Vec<(String, BuildConfig)> = Vec::new();
     while !found.is_empty() {
         let done = |need: &String| !found.contains_key(need);
@@ -273,8 +277,9 @@ fn build_job(
     let agents =
         build.ssh.iter().chain(&overrides.ssh).map(|text| SshAgent::parse(text)).collect::<Result<Vec<_>>>()?;
     let mut labels = build.labels.clone();
-    labels.insert("com.docker.compose.project".into(), loaded.name().to_owned());
-    labels.insert("com.docker.compose.service".into(), service.to_owned());
+    labels.insert(compose_label::PROJECT.into(), loaded.name().to_owned());
+    labels.insert(compose_label::SERVICE.into(), service.to_owned());
+    labels.insert(compose_label::VERSION.into(), compose_label::IMPLEMENTED_VERSION.into());
     let mut container = build.container.clone();
     container.resources.limits.memory = overrides.memory;
     let source_date_epoch = source_date_epoch(&args)?;

@@ -8,7 +8,7 @@ use super::select;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::copy::{self, CopyOptions, container_path};
 use crate::error::{Error, Result};
-use crate::output::dry_run;
+use crate::output::{dry_run, progress};
 
 /// Arguments of `orca compose cp`.
 #[derive(Debug, Args)]
@@ -39,7 +39,9 @@ pub async fn copy(host: &DaemonTarget, project: &ProjectArgs, args: CopyArgs) ->
                 dry_run::print([DryRunStep::new("File", format!("{}:{path} to {target}", container.name), "Copied")]);
                 return Ok(());
             }
-            copy::from_container(&mut client, options, &container.id, path, &target).await.map(drop)
+            copy::from_container(&mut client, options, &container.id, path, &target).await?;
+            progress::done(&container.name, "Copied", &format!("{}:{path} to {target}", container.name));
+            Ok(())
         }
         (None, Some((service, path))) => {
             let mut found = select::containers_of_service(&mut client, project, service, index, true).await?;
@@ -62,6 +64,7 @@ pub async fn copy(host: &DaemonTarget, project: &ProjectArgs, args: CopyArgs) ->
                     continue;
                 }
                 copy::to_container(&mut client, options, &source, &container.id, path).await?;
+                progress::done(&container.name, "Copied", &format!("{source} to {}:{path}", container.name));
             }
             Ok(())
         }

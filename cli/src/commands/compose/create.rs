@@ -4,24 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::control::ApplyStackRequest;
 use clap::Args;
-use compose::create::{CreateOptions, Deployment, RecreateOptions};
+use compose::create::{CreateOptions, RecreateOptions};
 use compose::orphans::OrphanPolicy;
-use compose::{DryRunStep, Hooks, PendingImages, WaitCondition, wait};
+use compose::{Deployment, DryRunStep, Hooks, PendingImages};
 use model::{Dependency, DependencyCondition, Stack};
 
 use super::interrupt::unless_interrupted;
 use super::project::{LoadedProject, ProjectArgs};
-use super::{build, consent, pull, scale};
+use super::{build, consent, pull};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::progress::Progress;
+use crate::opts::ValueError;
 use crate::output::{reporter, terminal};
 use crate::{compat, registry};
 
 /// Flags that control container creation, shared by `up` and `create`.
 #[derive(Debug, Default, Args)]
 pub struct CreateFlags {
-    /// Pull images before creating containers: always, missing, never, or policy (use each service's pull_policy)
+    /// Pull images before creating containers: always, missing, never, build, or policy (use each service's pull_policy)
     #[arg(long, value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
     pull: pull::PullFlag,
     /// Pull without printing progress information
@@ -30,7 +30,7 @@ pub struct CreateFlags {
     #[command(flatten)]
     build: build::BuildFlags,
     /// Scale a service to the given number of containers
-    #[arg(long, value_name = "SERVICE=NUMBER", value_parser = scale::parse_scale)]
+    #[arg(long, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
     pub scale: Vec<(String, u32)>,
     /// Recreate containers even if their configuration and image haven't changed
     #[arg(long, conflicts_with = "no_recreate")]
@@ -69,11 +69,8 @@ pub async fn create(host: &DaemonTarget, project: &ProjectArgs, args: CreateArgs
     if host.dry_run {
         return args.create_flags.dry_run(&mut client, &loaded, stack, false, &recreate_options).await;
     }
-    let deployment = args.create_flags.create(&mut client, &loaded, stack, false, &recreate_options).await?;
-    let session = reporter::session(&client);
-    let created =
-        wait::until(&session, &deployment.stack.name, &deployment.keys, WaitCondition::Created, deployment.since);
-    unless_interrupted(created).await
+    let mut deployment = args.create_flags.create(&mut client, &loaded, stack, false, &recreate_options).await?;
+    unless_interrupted(deployment.wait_until_created(&reporter::session(&client))).await
 }
 
 /// Returns the `ApplyStack` request that `up` would send for a project, and the steps that `up` would perform before
@@ -122,7 +119,7 @@ pub async fn start(client: &mut Client, loaded: &LoadedProject, services: &[Stri
     let stack = loaded.stack_with_providers(services, false, &[], false, before).await?;
     let recreate_options = RecreateOptions { services, ..RecreateOptions::default() };
     let deployment = create_options.create(client, loaded, stack, true, &recreate_options).await?;
-    Ok(deployment.wait(&reporter::session(client), WaitCondition::Started, None).await?)
+    Ok(deployment.create_and_start(&reporter::session(client), false).await?)
 }
 
 /// Prints what [`start`] would do.
@@ -156,15 +153,37 @@ impl CreateFlags {
             ..Self::default()
         };
         let recreate_options = RecreateOptions { services: &services, ..RecreateOptions::default() };
-        let deployment = options.create(client, loaded, part, true, &recreate_options).await?;
-        let session = reporter::session(client);
-        deployment.wait(&session, WaitCondition::Started, None).await?;
+        let mut deployment = options.create(client, loaded, part, true, &recreate_options).await?;
         let need = |(service, condition): &(String, DependencyCondition)| {
             (service.clone(), Dependency { condition: *condition, restart: false, required: true })
         };
-        let needs = provider.depends_on.iter().map(need).collect();
-        let name = &deployment.stack.name;
-        Ok(wait::wait_for_dependencies(&session, &mut Progress::new(), name, needs, deployment.since).await?)
+        deployment.await_dependencies(&provider.service, provider.depends_on.iter().map(need).collect());
+        Ok(deployment.create_and_start(&reporter::session(client), false).await?)
+    }
+
+    /// Runs the providers of the given services, after the containers that they depend on have started, and returns the
+    /// stack to create.
+    pub async fn stack(
+        &self,
+        host: &DaemonTarget,
+        loaded: &LoadedProject,
+        services: &[String],
+        no_deps: bool,
+    ) -> Result<Stack> {
+        let before = async |part: Stack, provider: &compose_spec::Provider| {
+            self.start_provider_deps(&mut Client::connect_or_start(host).await?, loaded, part, provider).await
+        };
+        loaded.stack_with_providers(services, no_deps, &self.scale, host.dry_run, before).await
+    }
+
+    /// Returns the flags that `compose scale` implies.
+    pub fn for_scale(scale: Vec<(String, u32)>) -> Self {
+        Self { scale, remove_orphans: Some(false), ..Self::default() }
+    }
+
+    /// Returns the flags with which `compose run` creates the dependencies of its service.
+    pub fn for_run(pull: pull::PullFlag, quiet_pull: bool, build: build::BuildFlags, remove_orphans: bool) -> Self {
+        Self { pull, quiet_pull, build, remove_orphans: Some(remove_orphans), ..Self::default() }
     }
 
     /// Returns the default flags, except that orphan containers are never removed and `quiet_build` is set as given.
@@ -178,6 +197,15 @@ impl CreateFlags {
     fn removes_orphans(&self, environment: &BTreeMap<String, String>) -> bool {
         let variable = || environment.get("COMPOSE_REMOVE_ORPHANS").is_some_and(|value| compat::compose_bool(value));
         self.remove_orphans.unwrap_or_else(variable)
+    }
+
+    fn pull_plan(&self) -> pull::ImplicitPull {
+        pull::ImplicitPull { flag: self.pull, rebuilds: self.build.build }
+    }
+
+    /// Returns the build flags. `--pull build` implies `--build`.
+    fn build_flags(&self) -> build::BuildFlags {
+        build::BuildFlags { build: self.build.build || self.pull == pull::PullFlag::Build, ..self.build }
     }
 
     /// Returns whether build output is suppressed.
@@ -242,6 +270,13 @@ impl CreateFlags {
     }
 }
 
+/// Parses `SERVICE=NUMBER`.
+pub fn parse_scale(text: &str) -> Result<(String, u32), ValueError> {
+    let (service, number) = text.split_once('=').ok_or("expected SERVICE=NUMBER")?;
+    let number = number.parse().map_err(|_| format!("invalid number of containers {number:?}"))?;
+    Ok((service.to_owned(), number))
+}
+
 /// The CLI's implementation of [`Hooks`]: pulls images, builds images and prompts the user for `compose::create`.
 struct CliHooks<'a> {
     client: &'a mut Client,
@@ -253,14 +288,15 @@ impl Hooks for CliHooks<'_> {
     type Error = Error;
 
     async fn ensure_images(&mut self, keys: &BTreeSet<&str>) -> Result<()> {
-        pull::ensure_images(self.client, self.loaded, keys, self.flags.pull, self.flags.quiet_pull).await?;
-        build::ensure_images(self.client, self.loaded, keys, self.flags.build).await
+        pull::ensure_images(self.client, self.loaded, keys, self.flags.pull_plan(), self.flags.quiet_pull).await?;
+        build::ensure_images(self.client, self.loaded, keys, self.flags.build_flags()).await
     }
 
     async fn pending_images(&mut self, keys: &BTreeSet<&str>) -> Result<PendingImages> {
-        let to_pull = pull::images_to_pull(self.client, self.loaded, keys, self.flags.pull).await?;
-        let to_build = build::images_to_build(self.client, self.loaded, keys, self.flags.build).await?;
-        Ok(PendingImages { to_pull, to_build })
+        let to_pull = pull::images_to_pull(self.client, self.loaded, keys, self.flags.pull_plan()).await?;
+        let to_build = build::images_to_build(self.client, self.loaded, keys, self.flags.build_flags()).await?;
+        // A dry run cannot tell whether a pull would succeed, so it reports the build.
+        Ok(PendingImages { to_pull: &to_pull - &to_build, to_build })
     }
 
     async fn image_id(&mut self, image: &str) -> Result<Option<String>> {

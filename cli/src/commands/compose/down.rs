@@ -3,13 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::node::{Container, ListImagesRequest};
 use clap::{Args, ValueEnum};
-use compose::down::Removal;
-use compose::{Session, containers};
+use compose::down::{self, Data};
+use compose::lifecycle::Lifecycle;
+use compose::orphans::Orphans;
+use compose::{Progress, ProjectState, containers};
+use model::compose_label;
 
-use super::project::{LoadMode, ProjectArgs};
-use super::provider;
+use super::project::ProjectArgs;
+use super::provider::{self, ProviderAction};
+use super::target::Target;
 use crate::client::{Client, DaemonTarget};
+use crate::commands::image;
 use crate::error::Result;
 use crate::output::{options, reporter};
 
@@ -22,7 +28,7 @@ pub struct DownArgs {
     /// Also remove services not defined in the Compose file, and containers created by `compose run`
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
-    /// Remove images used by services: "local" for images without a custom name, or "all"
+    /// Remove images used by services: "local" for images that were built for the project, or "all"
     #[arg(long, value_name = "TYPE", value_enum, hide_possible_values = true)]
     rmi: Option<RemoveImages>,
     /// Seconds to wait after the stop signal before sending SIGKILL
@@ -42,7 +48,7 @@ impl DownArgs {
 /// The images that `--rmi` removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum RemoveImages {
-    /// Only images that were built for the project and have no custom name
+    /// Only images that were built for the project
     Local,
     /// All images used by the services
     All,
@@ -50,126 +56,111 @@ enum RemoveImages {
 
 /// Stops and removes the application.
 pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) -> Result<()> {
-    let name = project.name()?;
-    // Ask for confirmation even if `-p` names the project, because a remote Compose file determines which images
-    // `--rmi` removes.
-    if args.rmi.is_some() && project.has_file()? {
-        project.load_all_profiles()?.confirm()?;
+    let target = Target::new(project, &args.services)?;
+    let file = target.file.as_ref();
+    // Ask for confirmation even if `-p` names the project, because a remote Compose file determines which images and
+    // volumes are removed.
+    if let Some(file) = file.filter(|_| args.rmi.is_some() || args.volumes) {
+        file.confirm()?;
     }
-    let session = reporter::session(&*Client::connect(host).await?);
-    // Ignore load errors, because the Compose file is optional with `-p`.
-    if let Ok(loaded) = project.load_all_profiles() {
-        compose::name_conflict::check(&session, &loaded.project, loaded.is_remote()).await?;
+    let mut providers = provider::selected(&target)?;
+    let mut client = Client::connect(host).await?;
+    let session = reporter::session(&client);
+    if let Some(file) = file {
+        compose::name_conflict::check(&session, &file.project, file.is_remote()).await?;
     }
-    let mut split = provider::split(project, &args.services)?;
-    let services = match split.only_providers {
-        true => Vec::new(),
-        false => services_to_remove(&session, project, &name, &args, &split.container_services).await?,
-    };
-    let images = match args.rmi {
-        Some(which) => images_to_remove(&session, project, &name, &services, &args.services, which).await?,
-        None => BTreeSet::new(),
-    };
-    let anonymous = match args.volumes {
-        true => compose::down::anonymous_volumes(&session, &name, &services).await?,
-        false => Vec::new(),
-    };
-    let removal = Removal {
-        project: name,
-        services,
-        one_offs: args.remove_orphans,
-        one_off_volumes: args.volumes,
-        anonymous_volumes: anonymous,
-        named_volumes: args.volumes && args.services.is_empty(),
-        images,
-        timeout: args.timeout.map(Duration::from_secs),
-    };
+    let lifecycle =
+        Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
+    let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
+    let (services, one_offs) = containers_to_remove(&target, &view, &containers, args.remove_orphans);
+    let mut data = Data::default();
+    if args.volumes {
+        let is_removed =
+            |it: &&Container| !containers::is_one_off(it) && services.iter().any(|key| key == containers::service(it));
+        let removed: Vec<&Container> = containers.iter().filter(is_removed).collect();
+        data.anonymous_volumes = down::anonymous_volumes(&session, &removed).await?;
+        data.named_volumes = down::named_volumes(&session, &target.name, file.map(|file| &file.project)).await?;
+    }
+    if let Some(which) = args.rmi {
+        data.images = images_to_remove(&mut client, &target, &containers, which, args.remove_orphans).await?;
+    }
+    if file.is_none() && view.services.is_empty() && containers.is_empty() && data.named_volumes.is_empty() {
+        options::warn(&format!("No resource found to remove for project {:?}.", target.name));
+    }
     if host.dry_run {
-        removal.dry_run_containers(&session).await?;
-        split.shut_down_providers(provider::ProviderAction::Down, true).await?;
-        return Ok(removal.dry_run_data(&session).await?);
+        down::dry_run_containers(lifecycle, &view, &services, &one_offs).await?;
+        providers.shut_down_providers(ProviderAction::Down, true).await?;
+        data.dry_run(&session);
+        return Ok(());
     }
-    removal.remove_one_offs(&session).await?;
-    if args.services.is_empty() {
-        split.shut_down_dependent_providers(&session, provider::ProviderAction::Down).await?;
+    // One-off containers go first, because they may use the services' resources.
+    down::remove_one_offs(lifecycle, &one_offs, args.volumes, &mut Progress::new(&session)).await?;
+    if target.named.is_empty() {
+        providers.shut_down_dependent_providers(lifecycle, &target.graph(&view), ProviderAction::Down).await?;
     }
-    removal.remove_services(&session).await?;
-    split.shut_down_providers(provider::ProviderAction::Down, false).await?;
-    Ok(removal.remove_data(&session).await?)
+    down::remove_services(lifecycle, &view, &services, &mut Progress::new(&session)).await?;
+    providers.shut_down_providers(ProviderAction::Down, false).await?;
+    Ok(data.remove(&session).await?)
 }
 
-/// Returns the names of the images that `--rmi` removes.
-///
-/// The names come from the Compose file, which also lists services that have no containers any more. Without a file,
-/// the names come from the containers.
-async fn images_to_remove(
-    session: &Session,
-    project: &ProjectArgs,
-    name: &str,
-    keys: &[String],
-    named: &[String],
-    which: RemoveImages,
-) -> Result<BTreeSet<String>> {
-    let mut images = BTreeSet::new();
-    if project.has_file()? {
-        let mut selected = [keys, named].concat();
-        if named.is_empty() {
-            // Services of inactive profiles are included only if this command removes them.
-            let active = project
-                .load_with(LoadMode { no_consistency: true, inspect_only: true, ..LoadMode::default() })?
-                .project;
-            selected.extend(active.services().map(|service| service.name.to_owned()));
-        }
-        let project = project.load_all_profiles()?.project;
-        for service in project.all_services() {
-            if !selected.iter().any(|key| key == service.name) || service.node.get("provider").is_some() {
-                continue;
-            }
-            match service.image() {
-                Some(image) if which == RemoveImages::All => drop(images.insert(image.to_owned())),
-                Some(_) => {}
-                None => drop(images.insert(project.image_name(service))),
-            }
-        }
-        return Ok(images);
+/// Returns the keys of the services to remove, and the one-off containers to remove.
+fn containers_to_remove(
+    target: &Target,
+    view: &ProjectState,
+    containers: &[Container],
+    remove_orphans: bool,
+) -> (Vec<String>, Vec<Container>) {
+    let mut services = target.graph(view).with_dependents(&target.named).keys(&[]);
+    // A service without containers exists only in the managers, where it would keep its networks alive.
+    let empty = view.services.iter().filter(|service| target.named.is_empty() && !service.wants_containers());
+    services.extend(empty.map(|service| service.spec.key().to_owned()));
+    if !remove_orphans {
+        return (services, Vec::new());
     }
-    for container in containers::list(session, name, &[], true).await? {
-        let image = container.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
-        let is_local =
-            ['-', '_'].iter().any(|separator| image == format!("{name}{separator}{}", containers::service(&container)));
-        if keys.iter().any(|key| key == containers::service(&container)) && (is_local || which == RemoveImages::All) {
-            images.insert(image);
+    let orphans = target.file.as_ref().map(|file| Orphans::find(&file.project, view, containers)).unwrap_or_default();
+    services.extend(orphans.services);
+    let is_removed = |container: &&Container| {
+        let service = containers::service(container);
+        target.named.is_empty() || services.iter().any(|key| key == service) || orphans.one_offs.contains(container)
+    };
+    let one_offs = containers.iter().filter(|it| containers::is_one_off(it)).filter(is_removed).cloned().collect();
+    (services, one_offs)
+}
+
+/// Returns the names of the images that `--rmi` removes. Without a Compose file, the containers tell which images the
+/// services use.
+async fn images_to_remove(
+    client: &mut Client,
+    target: &Target,
+    containers: &[Container],
+    which: RemoveImages,
+    remove_orphans: bool,
+) -> Result<BTreeSet<String>> {
+    let is_selected = |service: &str| {
+        target.enables(service) && (target.named.is_empty() || target.named.iter().any(|key| key == service))
+    };
+    let mut images = BTreeSet::new();
+    match &target.file {
+        Some(file) => {
+            let services =
+                file.project.services().filter(|it| is_selected(it.name) && it.node.get("provider").is_none());
+            let services = services.filter(|service| service.image().is_none() || which == RemoveImages::All);
+            images.extend(services.map(|service| file.project.image_name(service)));
+        }
+        None => {
+            let used =
+                containers.iter().filter(|it| which == RemoveImages::All && is_selected(containers::service(it)));
+            images.extend(used.filter_map(|container| Some(container.spec.as_ref()?.image.clone())));
+        }
+    }
+    for image in client.node.list_images(ListImagesRequest::default()).await?.into_inner().images {
+        let labels = image::list::labels(&image);
+        let service =
+            labels.get(compose_label::SERVICE).filter(|_| labels.get(compose_label::PROJECT) == Some(&target.name));
+        let is_listed = image.references.iter().any(|name| images.contains(name.trim_end_matches(":latest")));
+        if service.is_some_and(|service| remove_orphans || is_selected(service)) && !is_listed {
+            images.extend(image.references.into_iter().next());
         }
     }
     Ok(images)
-}
-
-/// Returns the keys of the services to remove: the named services, or else those in the Compose file. Without a file,
-/// or with `--remove-orphans`, the default is all deployed services.
-async fn services_to_remove(
-    session: &Session,
-    project: &ProjectArgs,
-    name: &str,
-    args: &DownArgs,
-    named: &[String],
-) -> Result<Vec<String>> {
-    let running = compose::down::deployed_services(session, name).await?;
-    if !named.is_empty() {
-        // A service that is already removed is not an error.
-        let (deployed, removed): (Vec<&String>, Vec<&String>) = named.iter().partition(|key| running.contains(key));
-        project.require_services(removed.into_iter())?;
-        return Ok(deployed.into_iter().cloned().collect());
-    }
-    if args.remove_orphans || !project.has_file()? {
-        return Ok(running);
-    }
-    let known = project.load_all_profiles()?.all_services();
-    let (kept, orphans): (Vec<String>, Vec<String>) = running.into_iter().partition(|key| known.contains(key));
-    if !orphans.is_empty() {
-        let names = orphans.join(", ");
-        options::warn(&format!(
-            "services {names} are not in the Compose file and were left running; use --remove-orphans to remove them"
-        ));
-    }
-    Ok(kept)
 }

@@ -2,13 +2,14 @@
 
 use api::node::KillContainerRequest;
 use clap::Args;
-use compose::orphans::{self, OrphanPolicy};
+use compose::containers;
 
 use super::project::ProjectArgs;
 use super::select;
-use crate::client::DaemonTarget;
+use super::target::Target;
+use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::reporter;
+use crate::output::{progress, reporter};
 
 /// Arguments of `orca compose kill`.
 #[derive(Debug, Args)]
@@ -16,7 +17,7 @@ pub struct KillArgs {
     /// Signal to send to the containers
     #[arg(short, long, default_value = "SIGKILL")]
     signal: String,
-    /// Remove containers for services not defined in the Compose file
+    /// Also kill the containers of services not defined in the Compose file
     #[arg(long, env = "COMPOSE_REMOVE_ORPHANS", hide_env = true)]
     remove_orphans: bool,
     /// Services to kill (default: all)
@@ -25,20 +26,15 @@ pub struct KillArgs {
 
 /// Sends a signal to the containers of services.
 pub async fn kill(host: &DaemonTarget, project: &ProjectArgs, args: KillArgs) -> Result<()> {
-    let (mut client, mut containers) = select::running_containers(host, project, &args.services).await?;
-    if args.services.is_empty() {
-        project.retain_declared(&mut containers)?;
-    }
-    if args.remove_orphans {
-        let loaded = project.load_all_profiles()?;
-        let session = reporter::session(&client);
-        match host.dry_run {
-            true => orphans::dry_run(&session, &loaded.project, OrphanPolicy::Remove).await?,
-            false => orphans::handle(&session, &loaded.project, OrphanPolicy::Remove).await?,
-        }
-    }
+    let target = Target::new(project, &args.services)?;
+    let mut client = Client::connect(host).await?;
+    let mut containers = containers::list(&reporter::session(&client), &target.name, &target.named, false).await?;
+    containers.retain(|container| args.remove_orphans || target.enables(containers::service(container)));
     if containers.is_empty() {
         eprintln!("No container to kill");
+    }
+    for container in containers.iter().filter(|_| !host.dry_run) {
+        progress::report("Container", &container.name, "Killing", false);
     }
     select::for_each_container(host, &mut client, containers, "Killed", async |client, container| {
         let signal = args.signal.clone();

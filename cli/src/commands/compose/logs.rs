@@ -1,16 +1,17 @@
 //! `orca compose logs`, and the printer that interleaves the log lines of several containers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use api::node::{Container, LogsRequest};
 use api::swarm::GetSwarmRequest;
 use clap::Args;
 use compose::{ProjectState, StateWatch, containers};
 use docker_api::convert::summary;
-use model::{ContainerStatus, Task, Timestamp};
+use model::{ContainerPhase, ContainerStatus, Task, Timestamp};
 
+use super::exits::{Exit, ExitTracker};
 use super::project::ProjectArgs;
-use super::select;
+use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
@@ -39,25 +40,37 @@ pub struct LogsArgs {
 /// Prints the logs of a project's containers. With `--follow`, also includes containers that start later, and continues
 /// until all containers have stopped.
 pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) -> Result<()> {
-    let name = project.name()?;
-    let request = args.flags.request(String::new())?;
+    let index = args.index.filter(|index| *index > 0);
+    if let Some(index) = index.filter(|_| args.services.len() != 1) {
+        return Err(Error::Flag {
+            flag: "--index",
+            value: index.to_string(),
+            reason: "--index requires one service to be selected".into(),
+        });
+    }
+    let target = Target::new(project, &args.services)?;
+    let (name, request) = (target.name.clone(), args.flags.request(String::new())?);
     let mut client = Client::connect(host).await?;
-    let mut containers = select::containers_of_services(&mut client, project, &args.services, true).await?;
-    let slot = |container: &Container| container.task.as_ref().map(|task| task.slot);
-    containers.retain(|container| args.index.is_none_or(|index| slot(container) == Some(index)));
-    // As in Compose, the logs of a service with `attach: false` are shown only if it is named explicitly.
-    let unattached_services = match args.services.is_empty() && project.has_file()? {
-        true => project.load_all_profiles()?.unattached_services(),
-        false => BTreeSet::new(),
-    };
-    containers.retain(|container| !unattached_services.contains(containers::service(container)));
+    let exits = ExitTracker::new(crate::clock::now());
+    let mut containers = target.replicas(&reporter::session(&client), true).await?;
+    containers.retain(|it| {
+        is_shown(&target, containers::service(it)) && index.is_none_or(|index| containers::replica_index(it) == index)
+    });
+    if let Some(index) = index.filter(|_| containers.is_empty()) {
+        return Err(Error::NotConverged(format!(
+            "service {:?} is not running container #{index}",
+            args.services.concat()
+        )));
+    }
     let mut watch = open_watch(&mut client, &name, request.follow).await;
     let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
     let printer = LogPrinter::new(!args.no_log_prefix, !args.no_color);
     let (runs, labels, outputs) = (containers.iter().filter_map(last_run).collect(), Vec::new(), LogMux::new());
     let mut reader = LogReader {
-        args,
-        unattached_services,
+        index,
+        target,
+        exits,
+        pending: Vec::new(),
         client,
         project: name,
         local_node,
@@ -69,8 +82,7 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
     };
     reader.start(&containers, watch.is_some());
     let mut deadline = std::pin::pin!(wait_until(reader.request.until));
-    // After the project watch ends, keep following the containers that still run, such as those of `compose run`, until
-    // they exit.
+    // After the project watch ends, keep following the containers that still run until they exit.
     while watch.is_some() || reader.outputs.is_active() {
         let is_watched = watch.is_some();
         tokio::select! {
@@ -85,11 +97,23 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
                 watch = None;
             }
         }
+        reader.printer.print_exits(&mut reader.pending, &reader.project, Some(&reader.outputs));
     }
     match reader.outputs.is_complete() {
         true => Ok(()),
         // The missing logs have already been reported.
         false => Err(Error::Exit(1)),
+    }
+}
+
+/// Returns whether the logs of a service are shown. As in Compose, a service with `attach: false` must be named.
+fn is_shown(target: &Target, service: &str) -> bool {
+    match target.named.is_empty() {
+        true => {
+            target.enables(service)
+                && target.file.as_ref().is_none_or(|file| !file.unattached_services().contains(service))
+        }
+        false => target.named.iter().any(|name| name == service),
     }
 }
 
@@ -123,9 +147,12 @@ fn last_run(container: &Container) -> Option<(String, Timestamp)> {
 
 /// Reads and prints the logs of the selected containers.
 struct LogReader {
-    args: LogsArgs,
-    /// The services whose logs are hidden (`attach: false`).
-    unattached_services: BTreeSet<String>,
+    target: Target,
+    /// The replica number of `--index`.
+    index: Option<u32>,
+    exits: ExitTracker,
+    /// The exits that are printed once the container's last lines have been.
+    pending: Vec<Exit>,
     client: Client,
     project: String,
     /// The ID of the local node.
@@ -164,15 +191,13 @@ impl LogReader {
     /// Starts reading the logs of the containers that are new in `view`. Returns whether containers may still start or
     /// restart later.
     fn update(&mut self, view: &ProjectState) -> bool {
-        let only = &self.args.services;
-        let is_named = |owner: &str| only.is_empty() || only.iter().any(|name| name == owner);
-        let is_wanted = |owner: &str| is_named(owner) && !self.unattached_services.contains(owner);
-        let services: Vec<_> = view.services.iter().filter(|service| is_wanted(service.spec.owner())).collect();
+        let services: Vec<_> =
+            view.services.iter().filter(|service| is_shown(&self.target, service.spec.owner())).collect();
         let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
         let is_local = |task: &&Task| task.node.is_none_or(|node| node.to_string() == self.local_node);
         let tasks = services.iter().flat_map(|service| view.current_tasks(service)).filter(is_local);
-        let tasks: Vec<&Task> = tasks.filter(|task| self.args.index.is_none_or(|index| task.slot == index)).collect();
-        let has_ended = |task: &Task| task.status.state.is_terminal() || task.intent.stopped;
+        let tasks: Vec<&Task> = tasks.filter(|task| self.index.is_none_or(|index| task.slot == index)).collect();
+        self.pending.extend(tasks.iter().flat_map(|task| self.exits.observe(task)));
         // Keep following while a service is waiting for a replacement container.
         let may_continue = !view.has_all_tasks(&keys) || !tasks.iter().all(|task| has_ended(task));
         let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
@@ -205,6 +230,13 @@ impl LogReader {
             }
         }
     }
+}
+
+/// Returns whether a task's container has exited and will not run again unless a user starts it.
+pub fn has_ended(task: &Task) -> bool {
+    let runs =
+        |container: &ContainerStatus| matches!(container.phase, ContainerPhase::Running | ContainerPhase::Paused);
+    task.status.state.is_terminal() || task.intent.stopped && !task.status.container.as_ref().is_some_and(runs)
 }
 
 /// Returns a container's name without the project prefix, such as `web-1`.
@@ -248,9 +280,17 @@ impl LogPrinter {
         log_mux::write_raw(stderr, &text)
     }
 
-    /// Prints a status message about a container, such as its exit code.
-    pub fn print_status(&mut self, label: &str, message: &str) {
-        let _ = self.styled(label, &format!("{label} {message}")).push("\n").print();
+    /// Prints and removes the pending exits. An exit stays pending while `outputs` has unread lines of its container,
+    /// unless the container runs again.
+    pub fn print_exits(&self, pending: &mut Vec<Exit>, project: &str, outputs: Option<&LogMux>) {
+        let is_due = |exit: &mut Exit| {
+            let id = exit.container.to_string();
+            outputs.is_none_or(|outputs| !outputs.has_more(&id) || outputs.has_run_after(&id, exit.at))
+        };
+        for exit in pending.extract_if(.., is_due) {
+            let label = label(&exit.name, project);
+            let _ = self.styled(label, &format!("{label} {}", exit.message())).push("\n").print();
+        }
     }
 
     fn line_prefix(&self, label: &str) -> SafeText {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::node::{Container, ListContainersRequest};
 use clap::Args;
 use docker_api::convert::summary;
+use model::compose_label::{CONFIG_FILES, CONFIG_HASH, PROJECT};
 use serde_json::{Value, json};
 
 use crate::client::{Client, DaemonTarget};
@@ -33,7 +34,7 @@ pub struct LsArgs {
 #[derive(Debug, Default)]
 struct Project {
     states: BTreeMap<&'static str, usize>,
-    files: String,
+    files: Vec<String>,
 }
 
 impl Project {
@@ -47,7 +48,7 @@ impl Project {
 pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["name"])?;
     let mut client = Client::connect(host).await?;
-    let labels = [("com.docker.compose.project".to_owned(), String::new())].into();
+    let labels = [PROJECT, CONFIG_HASH].map(|key| (key.to_owned(), String::new())).into();
     let request = ListContainersRequest { all: args.all, labels, size: false };
     let containers = client.node.list_containers(request).await?.into_inner().containers;
     let mut projects = projects(&containers);
@@ -56,7 +57,7 @@ pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
     let table = || {
         let mut table = Table::new(&["NAME", "STATUS", "CONFIG FILES"]);
         for (name, project) in &projects {
-            table.row([(*name).to_owned(), project.status(), project.files.clone()]);
+            table.row([(*name).to_owned(), project.status(), project.files.join(",")]);
         }
         table
     };
@@ -67,17 +68,19 @@ pub async fn ls(host: &DaemonTarget, args: LsArgs) -> Result<()> {
 fn projects(containers: &[Container]) -> BTreeMap<&str, Project> {
     let mut projects: BTreeMap<&str, Project> = BTreeMap::new();
     for container in containers {
-        let Some(name) = container.labels.get("com.docker.compose.project") else { continue };
+        let Some(name) = container.labels.get(PROJECT) else { continue };
         let project = projects.entry(name).or_default();
         let state = container.status.as_ref().map_or("created", summary::state);
         *project.states.entry(state).or_default() += 1;
-        if let Some(files) = container.labels.get("com.docker.compose.project.config_files") {
-            project.files.clone_from(files);
+        for file in container.labels.get(CONFIG_FILES).into_iter().flat_map(|files| files.split(',')) {
+            if !project.files.iter().any(|known| known == file) {
+                project.files.push(file.to_owned());
+            }
         }
     }
     projects
 }
 
 fn to_json(name: &str, project: &Project) -> Value {
-    json!({ "Name": name, "Status": project.status(), "ConfigFiles": project.files })
+    json!({ "Name": name, "Status": project.status(), "ConfigFiles": project.files.join(",") })
 }

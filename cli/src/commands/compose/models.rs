@@ -39,7 +39,7 @@ pub async fn ensure(project: &Project) -> Result<ServiceVariables> {
         if !installed.contains(&model.model) {
             eprintln!(" Model {}  Pulling", model.key);
             run(&["pull".into(), model.model.clone()]).await?;
-            eprintln!(" Model {}  Pulled", model.key);
+            eprintln!(" Model {} Pulled", model.key);
         }
         run(&configure_args(model)).await?;
     }

@@ -15,7 +15,7 @@ pub struct PortArgs {
     #[command(flatten)]
     one: ContainerSelector,
     /// Protocol of the port: tcp or udp
-    #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp"])]
+    #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp", "sctp"], ignore_case = true)]
     protocol: String,
     /// Service name
     service: String,
@@ -29,7 +29,7 @@ pub async fn port(host: &DaemonTarget, project: &ProjectArgs, args: PortArgs) ->
     let mut client = Client::connect(host).await?;
     let container =
         select::containers_of_service(&mut client, project, &args.service, args.one.index, false).await?.swap_remove(0);
-    let all = port::format_ports(&container, Some(&format!("{}/{}", args.private_port, args.protocol)))?;
+    let all = port::format_ports(&container, Some(&format!("{}/{}", args.private_port, args.protocol.to_lowercase())))?;
     // As in Compose, print only the first binding.
     format::write(all.split_inclusive('\n').next().unwrap_or_default())
 }

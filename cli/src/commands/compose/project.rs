@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use api::node::Container;
 use clap::Args;
+use compose::DryRunStep;
 use compose::create::Application;
-use compose::{DryRunStep, containers};
 use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions};
 use model::{Stack, VolumeSpec};
 use parking_lot::Mutex;
@@ -104,6 +103,8 @@ pub struct LoadedProject {
     pub project: Project,
     /// Whether to include resources that no service uses.
     pub all_resources: bool,
+    /// The absolute paths given with `--env-file`.
+    env_files: Vec<String>,
     inputs: Inputs,
 }
 
@@ -158,6 +159,16 @@ impl ProjectArgs {
         Self { project_name: Some(name.to_owned()), ..self.clone() }
     }
 
+    /// Returns a copy that selects a whole project by its name, without Compose files.
+    pub fn only_name(&self, name: &str) -> Self {
+        Self { file: Vec::new(), ..self.with_name(name) }
+    }
+
+    /// Returns a copy in which these profiles are active.
+    pub fn with_profiles(&self, profiles: &[String]) -> Self {
+        Self { profile: profiles.to_vec(), ..self.clone() }
+    }
+
     /// Selects the given Compose files, without setting a project name.
     pub fn from_files(file: Vec<PathBuf>) -> Self {
         Self { project_name: None, ..Self::for_stack(file, "") }
@@ -200,7 +211,9 @@ impl ProjectArgs {
         warn_once(loaded.warnings.iter());
         remote::check_paths(&loaded.project)?;
         let inputs = Inputs { variables: loaded.variables, files: loaded.files_read };
-        let loaded = LoadedProject { project: loaded.project, all_resources: self.all_resources, inputs };
+        let absolute = self.env_file.iter().filter_map(|path| std::path::absolute(path).ok());
+        let env_files = absolute.map(|path| path.display().to_string()).collect();
+        let loaded = LoadedProject { project: loaded.project, all_resources: self.all_resources, env_files, inputs };
         if !inspect_only {
             loaded.confirm()?;
         }
@@ -273,14 +286,16 @@ impl ProjectArgs {
         Ok(loaded.project.name)
     }
 
-    /// Retains only the containers of services that the Compose file defines. Retains all containers if there is no
-    /// file.
-    pub fn retain_declared(&self, containers: &mut Vec<Container>) -> Result<()> {
-        if self.has_file()? {
-            let cached = self.load_all_profiles()?.all_services();
-            containers.retain(|container| cached.contains(containers::service(container)));
+    /// Returns the project name, and the project with the given services selected. As in Compose, the files are not read
+    /// with `-p` and no `-f`, and need not exist if `COMPOSE_PROJECT_NAME` is set.
+    pub fn name_and_file(&self, services: &[String]) -> Result<(String, Option<LoadedProject>)> {
+        let name = self.name()?;
+        if self.file.is_empty() && self.project_name.is_some() || !self.has_file()? {
+            return Ok((name, None));
         }
-        Ok(())
+        let (services, no_consistency, no_env_resolution) = (services.to_vec(), true, true);
+        let mode = LoadMode { services, no_consistency, no_env_resolution, inspect_only: true, ..LoadMode::default() };
+        Ok((name, Some(self.load_with(mode)?)))
     }
 
     /// Expands each bare `KEY` to `KEY=VALUE` using the project's environment, including `.env`.
@@ -496,6 +511,7 @@ impl LoadedProject {
     }
 
     fn translate(&self, options: &TranslateOptions) -> Result<Stack> {
+        let options = &TranslateOptions { env_files: self.env_files.clone(), ..options.clone() };
         let stack = compose_spec::translate(&self.project, options, &LocalFiles);
         let stack = stack.map_err(|errors| Error::Compose(errors.to_string()))?;
         if !options.is_stack {
@@ -513,6 +529,7 @@ fn translate_options(services: &[String], no_deps: bool, scale: &[(String, u32)]
         variables: Default::default(),
         has_model_runner: models::runner().is_some(),
         is_stack: false,
+        env_files: Vec::new(),
     }
 }
 

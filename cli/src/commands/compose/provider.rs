@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use compose::{DryRunStep, Session, lifecycle};
+use compose::lifecycle::Lifecycle;
+use compose::{DryRunStep, Progress, ServiceGraph};
 use compose_spec::{Project, Provider, ServiceVariables};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdin, Command};
 
-use super::project::{LoadedProject, ProjectArgs};
+use super::project::LoadedProject;
+use super::target::Target;
 use crate::docker_config;
 use crate::error::{Error, Result};
 use crate::output::dry_run;
@@ -218,46 +220,44 @@ fn options(provider: &Provider, metadata: &Value, action: ProviderAction) -> Res
     Ok(given.flat_map(|(key, values)| values.iter().map(move |value| format!("--{key}={value}"))).collect())
 }
 
-/// Splits the given services, or all services if none are given, into provider services and container services.
-pub fn split(project: &ProjectArgs, services: &[String]) -> Result<ServiceSplit> {
-    let container_services = || services.to_vec();
-    // Without a Compose file, no providers are known.
-    let Ok(loaded) = project.load_all_profiles() else {
-        return Ok(ServiceSplit { providers: None, container_services: container_services(), only_providers: false });
-    };
-    let named = |provider: &Provider| services.is_empty() || services.contains(&provider.service);
-    let providers: Vec<Provider> = loaded.providers()?.into_iter().filter(named).collect();
+/// Returns the provider services among the target's services. Without a Compose file, no providers are known.
+pub fn selected(target: &Target) -> Result<SelectedProviders<'_>> {
+    let Some(loaded) = &target.file else { return Ok(SelectedProviders { providers: None }) };
+    let named = |provider: &Provider| target.named.is_empty() || target.named.contains(&provider.service);
+    let has_provider = loaded.project.services().any(|service| service.node.get("provider").is_some());
+    let mut providers = if has_provider { loaded.providers()? } else { Vec::new() };
+    providers.retain(named);
     // Ask the user to confirm remote files, because stopping a provider service runs a program that the Compose file
     // chooses.
     if !providers.is_empty() {
         loaded.confirm()?;
     }
-    let mut container_services = container_services();
-    container_services.retain(|service| !providers.iter().any(|provider| provider.service == *service));
-    let only_providers = !services.is_empty() && container_services.is_empty();
-    Ok(ServiceSplit { providers: Some((loaded, providers)), container_services, only_providers })
+    Ok(SelectedProviders { providers: Some((loaded, providers)) })
 }
 
-/// A selection of services, split into provider services and container services.
+/// The provider services that `stop` or `down` shuts down.
 #[derive(Debug)]
-pub struct ServiceSplit {
-    providers: Option<(LoadedProject, Vec<Provider>)>,
-    /// The selected services that run as containers. An empty list means all services, unless `only_providers` is set.
-    pub container_services: Vec<String>,
-    /// Whether only provider services were named.
-    pub only_providers: bool,
+pub struct SelectedProviders<'a> {
+    providers: Option<(&'a LoadedProject, Vec<Provider>)>,
 }
 
-impl ServiceSplit {
+impl SelectedProviders<'_> {
     /// Stops or removes the provider services that depend on containers. Call this while those containers still run.
     /// Services that depend on a provider are stopped before that provider.
-    pub async fn shut_down_dependent_providers(&mut self, session: &Session, action: ProviderAction) -> Result<()> {
+    pub async fn shut_down_dependent_providers(
+        &mut self,
+        lifecycle: Lifecycle<'_>,
+        graph: &ServiceGraph,
+        action: ProviderAction,
+    ) -> Result<()> {
         let Some((loaded, providers)) = &mut self.providers else { return Ok(()) };
         let (early, late) = std::mem::take(providers).into_iter().partition(|provider| !provider.depends_on.is_empty());
         *providers = late;
         for provider in Vec::<Provider>::into_iter(early).rev() {
             let dependents = compose_spec::all_dependents(&loaded.project, &provider.service);
-            lifecycle::stop_in_order(session, &loaded.project.name, &dependents, None).await?;
+            if !dependents.is_empty() {
+                lifecycle.stop(graph, &dependents, &mut Progress::new(lifecycle.session)).await?;
+            }
             run(&loaded.project, &provider, action).await?;
         }
         Ok(())

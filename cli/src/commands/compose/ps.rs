@@ -2,14 +2,14 @@
 
 use api::node::Container;
 use clap::Args;
-use compose::containers::{is_one_off, service};
+use compose::containers::{self, is_one_off, service};
 use docker_api::convert::summary;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
 
 use super::project::ProjectArgs;
-use super::select;
+use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::commands::container::ps::row;
@@ -17,6 +17,7 @@ use crate::docker_config::listing_format;
 use crate::error::{Error, Result};
 use crate::opts::filter::Filters;
 use crate::output::format::{self, Format, Listing};
+use crate::output::reporter;
 
 /// Arguments of `orca compose ps`.
 #[derive(Debug, Args)]
@@ -68,23 +69,23 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
         })?;
     }
     filters.check_values("status", STATES)?;
-    let mut client = Client::connect(host).await?;
+    let target = Target::new(project, &args.only)?;
+    let session = reporter::session(&*Client::connect(host).await?);
     let all = args.all || filters.has("status");
-    let mut containers = select::containers_of_services(&mut client, project, &args.only, all).await?;
+    let mut containers = containers::list(&session, &target.name, &target.named, all).await?;
     containers.retain(|container| {
         let state = container.status.as_ref().map_or("created", summary::state);
         (all || !is_one_off(container)) && filters.any("status", |wanted| wanted == state)
     });
-    if !args.orphans && args.only.is_empty() {
-        project.retain_declared(&mut containers)?;
-    }
+    containers.retain(|container| args.orphans || target.enables(service(container)));
     let now = clock::now();
-    if args.services {
-        let names: std::collections::BTreeSet<&str> = containers.iter().map(service).collect();
-        return format::write(&names.iter().map(|name| format!("{name}\n")).collect::<String>());
-    }
     if args.quiet {
         return format::write(&containers.iter().map(|container| format!("{}\n", container.id)).collect::<String>());
+    }
+    if args.services {
+        let mut seen = std::collections::BTreeSet::new();
+        let names: Vec<&str> = containers.iter().map(service).filter(|name| seen.insert(*name)).collect();
+        return format::write(&(names.join("\n") + "\n"));
     }
     let row = |container: &Container| {
         let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -97,24 +98,33 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
 fn to_json(container: &Container, now: Timestamp, no_trunc: bool) -> Json {
     let mut value = row(container, now, no_trunc);
     let state = container.status.clone().unwrap_or_default();
-    let publishers: Vec<Json> = container
-        .ports
-        .iter()
-        .flat_map(|port| summary::host_addresses(container, port).into_iter().map(move |ip| (port, ip)))
-        .map(|(port, ip)| {
-            json!({
-                "URL": ip,
-                "TargetPort": port.target,
-                "PublishedPort": port.published.unwrap_or(0),
-                "Protocol": summary::protocol(port),
-            })
-        })
-        .collect();
+    let phase = summary::state(&state);
     value["Name"] = json!(container.name);
     value["Project"] = json!(container.labels.get("com.docker.compose.project"));
     value["Service"] = json!(service(container));
-    value["ExitCode"] = json!(state.exit_code.unwrap_or(0));
-    value["Health"] = json!(summary::health(&state));
-    value["Publishers"] = json!(publishers);
+    value["ExitCode"] = json!(state.exit_code.filter(|_| matches!(phase, "exited" | "dead")).unwrap_or(0));
+    value["Health"] = if phase == "running" { json!(summary::health(&state)) } else { json!("") };
+    value["Publishers"] = json!(if summary::is_up(container) { publishers(container) } else { Vec::new() });
     value
+}
+
+/// Returns the published ports and the ports that are only exposed, sorted by container port.
+fn publishers(container: &Container) -> Vec<Json> {
+    let mut ports: Vec<(u32, String, String, u32)> = Vec::new();
+    for port in &container.ports {
+        let entry = |ip| (port.target, summary::protocol(port).to_owned(), ip, port.published.unwrap_or(0));
+        ports.extend(summary::host_addresses(container, port).into_iter().map(entry));
+    }
+    for exposed in summary::exposed(container) {
+        let Some((Ok(target), protocol)) = exposed.split_once('/').map(|(port, protocol)| (port.parse(), protocol))
+        else {
+            continue;
+        };
+        if !ports.iter().any(|port| port.0 == target && port.1 == protocol) {
+            ports.push((target, protocol.to_owned(), String::new(), 0));
+        }
+    }
+    ports.sort_by_key(|port| port.0);
+    let to_json = |(target, protocol, ip, published): (u32, String, String, u32)| json!({ "URL": ip, "TargetPort": target, "PublishedPort": published, "Protocol": protocol });
+    ports.into_iter().map(to_json).collect()
 }

@@ -49,9 +49,12 @@ pub enum PullFlag {
     /// Always pull the image
     Always,
     /// Pull the image only if the node doesn't have it
+    #[value(alias = "if_not_present")]
     Missing,
     /// Never pull the image
     Never,
+    /// Build the image instead of pulling it
+    Build,
     /// Use each service's pull_policy
     #[default]
     Policy,
@@ -105,48 +108,87 @@ struct RequiredImage {
     policy: PullPolicy,
 }
 
-impl PullFlag {
-    /// Returns the pull policy that `up` applies to a service.
-    fn policy_for(self, service: &Service<'_>) -> PullPolicy {
-        match self {
-            Self::Always => PullPolicy::Always,
-            Self::Missing => PullPolicy::Missing,
-            Self::Never => PullPolicy::Never,
-            Self::Policy if service.text("pull_policy") == Some("build") => PullPolicy::Missing,
-            Self::Policy => PullPolicy::parse(service.text("pull_policy"), service.text("pull_refresh_after")),
-        }
+/// The flags that determine what `up`, `create` and `run` pull.
+#[derive(Debug, Clone, Copy)]
+pub struct ImplicitPull {
+    pub flag: PullFlag,
+    /// Whether `--build` was given.
+    pub rebuilds: bool,
+}
+
+impl ImplicitPull {
+    /// Returns the pull policy of a service's own image, and of the other images that it needs. As in Compose, an image
+    /// that can be built is pulled first, unless a build was requested.
+    fn policies(self, service: &Service<'_>) -> (PullPolicy, PullPolicy) {
+        let declared = service.text("pull_policy");
+        let builds = self.flag == PullFlag::Build || self.flag == PullFlag::Policy && declared == Some("build");
+        let policy = match self.flag {
+            _ if builds => PullPolicy::Missing,
+            PullFlag::Always => PullPolicy::Always,
+            PullFlag::Missing | PullFlag::Build => PullPolicy::Missing,
+            PullFlag::Never => PullPolicy::Never,
+            PullFlag::Policy => PullPolicy::parse(declared, service.text("pull_refresh_after")),
+        };
+        (if (builds || self.rebuilds) && is_buildable(service) { PullPolicy::Never } else { policy }, policy)
+    }
+
+    fn required_images(self, loaded: &LoadedProject, keys: &BTreeSet<&str>) -> Vec<RequiredImage> {
+        let mut needs = required_images(loaded, keys, |service| self.policies(service));
+        // An image that is about to be built is not pulled for another service either.
+        let is_rebuilt = |image: &str| {
+            builders(loaded, keys, image).any(|it| it.image().is_none() || self.policies(&it).0 == PullPolicy::Never)
+        };
+        needs.retain(|need| !is_rebuilt(&need.image));
+        needs
     }
 }
 
+fn is_buildable(service: &Service<'_>) -> bool {
+    service.node.get("build").is_some()
+}
+
+/// Returns the services in `keys` that build `image`.
+fn builders<'a>(
+    loaded: &'a LoadedProject,
+    keys: &'a BTreeSet<&str>,
+    image: &'a str,
+) -> impl Iterator<Item = Service<'a>> {
+    let untagged = |name: &str| name.strip_suffix(":latest").unwrap_or(name).to_owned();
+    let services = loaded.project.services().filter(|service| keys.contains(service.name) && is_buildable(service));
+    services.filter(move |service| untagged(&loaded.project.image_name(*service)) == untagged(image))
+}
+
 /// Returns the pull policy that `compose pull` applies to a service. Existing images are pulled again unless `policy`
-/// (the `--policy` flag) or the service's `pull_policy` prevents it.
+/// (the `--policy` flag) or the service's `pull_policy` prevents it. As in Compose, the tag `latest` is pulled again
+/// even if the policy is `missing`.
 fn explicit_pull_policy(policy: Option<&str>, service: &Service<'_>) -> PullPolicy {
+    let is_latest = |name: &str| {
+        name.parse::<image::Reference>().is_ok_and(|name| name.with_default_tag().familiar().ends_with(":latest"))
+    };
     match policy.or(service.text("pull_policy")) {
-        Some("missing" | "if_not_present") => PullPolicy::Missing,
+        Some("missing" | "if_not_present") if !service.image().is_some_and(is_latest) => PullPolicy::Missing,
         Some("never" | "build") => PullPolicy::Never,
         _ => PullPolicy::Always,
     }
 }
 
 /// Returns the distinct images that the services in `keys` require. If services share an image, the policy that pulls
-/// most often applies. The images of services with a `build` section are included only if `built` is set.
+/// most often applies. `policies_of` returns the policy for a service's own image, and for its other images.
 fn required_images(
     loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
-    policy_of: impl Fn(&Service<'_>) -> PullPolicy,
-    built: bool,
+    policies_of: impl Fn(&Service<'_>) -> (PullPolicy, PullPolicy),
 ) -> Vec<RequiredImage> {
     let mut needs: Vec<RequiredImage> = Vec::new();
     for service in loaded.project.services().filter(|service| keys.contains(service.name)) {
-        let is_built = service.node.get("build").is_some();
-        let service_image = service.image().filter(|_| built || !is_built).map(str::to_owned);
-        let policy = policy_of(&service);
+        let (own_policy, policy) = policies_of(&service);
+        let own = service.image().map(|image| (image.to_owned(), own_policy));
         let platform = service.text("platform").map(str::to_owned);
         // Images that are mounted as volumes are pulled only if they are missing.
         let mounted = mounted_images(&service).into_iter().map(|image| (image, policy.min(PullPolicy::Missing)));
         let steps = service.list(&["pre_start"]).iter().filter_map(|step| step.get("image")?.as_str());
         let steps = steps.filter(|image| Some(*image) != service.image()).map(|image| (image.to_owned(), policy));
-        for (image, policy) in service_image.map(|image| (image, policy)).into_iter().chain(mounted).chain(steps) {
+        for (image, policy) in own.into_iter().chain(mounted).chain(steps) {
             match needs.iter_mut().find(|need| need.image == image && need.platform == platform) {
                 Some(need) => need.policy = need.policy.max(policy),
                 None => needs.push(RequiredImage {
@@ -169,17 +211,26 @@ fn mounted_images(service: &Service<'_>) -> Vec<String> {
     images.filter_map(|mount| text(mount, "source")).collect()
 }
 
-/// Pulls the images that `up` requires for these services.
+/// Pulls the images that `up` requires for these services. A failure is ignored if one of them can build the image.
 pub async fn ensure_images(
     client: &Client,
     loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
-    flag: PullFlag,
+    pull: ImplicitPull,
     quiet: bool,
 ) -> Result<()> {
-    let failures =
-        pull_due(client, required_images(loaded, keys, |service| flag.policy_for(service), false), quiet).await?;
-    if failures.is_empty() { Ok(()) } else { Err(Error::NotConverged(failures.join("\n"))) }
+    let due = filter_due(client, pull.required_images(loaded, keys)).await?;
+    let mut failures = pull_all(client, due, quiet).await;
+    failures.retain(|(need, _)| builders(loaded, keys, &need.image).next().is_none());
+    fail_if_any(failures)
+}
+
+fn fail_if_any(failures: Vec<(RequiredImage, Error)>) -> Result<()> {
+    let describe = |(need, error): (RequiredImage, Error)| {
+        format!("service {}: cannot pull {}: {error}", need.service, need.image)
+    };
+    let messages: Vec<String> = failures.into_iter().map(describe).collect();
+    if messages.is_empty() { Ok(()) } else { Err(Error::NotConverged(messages.join("\n"))) }
 }
 
 /// Returns the images that `up` would pull for these services, without pulling them.
@@ -187,9 +238,9 @@ pub async fn images_to_pull(
     client: &Client,
     loaded: &LoadedProject,
     keys: &BTreeSet<&str>,
-    flag: PullFlag,
+    pull: ImplicitPull,
 ) -> Result<BTreeSet<String>> {
-    let due = filter_due(client, required_images(loaded, keys, |service| flag.policy_for(service), false)).await?;
+    let due = filter_due(client, pull.required_images(loaded, keys)).await?;
     Ok(due.into_iter().map(|need| need.image).collect())
 }
 
@@ -200,22 +251,44 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
     let wanted = |service: &Service<'_>| !args.ignore_buildable || service.node.get("build").is_none();
     let keys: BTreeSet<&str> = loaded.project.services().filter(wanted).map(|service| service.name).collect();
     let client = Client::connect_or_start(host).await?;
-    let needs = required_images(&loaded, &keys, |service| explicit_pull_policy(args.policy.as_deref(), service), true);
+    let policy = |service: &Service<'_>| explicit_pull_policy(args.policy.as_deref(), service);
+    let due =
+        filter_due(&client, required_images(&loaded, &keys, |service| (policy(service), policy(service)))).await?;
     if host.dry_run {
-        let due = filter_due(&client, needs).await?;
         let images: BTreeSet<String> = due.into_iter().map(|need| need.image).collect();
         dry_run::print(images.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
         return Ok(());
     }
-    let failures = pull_due(&client, needs, args.quiet).await?;
-    if failures.is_empty() {
-        return Ok(());
+    let mut skipped = ProgressBars::compose(args.quiet, false);
+    for service in loaded.project.services() {
+        let reason = match service.image() {
+            None => "Skipped No image to be pulled",
+            Some(image) if due.iter().any(|need| need.image == image) => continue,
+            Some(_) if policy(&service) == PullPolicy::Never => "Skipped",
+            Some(_) if !keys.contains(service.name) => "Skipped Image can be built",
+            Some(_) => "Skipped Image is already present locally",
+        };
+        skipped.update_line(&service.image().map_or_else(|| service.name.to_owned(), line_id), reason.into(), true);
     }
-    if args.ignore_pull_failures {
-        failures.iter().for_each(|failure| options::warn(failure));
-        return Ok(());
+    let failures = pull_all(&client, due, args.quiet).await;
+    let buildable = failures.iter().flat_map(|(need, _)| builders(&loaded, &keys, &need.image));
+    let buildable: Vec<&str> = buildable.map(|service| service.name).collect();
+    if !buildable.is_empty() {
+        let services = buildable.join(" ");
+        options::warn(&format!(
+            "Some service image(s) must be built from source by running:\n    orca compose build {services}"
+        ));
     }
-    Err(Error::NotConverged(failures.join("\n")))
+    match fail_if_any(failures) {
+        Err(error) if args.ignore_pull_failures => options::warn(&error.to_string()),
+        result => result?,
+    }
+    Ok(())
+}
+
+/// Returns the name of an image's progress line.
+fn line_id(image: &str) -> String {
+    format!("Image {image}")
 }
 
 /// Returns the images whose policy requires a pull now.
@@ -235,9 +308,8 @@ async fn filter_due(client: &Client, needs: Vec<RequiredImage>) -> Result<Vec<Re
     Ok(due)
 }
 
-/// Pulls the images whose policy requires it, concurrently. Returns a message for each failed pull.
-async fn pull_due(client: &Client, needs: Vec<RequiredImage>, quiet: bool) -> Result<Vec<String>> {
-    let due = filter_due(client, needs).await?;
+/// Pulls images concurrently, and returns those that failed.
+async fn pull_all(client: &Client, due: Vec<RequiredImage>, quiet: bool) -> Vec<(RequiredImage, Error)> {
     let mut bars = ProgressBars::compose(quiet, false);
     let (progress_tx, mut progress_rx) = mpsc::channel::<(String, Progress)>(QUEUE_CAPACITY);
     let mut waiting = due.into_iter();
@@ -245,24 +317,24 @@ async fn pull_due(client: &Client, needs: Vec<RequiredImage>, quiet: bool) -> Re
     let mut failures = Vec::new();
     let start_pull = |need: RequiredImage| pull_image(client.clone(), need, progress_tx.clone());
     for need in waiting.by_ref().take(options::max_parallel()) {
-        bars.update_line(&need.service, "Pulling".into(), true);
+        bars.update_line(&line_id(&need.image), "Pulling".into(), true);
         running.push(start_pull(need));
     }
     while !running.is_empty() {
         tokio::select! {
-            Some((service, progress)) = progress_rx.recv() => show_progress(&mut bars, &service, &progress),
-            Some((service, image, result)) = running.next() => {
+            Some((line, progress)) = progress_rx.recv() => show_progress(&mut bars, &line, &progress),
+            Some((need, result)) = running.next() => {
                 let status = if result.is_ok() { "Pulled" } else { "Error" };
-                bars.update_line(&service, status.into(), true);
-                failures.extend(result.err().map(|error| format!("service {service}: cannot pull {image}: {error}")));
+                bars.update_line(&line_id(&need.image), status.into(), true);
+                failures.extend(result.err().map(|error| (need, error)));
                 if let Some(need) = waiting.next() {
-                    bars.update_line(&need.service, "Pulling".into(), true);
+                    bars.update_line(&line_id(&need.image), "Pulling".into(), true);
                     running.push(start_pull(need));
                 }
             }
         }
     }
-    Ok(failures)
+    failures
 }
 
 fn matches_platform(image: &api::node::Image, wanted: Option<&str>) -> bool {
@@ -274,28 +346,28 @@ async fn pull_image(
     mut client: Client,
     need: RequiredImage,
     progress_tx: mpsc::Sender<(String, Progress)>,
-) -> (String, String, Result<()>) {
-    let service = need.service.clone();
+) -> (RequiredImage, Result<()>) {
+    let line = line_id(&need.image);
     let result = async {
-        let request = registry::pull_request(&need.image, need.platform)?;
+        let request = registry::pull_request(&need.image, need.platform.clone())?;
         let mut stream = client.images.pull(request).await?.into_inner();
         while let Some(progress) = stream.message().await? {
             // The receiver outlives this task, so sending cannot fail.
-            let _ = progress_tx.send((service.clone(), progress)).await;
+            let _ = progress_tx.send((line.clone(), progress)).await;
         }
         Ok(())
     };
     let result = result.await;
-    (need.service, need.image, result)
+    (need, result)
 }
 
-fn show_progress(bars: &mut ProgressBars, service: &str, progress: &Progress) {
+fn show_progress(bars: &mut ProgressBars, line: &str, progress: &Progress) {
     match &progress.event {
         Some(progress::Event::Layer(layer)) => {
             bars.update_layer(layer);
             if layer.state() == api::image::LayerState::Retrying {
                 let why = layer.detail.clone().unwrap_or_default();
-                bars.update_line(service, format!("Retrying: {why}"), true);
+                bars.update_line(line, format!("Retrying: {why}"), true);
             }
         }
         Some(progress::Event::Message(_) | progress::Event::Done(_)) | None => {}

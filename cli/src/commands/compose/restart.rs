@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use compose::{StateWatch, lifecycle};
+use compose::ProjectState;
+use compose::lifecycle::Lifecycle;
 
 use super::project::ProjectArgs;
 use super::stop::StopArgs;
+use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::reporter;
@@ -21,16 +23,19 @@ pub struct RestartArgs {
     services: StopArgs,
 }
 
-/// Restarts services.
+/// Restarts services, and the dependents that set `restart: true` in `depends_on`.
 pub async fn restart(host: &DaemonTarget, project: &ProjectArgs, args: RestartArgs) -> Result<()> {
     let RestartArgs { no_deps, services: args } = args;
-    let name = project.name()?;
+    let target = Target::with_dependents(project, &args.services)?;
     let session = reporter::session(&*Client::connect(host).await?);
-    let view = StateWatch::open(&session, &name).await?.next().await?;
-    project.require_services(lifecycle::undeployed(&view, &args.services))?;
-    if host.dry_run {
-        return Ok(lifecycle::dry_run_restart(&session, &view, &args.services, no_deps).await?);
+    let lifecycle =
+        Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
+    let view = ProjectState::current(&session, &target.name).await?;
+    let graph = target.graph(&view).restart_edges();
+    target.require_named(&graph)?;
+    let graph = if no_deps { graph.only(&target.named) } else { graph.with_dependents(&target.named) };
+    match host.dry_run {
+        true => Ok(lifecycle.dry_run_restart(&view, &graph).await?),
+        false => Ok(lifecycle.restart(&view, graph).await?),
     }
-    Ok(lifecycle::restart_services(&session, &name, &args.services, no_deps, args.timeout.map(Duration::from_secs))
-        .await?)
 }

@@ -1,16 +1,16 @@
-//! `orca compose rm`: removes stopped services and their containers.
+//! `orca compose rm`: removes the stopped containers of services.
 
-use api::control::RemoveStackRequest;
-use api::control::plan_request::Change;
+use api::node::Container;
 use clap::Args;
-use compose::{DryRunStep, containers, down, lifecycle};
+use compose::lifecycle::Lifecycle;
+use compose::{DryRunStep, Progress, ProjectState, containers, down};
 use docker_api::convert::summary;
 
 use super::project::ProjectArgs;
-use super::select;
+use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{dry_run, format, reporter, terminal};
+use crate::output::{dry_run, format, progress, reporter, terminal};
 
 /// Arguments of `orca compose rm`.
 #[derive(Debug, Args)]
@@ -28,53 +28,44 @@ pub struct RemoveArgs {
     services: Vec<String>,
 }
 
-/// Removes services that have no running container. A later `up` recreates them.
+/// Removes the stopped containers of services. A later `up` creates new ones.
 pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs) -> Result<()> {
-    let name = project.name()?;
-    let mut client = Client::connect(host).await?;
-    let session = reporter::session(&client);
+    let target = Target::new(project, &args.services)?;
+    let session = reporter::session(&*Client::connect(host).await?);
     if args.stop {
-        lifecycle::stop_services(&session, &name, &args.services, host.dry_run).await?;
+        let view = ProjectState::current(&session, &target.name).await?;
+        let (lifecycle, graph) = (Lifecycle::new(&session, &target.name), target.graph(&view));
+        match host.dry_run {
+            true => lifecycle.dry_run_stop(&view, &graph, &target.named).await?,
+            false => lifecycle.stop(&graph, &target.named, &mut Progress::new(&session)).await?,
+        }
     }
-    let mut containers = select::containers_of_services(&mut client, project, &args.services, true).await?;
-    containers.retain(|container| container.task.is_some());
-    let mut keys: Vec<String> = containers.iter().map(|container| containers::service(container).to_owned()).collect();
-    keys.sort_unstable();
-    keys.dedup();
-    let would_run = |container| summary::is_up(container) && !(host.dry_run && args.stop);
-    keys.retain(|key| {
-        !containers.iter().any(|container| containers::service(container) == key && would_run(container))
-    });
-    if keys.is_empty() {
+    let replicas = target.replicas(&session, true).await?;
+    // The containers of `pre_start` steps are removed with the last container of their service.
+    let is_removable = |container: &&Container| {
+        let is_stopped = !summary::is_up(container) || host.dry_run && args.stop;
+        is_stopped && containers::project_of_replica(container).is_some() && !containers::is_step(container)
+    };
+    let stopped: Vec<&Container> = replicas.iter().filter(is_removable).collect();
+    let names: Vec<&str> = stopped.iter().map(|container| container.name.as_str()).collect();
+    if names.is_empty() {
         eprintln!("No stopped containers");
         return Ok(());
     }
+    let anonymous = if args.volumes { down::anonymous_volumes(&session, &stopped).await? } else { Vec::new() };
     if host.dry_run {
-        let anonymous = match args.volumes {
-            true => down::anonymous_volumes(&session, &name, &keys).await?,
-            false => Vec::new(),
-        };
-        let request = RemoveStackRequest { stack: name, services: keys };
-        let steps = compose::dry_run::steps(&session, Change::RemoveStack(request)).await?;
-        // Omit the stop steps: without `--stop` the containers are already stopped, and with it those steps were
-        // printed above.
-        dry_run::print(steps.into_iter().filter(|step| !step.is_stop()));
+        dry_run::print(names.into_iter().map(|name| DryRunStep::new("Container", name, "Removed")));
         dry_run::print(anonymous.into_iter().map(|volume| DryRunStep::new("Volume", volume, "Removed")));
         return Ok(());
     }
-    let to_remove = containers.iter().filter(|container| !containers::is_step(container));
-    let to_remove = to_remove.filter(|container| keys.iter().any(|key| key == containers::service(container)));
-    let names: Vec<&str> = to_remove.map(|container| container.name.as_str()).collect();
     let question = format!("Going to remove {}", names.join(", "));
     if args.force {
         format::write(&(question + "\n"))?;
     } else if !terminal::confirm(&question)? {
         return Ok(());
     }
-    let anonymous = match args.volumes {
-        true => down::anonymous_volumes(&session, &name, &keys).await?,
-        false => Vec::new(),
-    };
-    down::remove_services(&session, &name, &keys).await?;
+    names.iter().for_each(|name| progress::report("Container", name, "Removing", false));
+    down::remove_replicas(&session, &target.name, &stopped).await?;
+    names.iter().for_each(|name| progress::done("Container", name, "Removed"));
     Ok(down::remove_anonymous(&session, anonymous).await?)
 }

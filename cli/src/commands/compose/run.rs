@@ -1,32 +1,33 @@
 //! `orca compose run`: runs a command in a one-off container of a service.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::control::plan_request::Change;
-use api::control::{ApplyStackRequest, ListServicesRequest, Recreate};
 use api::node::{AttachStart, CreateContainerRequest, CreateContainerResponse, StartContainerRequest};
 use clap::Args;
-use compose::orphans::{self, OrphanPolicy};
-use compose::{DryRunStep, WaitCondition, containers, local_node, version_skew, wait};
-use model::{AttachConfig, AttachmentSpec, ContainerSpec, NetworkMode, RestartPolicy, ServiceMode, ServiceSpec, Stack};
+use compose::DryRunStep;
+use compose::create::RecreateOptions;
+use model::{
+    AttachConfig, AttachmentSpec, ContainerSpec, NetworkMode, RestartPolicy, ServiceSpec, Stack, compose_label,
+};
 
+use super::create::CreateFlags;
 use super::project::{LoadedProject, ProjectArgs};
-use super::{build, create, pull};
+use super::{build, pull};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::attach;
 use crate::commands::container::run::remove_after_failure;
 use crate::error::{Error, Result};
 use crate::opts::{flags, mounts};
-use crate::output::progress::Progress;
-use crate::output::{dry_run, format, reporter, terminal};
-use crate::stdio;
+use crate::output::{dry_run, format, options, progress, reporter, terminal};
+use crate::{compat, stdio};
 
 /// Arguments of `orca compose run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Run the container in the background and print its name
+    /// Run the container in the background and print its ID
     #[arg(short, long)]
     detach: bool,
     /// Automatically remove the container when it exits
@@ -65,7 +66,7 @@ pub struct RunArgs {
     /// Use the service's network aliases in the networks that the container connects to
     #[arg(long)]
     use_aliases: bool,
-    /// Build the service's image before starting the container, even if it exists
+    /// Build images before starting the container, even if they exist
     #[arg(long)]
     build: bool,
     /// Suppress the build output
@@ -81,8 +82,8 @@ pub struct RunArgs {
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
     /// Disable pseudo-TTY allocation
-    #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
-    no_tty: bool,
+    #[arg(short = 'T', long = "no-tty", alias = "no-TTY", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = compat::go_bool)]
+    no_tty: Option<bool>,
     /// Allocate a pseudo-TTY (enabled by default when run from a terminal)
     #[arg(short, long, conflicts_with = "no_tty")]
     tty: bool,
@@ -110,37 +111,45 @@ pub struct RunArgs {
 
 /// Runs a command in a one-off container.
 pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> Result<()> {
-    let loaded = project.load(std::slice::from_ref(&args.service))?;
-    let create_options = create::CreateFlags::default();
-    let before = async |part: Stack, provider: &compose_spec::Provider| {
-        create_options.start_provider_deps(&mut Client::connect_or_start(host).await?, &loaded, part, provider).await
-    };
+    if args.quiet {
+        options::silence_progress();
+    }
     let requested = std::slice::from_ref(&args.service);
-    let mut stack = loaded.stack_with_providers(requested, args.no_deps, &[], host.dry_run, before).await?;
+    let loaded = project.load(requested)?;
+    let build = build::BuildFlags { build: args.build, no_build: false, quiet_build: args.quiet_build || args.quiet };
+    let create_flags = CreateFlags::for_run(args.pull, args.quiet_pull || args.quiet, build, args.remove_orphans);
+    let mut stack = create_flags.stack(host, &loaded, requested, args.no_deps).await?;
     // As in Compose, `pre_start` steps do not run for one-off containers.
     stack.services.retain(|spec| spec.step_of.as_ref() != Some(&args.service));
     let (service, contents) = find_service(&stack, &args.service)?;
     let on_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();
-    let tty = !args.no_tty && !args.detach && (args.tty || on_terminal);
+    let tty = !args.detach && args.no_tty.map_or(args.tty || on_terminal, |no_tty| !no_tty);
     if tty && args.interactive {
         terminal::require_tty()?;
     }
+    let depends_on = service.depends_on.clone();
     let request = create_request(&args, &loaded, service, contents, tty)?;
     let mut client = Client::connect_or_start(host).await?;
-    start_dependencies(&mut client, &loaded, stack, &args, host.dry_run).await?;
+    let recreate = RecreateOptions { one_off: Some(&args.service), ..RecreateOptions::default() };
+    let name = request.name.clone().unwrap_or_default();
     if host.dry_run {
-        let name = request.name.unwrap_or_default();
+        create_flags.dry_run(&mut client, &loaded, stack, true, &recreate).await?;
         dry_run::print(["Created", "Started"].map(|action| DryRunStep::new("Container", name.clone(), action)));
         return Ok(());
     }
+    let mut deployment = create_flags.create(&mut client, &loaded, stack, true, &recreate).await?;
+    deployment.await_dependencies(&args.service, depends_on);
+    deployment.create_and_start(&reporter::session(&client), false).await?;
+    progress::report("Container", &name, "Creating", false);
     let created = create_container(&mut client, &request).await?;
+    progress::done("Container", &name, "Created");
     if args.detach {
         let started = client.node.start_container(StartContainerRequest { container: created.id.clone() }).await;
         if let Err(status) = started {
             remove_after_failure(&mut client, args.rm, &created.id).await;
             return Err(status.into());
         }
-        return format::write(&format!("{}\n", created.name));
+        return format::write(&format!("{}\n", created.id));
     }
     let stdin = args.interactive;
     let detach = Some(stdio::detach_keys(None)?);
@@ -208,84 +217,6 @@ fn find_service(stack: &Stack, key: &str) -> Result<(ServiceSpec, SecretsAndConf
     Ok((service, SecretsAndConfigs { secrets, configs }))
 }
 
-/// Starts the dependencies of the service to run. If that service is not deployed yet, it is deployed with zero
-/// replicas so that its networks are created.
-async fn start_dependencies(
-    client: &mut Client,
-    loaded: &LoadedProject,
-    mut stack: Stack,
-    args: &RunArgs,
-    dry_run: bool,
-) -> Result<()> {
-    let session = reporter::session(client);
-    local_node::pin(&session, &mut stack).await?;
-    local_node::resolve_networks(&session, &mut stack).await?;
-    ensure_images(client, loaded, &stack, args, dry_run).await?;
-    match (args.remove_orphans, dry_run) {
-        (true, true) => orphans::dry_run(&session, &loaded.project, OrphanPolicy::Remove).await?,
-        (true, false) => orphans::handle(&session, &loaded.project, OrphanPolicy::Remove).await?,
-        (false, _) => {}
-    }
-    let own = stack.services.iter().find(|service| service.key() == args.service);
-    let needs = own.map(|service| service.depends_on.clone()).unwrap_or_default();
-    let listed = ListServicesRequest { stack: Some(stack.name.clone()) };
-    let deployed = client.control.list_services(listed).await?.into_inner().services;
-    let is_deployed =
-        deployed.into_iter().filter_map(|service| service.spec?.stack).any(|member| member.key == args.service);
-    stack.services.retain(|service| !is_deployed || service.key() != args.service);
-    for service in stack.services.iter_mut().filter(|service| service.key() == args.service) {
-        service.mode = ServiceMode::Replicated { replicas: 0 };
-    }
-    let keys: Vec<String> = stack.services.iter().map(|service| service.key().to_owned()).collect();
-    let started: Vec<String> = keys.iter().filter(|key| **key != args.service).cloned().collect();
-    let request = ApplyStackRequest {
-        stack: Some(stack.clone().into()),
-        recreate: Recreate::Never.into(),
-        remove_orphans: false,
-        start_stopped: true,
-        no_start: false,
-        keep_replicas: keys,
-        ..ApplyStackRequest::default()
-    };
-    if dry_run {
-        dry_run::print(compose::dry_run::steps(&session, Change::ApplyStack(request)).await?);
-        return Ok(());
-    }
-    version_skew::warn_for_stack(&session, &request).await?;
-    let since = client.control.apply_stack(request).await?.into_inner().version;
-    let mut progress = Progress::new();
-    wait::converge(&session, &mut progress, &stack.name, &started, WaitCondition::Started, since).await?;
-    let needs = needs.into_iter().filter(|(key, _)| started.contains(key)).collect();
-    Ok(wait::wait_for_dependencies(&session, &mut progress, &stack.name, needs, since).await?)
-}
-
-/// Pulls and builds the required images, or prints those steps in a dry run.
-async fn ensure_images(
-    client: &mut Client,
-    loaded: &LoadedProject,
-    stack: &Stack,
-    args: &RunArgs,
-    dry_run: bool,
-) -> Result<()> {
-    let needed: BTreeSet<&str> = stack.services.iter().map(|service| service.key()).collect();
-    if dry_run {
-        let images = pull::images_to_pull(client, loaded, &needed, args.pull).await?;
-        dry_run::print(images.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
-        dry_run::print(compose::dry_run::new_volumes(&reporter::session(client), stack).await?);
-        let built = build::images_to_build(client, loaded, &needed, build::BuildFlags::default()).await?;
-        dry_run::print(built.into_iter().map(|image| DryRunStep::new("Image", image, "Built")));
-    } else {
-        pull::ensure_images(client, loaded, &needed, args.pull, args.quiet_pull || args.quiet).await?;
-        let flags = build::BuildFlags { quiet_build: args.quiet_build || args.quiet, ..build::BuildFlags::default() };
-        build::ensure_images(client, loaded, &needed, flags).await?;
-        if args.build {
-            let own = std::iter::once(args.service.clone()).collect();
-            build::build_services(client, loaded, &own, flags.quiet_build).await?;
-        }
-    }
-    Ok(())
-}
-
 fn create_request(
     args: &RunArgs,
     loaded: &LoadedProject,
@@ -297,13 +228,9 @@ fn create_request(
         true => service.ports.clone(),
         false => flags::all_ports(&args.publish)?,
     };
-    let name = match &args.name {
-        Some(name) => name.clone(),
-        None => {
-            let number = format!("{:012x}", crate::clock::now().0 & 0xffff_ffff_ffff);
-            loaded.project.scoped_name(&[&args.service, "run", &number])
-        }
-    };
+    let slug = random_slug()?;
+    let generated = || loaded.project.scoped_name(&[&args.service, "run", &slug[..12]]);
+    let name = args.name.clone().unwrap_or_else(generated);
     let network = network_mode(&service, args.use_aliases);
     let attached = !args.detach;
     let attach_config = AttachConfig {
@@ -312,7 +239,8 @@ fn create_request(
         stderr: attached,
         ..AttachConfig::default()
     };
-    let spec = apply_overrides(args, service.container, &loaded.project.environment, tty)?;
+    let mut spec = apply_overrides(args, service.container, &loaded.project.environment, tty)?;
+    spec.labels.insert(compose_label::SLUG.into(), slug);
     Ok(CreateContainerRequest {
         name: Some(name),
         spec: Some(spec.into()),
@@ -326,6 +254,14 @@ fn create_request(
     })
 }
 
+/// Returns 64 random hex digits.
+fn random_slug() -> Result<String> {
+    let mut bytes = [0; 32];
+    let read = std::fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));
+    read.map_err(|source| Error::File { action: "read", path: "/dev/urandom".into(), source })?;
+    Ok(model::ContainerId::from_random(bytes).to_string())
+}
+
 /// Returns the network configuration for a one-off container: the service's networks without static IP or MAC
 /// addresses. The service's name and aliases are included only with `use_aliases`.
 fn network_mode(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
@@ -337,6 +273,20 @@ fn network_mode(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
     NetworkMode::Networks(attachments.iter().map(attachment).collect())
 }
 
+/// Reads the files of `--env-from-file`, which have the syntax of `.env` and may refer to the `given` variables. The first
+/// file that sets a variable wins.
+fn env_files(paths: &[PathBuf], given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
+    let mut env = BTreeMap::new();
+    for path in paths.iter().rev() {
+        let bytes = std::fs::read(path).map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
+        let (lookup, mut variables) = (|name: &str| given.get(name).cloned(), compose_spec::dotenv::Variables::new());
+        compose_spec::dotenv::parse(&bytes, &path.display().to_string(), &lookup, &mut variables, &mut Vec::new())
+            .map_err(|error| Error::Compose(error.to_string()))?;
+        env.extend(variables);
+    }
+    Ok(env)
+}
+
 /// Applies the command-line overrides to the service's container spec. A variable given without a value is looked up in
 /// the project's environment, which includes `.env`.
 fn apply_overrides(
@@ -346,17 +296,14 @@ fn apply_overrides(
     tty: bool,
 ) -> Result<ContainerSpec> {
     let own = |key: &str| own.get(key).cloned();
-    let mut env = flags::env_files(&args.env_from_file)?;
-    env.extend(args.env.iter().cloned());
-    let env: BTreeMap<String, String> = flags::environment(&env, own).map_err(|error| Error::Flag {
-        flag: "--env",
-        value: args.env.join(" "),
-        reason: error.to_string(),
-    })?;
-    let unset = flags::unset_variables(&args.env, own);
-    spec.env.retain(|key, _| !unset.contains(key));
+    // As in Compose, a variable that has no value anywhere keeps the value of the service or the image.
+    let invalid = |reason| Error::Flag { flag: "--env", value: args.env.join(" "), reason };
+    let given: BTreeMap<String, String> =
+        flags::environment(&args.env, own).map_err(|error| invalid(error.to_string()))?;
+    let mut env = env_files(&args.env_from_file, &given)?;
+    env.extend(given);
+    spec.unset_env.retain(|key| !env.contains_key(key));
     spec.env.extend(env);
-    spec.unset_env.extend(unset);
     if !args.command.is_empty() {
         spec.command = Some(args.command.clone());
     }
@@ -378,9 +325,11 @@ fn apply_overrides(
     spec.user = args.user.clone().or(spec.user);
     spec.working_dir = args.workdir.clone().or(spec.working_dir);
     spec.labels.extend(flags::labels(&args.label));
-    spec.labels.insert(containers::ONE_OFF_LABEL.into(), "True".into());
+    spec.labels.insert(compose_label::ONE_OFF.into(), "True".into());
     spec.cap_add.extend(args.cap_add.iter().cloned());
+    spec.cap_drop.retain(|capability| !args.cap_add.contains(capability));
     spec.cap_drop.extend(args.cap_drop.iter().cloned());
+    spec.cap_add.retain(|capability| !args.cap_drop.contains(capability));
     (spec.tty, spec.open_stdin) = (tty, args.interactive);
     spec.restart = RestartPolicy::default();
     Ok(spec)

@@ -1,13 +1,13 @@
 //! `orca compose scale`.
 
 use clap::Args;
-use compose::{WaitCondition, wait};
+use compose::create::RecreateOptions;
 
+use super::create::{CreateFlags, parse_scale};
 use super::interrupt::unless_interrupted;
 use super::project::ProjectArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::opts::ValueError;
 use crate::output::reporter;
 
 /// Arguments of `orca compose scale`.
@@ -25,20 +25,13 @@ pub struct ScaleArgs {
 pub async fn scale(host: &DaemonTarget, project: &ProjectArgs, args: ScaleArgs) -> Result<()> {
     let services: Vec<String> = args.scale.iter().map(|(service, _)| service.clone()).collect();
     let loaded = project.load(&services)?;
-    let stack = loaded.stack(&services, args.no_deps, &args.scale)?;
-    let session = reporter::session(&*Client::connect_or_start(host).await?);
+    let flags = CreateFlags::for_scale(args.scale);
+    let stack = flags.stack(host, &loaded, &services, args.no_deps).await?;
+    let mut client = Client::connect_or_start(host).await?;
+    let recreate = RecreateOptions { services: &services, ..RecreateOptions::default() };
     if host.dry_run {
-        return Ok(compose::scale::dry_run(&session, stack, &services).await?);
+        return flags.dry_run(&mut client, &loaded, stack, true, &recreate).await;
     }
-    let name = stack.name.clone();
-    let keys: Vec<String> = stack.services.iter().map(|service| service.key().to_owned()).collect();
-    let since = compose::scale::submit(&session, stack, &services).await?;
-    unless_interrupted(wait::until(&session, &name, &keys, WaitCondition::Started, since)).await
-}
-
-/// Parses `SERVICE=NUMBER`.
-pub fn parse_scale(text: &str) -> Result<(String, u32), ValueError> {
-    let (service, number) = text.split_once('=').ok_or("expected SERVICE=NUMBER")?;
-    let number = number.parse().map_err(|_| format!("invalid number of containers {number:?}"))?;
-    Ok((service.to_owned(), number))
+    let deployment = flags.create(&mut client, &loaded, stack, true, &recreate).await?;
+    unless_interrupted(deployment.create_and_start(&reporter::session(&client), false)).await
 }

@@ -1,7 +1,6 @@
 //! Selects the containers that a command operates on, and applies an action to them.
 
 use api::node::Container;
-use api::types::ContainerPhase;
 use clap::Args;
 use compose::{DryRunStep, containers};
 
@@ -62,27 +61,11 @@ pub async fn containers_of_service(
         let what = match (index, all) {
             (0, true) => "has no container".to_owned(),
             (0, false) => "is not running".to_owned(),
-            _ => format!("has no container {index}"),
+            _ => format!("is not running container #{index}"),
         };
         return Err(Error::NotConverged(format!("service {name:?} {what}")));
     }
     Ok(found)
-}
-
-/// Connects to the daemon and returns the client and the running containers of these services.
-pub async fn running_containers(
-    host: &DaemonTarget,
-    project: &ProjectArgs,
-    services: &[String],
-) -> Result<(Client, Vec<Container>)> {
-    let mut client = Client::connect(host).await?;
-    let containers = containers_of_services(&mut client, project, services, false).await?;
-    Ok((client, containers))
-}
-
-/// Returns the container's phase, or `Created` if it has no status yet.
-pub fn phase(container: &Container) -> ContainerPhase {
-    container.status.as_ref().map_or(ContainerPhase::Created, |status| status.phase())
 }
 
 /// Calls `action` with the ID of each container. Prints the status text `done` (such as `Paused`) after each success,

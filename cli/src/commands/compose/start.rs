@@ -1,11 +1,11 @@
 //! `orca compose start`.
 
-use std::time::Duration;
-
 use clap::Args;
-use compose::{StateWatch, lifecycle, wait};
+use compose::ProjectState;
+use compose::lifecycle::{Lifecycle, with_wait_timeout};
 
 use super::project::ProjectArgs;
+use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::reporter;
@@ -25,20 +25,21 @@ pub struct StartArgs {
 
 /// Starts stopped or exited services, along with their dependencies.
 pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) -> Result<()> {
-    let name = project.name()?;
+    let target = Target::new(project, &args.services)?;
     let session = reporter::session(&*Client::connect(host).await?);
-    let view = StateWatch::open(&session, &name).await?.next().await?;
-    project.require_services(lifecycle::undeployed(&view, &args.services))?;
-    let subject = lifecycle::undeployed(&view, &args.services).next().map(|service| format!("service {service:?}"));
-    if let Some(subject) = subject.or_else(|| view.services.is_empty().then(|| format!("project {name:?}"))) {
-        return Err(Error::NotConverged(format!("{subject} has no container to start")));
+    let view = ProjectState::current(&session, &target.name).await?;
+    let graph = target.graph(&view);
+    if view.tasks.is_empty() {
+        let reason = match (&target.file, graph.clone().with_dependencies(&target.named).keys(&[]).first()) {
+            (Some(_), Some(service)) => format!("service {service:?} has no container to start"),
+            _ => format!("no container found for project {:?}", target.name),
+        };
+        return Err(Error::NotConverged(format!("{reason}; create the containers with `orca up`")));
     }
-    let mut keys = lifecycle::selected_keys(&view, &args.services);
-    let file = project.has_file()?.then(|| project.load_all_profiles()).transpose()?;
-    lifecycle::add_dependencies(&view, file.as_ref().map(|file| &file.project), &mut keys);
+    target.require_named(&graph)?;
+    let (graph, lifecycle) = (graph.with_dependencies(&target.named), Lifecycle::new(&session, &target.name));
     if host.dry_run {
-        return Ok(lifecycle::dry_run_start(&session, &view, &keys).await?);
+        return Ok(lifecycle.dry_run_start(&view, &graph).await?);
     }
-    let started = lifecycle::start(&session, &name, &keys, view.version, args.wait);
-    Ok(wait::with_timeout(args.wait_timeout.map(Duration::from_secs), started).await?)
+    Ok(with_wait_timeout(args.wait_timeout, lifecycle.start(&view, graph, args.wait)).await?)
 }

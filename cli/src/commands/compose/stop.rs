@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use compose::{StateWatch, lifecycle};
+use compose::lifecycle::Lifecycle;
+use compose::{Progress, ProjectState};
 
 use super::project::ProjectArgs;
-use super::provider;
+use super::provider::{self, ProviderAction};
+use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::reporter;
@@ -23,20 +25,20 @@ pub struct StopArgs {
 
 /// Stops services, dependents first.
 pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: StopArgs) -> Result<()> {
-    let name = project.name()?;
+    let target = Target::new(project, &args.services)?;
+    let mut providers = provider::selected(&target)?;
     let session = reporter::session(&*Client::connect(host).await?);
-    let view = StateWatch::open(&session, &name).await?.next().await?;
-    let mut split = provider::split(project, &args.services)?;
-    project.require_services(lifecycle::undeployed(&view, &split.container_services))?;
-    let keys =
-        if split.only_providers { Vec::new() } else { lifecycle::selected_keys(&view, &split.container_services) };
+    let lifecycle =
+        Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
+    let view = ProjectState::current(&session, &target.name).await?;
+    let graph = target.graph(&view);
     if host.dry_run {
-        lifecycle::dry_run_stop(&session, &view, &keys).await?;
+        lifecycle.dry_run_stop(&view, &graph, &target.named).await?;
     } else {
-        if args.services.is_empty() {
-            split.shut_down_dependent_providers(&session, provider::ProviderAction::Stop).await?;
+        if target.named.is_empty() {
+            providers.shut_down_dependent_providers(lifecycle, &graph, ProviderAction::Stop).await?;
         }
-        lifecycle::stop_in_order(&session, &name, &keys, args.timeout.map(Duration::from_secs)).await?;
+        lifecycle.stop(&graph, &target.named, &mut Progress::new(&session)).await?;
     }
-    split.shut_down_providers(provider::ProviderAction::Stop, host.dry_run).await
+    providers.shut_down_providers(ProviderAction::Stop, host.dry_run).await
 }

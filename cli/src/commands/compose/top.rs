@@ -1,21 +1,25 @@
 //! `orca compose top`.
 
 use compose::containers;
+use model::compose_label::CONTAINER_NUMBER;
 
 use super::project::ProjectArgs;
-use super::select::{self, ServiceNames};
-use crate::client::DaemonTarget;
+use super::select::ServiceNames;
+use crate::client::{Client, DaemonTarget};
 use crate::commands::container::top;
 use crate::error::Result;
-use crate::output::{format, table};
+use crate::output::{format, reporter, table};
 
 /// Prints the processes running in the containers of services.
 pub async fn top(host: &DaemonTarget, project: &ProjectArgs, args: ServiceNames) -> Result<()> {
-    let (mut client, containers) = select::running_containers(host, project, &args.services).await?;
+    let mut client = Client::connect(host).await?;
+    let containers = containers::list(&reporter::session(&client), &project.name()?, &args.services, false).await?;
     let mut all: Vec<Vec<String>> = Vec::new();
     for container in containers {
-        let prefix =
-            vec![containers::service(&container).to_owned(), containers::replica_index(&container).to_string()];
+        let prefix = vec![
+            containers::service(&container).to_owned(),
+            container.labels.get(CONTAINER_NUMBER).cloned().unwrap_or_default(),
+        ];
         let mut rows = top::processes(&mut client, container.id, Vec::new()).await?.into_iter();
         let titles = rows.next().unwrap_or_default();
         if all.is_empty() {
@@ -23,5 +27,19 @@ pub async fn top(host: &DaemonTarget, project: &ProjectArgs, args: ServiceNames)
         }
         all.extend(rows.map(|row| [prefix.clone(), row].concat()));
     }
-    format::write(&table::render_rows(&all))
+    format::write(&render(&all))
+}
+
+/// Aligns the rows as Compose does here: columns are two spaces apart and at least four characters wide.
+fn render(rows: &[Vec<String>]) -> String {
+    let width = |column: usize| {
+        rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count() + 2).fold(4, usize::max)
+    };
+    let widths: Vec<usize> = (0..rows.first().map_or(0, Vec::len)).map(width).collect();
+    let line = |row: &Vec<String>| {
+        let cells: String =
+            row.iter().zip(&widths).map(|(cell, width)| format!("{:width$}", table::printable(cell))).collect();
+        format!("{}\n", cells.trim_end())
+    };
+    rows.iter().map(line).collect()
 }

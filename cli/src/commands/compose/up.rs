@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use compose::create::RecreateOptions;
-use compose::{WaitCondition, wait};
+use compose::lifecycle::with_wait_timeout;
 use model::Stack;
 
 use super::attached::{self, AttachedApp};
@@ -16,7 +16,6 @@ use super::project::{LoadedProject, ProjectArgs};
 use super::watch::{RebuildOptions, WatchSession};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::progress::Progress;
 use crate::output::reporter;
 
 /// Arguments of `orca up`.
@@ -43,7 +42,7 @@ pub struct UpArgs {
     #[arg(short = 'V', long, conflicts_with = "no_recreate")]
     renew_anon_volumes: bool,
     /// Don't start the services after creating them
-    #[arg(long, conflicts_with_all = ["wait", "abort_on_container_exit", "abort_on_container_failure", "exit_code_from"])]
+    #[arg(long)]
     no_start: bool,
     /// Stop all containers if any container exits
     #[arg(long, conflicts_with_all = ["detach", "wait"])]
@@ -93,41 +92,41 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         return Err(Error::NotConverged(reason.into()));
     }
     let args = UpArgs { services: loaded.project.expand(&args.services), ..args };
-    let before = async |part: Stack, provider: &compose_spec::Provider| match args.no_start {
-        true => reject_provider_deps(part, provider).await,
-        false => {
-            args.create_flags
-                .start_provider_deps(&mut Client::connect_or_start(host).await?, &loaded, part, provider)
-                .await
+    let (flags, services) = (&args.create_flags, &args.services);
+    let stack = match args.no_start {
+        true => {
+            loaded
+                .stack_with_providers(services, args.no_deps, &flags.scale, host.dry_run, reject_provider_deps)
+                .await?
         }
+        false => flags.stack(host, &loaded, services, args.no_deps).await?,
     };
-    let stack = loaded
-        .stack_with_providers(&args.services, args.no_deps, &args.create_flags.scale, host.dry_run, before)
-        .await?;
     if let Some(service) = &args.exit_code_from
         && !stack.services.iter().any(|spec| spec.key() == service)
     {
-        return Err(Error::NotFound { kind: "service", name: service.clone() });
+        return Err(Error::Compose(format!("no such service: {service}")));
     }
     let shown = attached_services(&args, &loaded, &stack)?;
     let watching = if args.watch { Some(WatchSession::new(&loaded)?) } else { None };
     let mut client = Client::connect_or_start(host).await?;
     let timeout = args.timeout.map(Duration::from_secs);
     let (dependencies, volumes) = (args.always_recreate_deps, args.renew_anon_volumes);
-    let recreate_options = RecreateOptions { services: &args.services, dependencies, volumes, timeout };
+    let recreate_options = RecreateOptions { services: &args.services, dependencies, volumes, timeout, one_off: None };
     if host.dry_run {
         return args.create_flags.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;
     }
-    let deployment = args.create_flags.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
-    let condition = match (args.no_start, args.wait) {
-        (true, _) => WaitCondition::Created,
-        (_, true) => WaitCondition::Serving,
-        _ => WaitCondition::Started,
-    };
+    let mut deployment =
+        args.create_flags.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
     let session = reporter::session(&client);
-    if args.detach || args.wait || args.no_start {
-        let wait_timeout = args.wait_timeout.map(Duration::from_secs);
-        return unless_interrupted(deployment.wait(&session, condition, wait_timeout)).await;
+    if args.no_start || deployment.stack.services.is_empty() {
+        return unless_interrupted(deployment.wait_until_created(&session)).await;
+    }
+    if args.detach || args.wait {
+        let started = async {
+            deployment.wait_until_created(&session).await?;
+            with_wait_timeout(args.wait_timeout, deployment.start(&session, args.wait)).await
+        };
+        return unless_interrupted(started).await;
     }
     let options = attached::AttachOptions {
         awaited: awaited_services(&args, &shown, &deployment.stack),
@@ -146,19 +145,10 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         named: args.services,
     };
     let mut foreground = AttachedApp::new(&client, &deployment.stack, options)?;
-    let mut progress = Progress::new();
-    let created = wait::converge(
-        &session,
-        &mut progress,
-        &deployment.stack.name,
-        &deployment.keys,
-        WaitCondition::Created,
-        deployment.since,
-    );
-    foreground.wait_created(created).await?;
+    foreground.wait_created(deployment.wait_until_created(&session)).await?;
+    deployment.progress.stop_redrawing();
     // Wait only until the containers have started. If one fails afterwards, the attached output reports it.
-    progress.stop_redrawing();
-    foreground.wait_started(deployment.start(&session, &mut progress, condition)).await?;
+    foreground.wait_started(deployment.start(&session, false)).await?;
     let Some(watching) = watching else { return foreground.run().await };
     let quiet_build = args.create_flags.quiet_build();
     tokio::select! {

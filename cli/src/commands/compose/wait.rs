@@ -4,17 +4,17 @@ use api::node::{WaitCondition, WaitContainerRequest};
 use clap::Args;
 use compose::containers;
 
+use super::down;
 use super::project::ProjectArgs;
-use super::{down, select};
-use crate::client::DaemonTarget;
+use crate::client::{Client, DaemonTarget};
 use crate::commands::container::attach;
 use crate::error::{Error, Result};
-use crate::output::format;
+use crate::output::{format, reporter};
 
 /// Arguments of `orca compose wait`.
 #[derive(Debug, Args)]
 pub struct WaitArgs {
-    /// Stop and remove the project when the first container exits
+    /// Stop and remove the project once the containers have exited
     #[arg(long)]
     pub(super) down_project: bool,
     /// Services to wait for
@@ -22,34 +22,32 @@ pub struct WaitArgs {
     services: Vec<String>,
 }
 
-/// Waits for the services' containers to exit. The command exits with the exit code of the first container that exited.
+/// Waits for the services' containers to exit. The command exits with the exit code of the last container that exited.
 pub async fn wait(host: &DaemonTarget, project: &ProjectArgs, args: WaitArgs) -> Result<()> {
-    let (client, mut containers) = select::running_containers(host, project, &args.services).await?;
+    let (name, client) = (project.name()?, Client::connect(host).await?);
+    let mut containers = containers::list(&reporter::session(&client), &name, &args.services, false).await?;
     containers.retain(|container| !containers::is_step(container));
     if containers.is_empty() {
-        return Err(Error::NotConverged(format!("no running containers for {}", args.services.join(", "))));
-    }
-    if host.dry_run {
-        return match args.down_project {
-            true => down::down(host, project, down::DownArgs::with_orphans()).await,
-            false => Ok(()),
-        };
+        let services = args.services.join(", ");
+        return Err(Error::NotConverged(format!(
+            "no containers for project {name:?}: nothing is running for {services}"
+        )));
     }
     let mut waits = tokio::task::JoinSet::new();
-    for container in containers {
+    for container in containers.into_iter().filter(|_| !host.dry_run) {
         let mut node = client.node.clone();
-        let wait = WaitContainerRequest { container: container.id, condition: WaitCondition::NotRunning.into() };
-        waits.spawn(async move { (container.name, node.wait_container(wait).await) });
+        let wait =
+            WaitContainerRequest { container: container.id.clone(), condition: WaitCondition::NotRunning.into() };
+        waits.spawn(async move { (container.id, node.wait_container(wait).await) });
     }
-    let mut first = None;
-    while let Some(Ok((name, reply))) = waits.join_next().await {
+    let mut last = None;
+    while let Some(Ok((id, reply))) = waits.join_next().await {
         let code = reply?.into_inner().exit_code;
-        let _ = format::write(&format!("container {name:?} exited with status code {code}\n"));
-        first.get_or_insert(code);
-        if args.down_project {
-            down::down(host, project, down::DownArgs::with_orphans()).await?;
-            break;
-        }
+        let _ = format::write(&format!("container {id:?} exited with status code {code}\n"));
+        last = Some(code);
     }
-    attach::exit_result(first)
+    if args.down_project {
+        down::down(host, &project.only_name(&name), down::DownArgs::with_orphans()).await?;
+    }
+    attach::exit_result(last)
 }

@@ -77,10 +77,10 @@ pub async fn run(client: &mut Client, criteria: &PruneFilter) -> Result<u64> {
     let request = ListContainersRequest { all: true, size: true, ..ListContainersRequest::default() };
     let containers = client.node.list_containers(request).await?.into_inner().containers;
     let (mut removed, mut reclaimed) = (Vec::new(), 0);
-    match compose_owned::prune(client, &containers, |container| criteria.matches(container)).await {
+    match compose_owned::prune(client, containers.iter().filter(|container| criteria.matches(container))).await {
         Ok(pruned) => {
             reclaimed += pruned.iter().filter_map(|container| container.size_rw).sum::<u64>();
-            removed.extend(pruned.into_iter().map(|container| container.id));
+            removed.extend(pruned.into_iter().map(|container| container.id.clone()));
         }
         // Without a manager, the CLI cannot determine which service containers will be restarted.
         Err(error) => eprintln!("orca: skipping containers that belong to services: {error}"),

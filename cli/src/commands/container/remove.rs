@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
+use api::node::{Container, RemoveContainerRequest};
 use clap::Args;
+use compose::containers::project_of_replica;
 use docker_api::convert::summary::is_up;
 use futures::stream::{self, StreamExt};
 
 use super::batch::{MAX_CONCURRENT, inspect, report_results};
 use super::compose_owned;
-use crate::client::{Client, DaemonTarget, services};
+use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 
 /// Arguments of `orca rm`.
@@ -42,7 +43,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             Err(error) => failed(name, error),
         }
     }
-    let removed_ids = remove_with_services(&mut client, found.iter().map(|(_, container)| container), &args).await;
+    let removed_ids = remove_replicas(&mut client, found.iter().map(|(_, container)| container), &args).await;
     let removed_ids = removed_ids.unwrap_or_else(|error| {
         failed("containers of Compose projects", error);
         BTreeSet::new()
@@ -56,33 +57,23 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     if failures == 0 { removed } else { Err(Error::Exit(1)) }
 }
 
-/// Removes each Compose service whose containers are all in `named`, together with those containers. Returns the IDs of
-/// the removed containers.
-async fn remove_with_services<'a>(
+/// Removes the containers in `named` that belong to the services of Compose projects, and returns their IDs. Without
+/// `--force`, skips running containers, so that the node rejects them with its own error.
+async fn remove_replicas<'a>(
     client: &mut Client,
     named: impl Iterator<Item = &'a Container>,
     args: &RemoveArgs,
 ) -> Result<BTreeSet<String>> {
     let is_removable =
-        |container: &&Container| compose_owned::removal_error(container).is_some() && (args.force || !is_up(container));
-    let ids: BTreeSet<&str> = named.filter(is_removable).map(|container| container.id.as_str()).collect();
-    if ids.is_empty() {
-        return Ok(BTreeSet::new());
+        |container: &&Container| project_of_replica(container).is_some() && (args.force || !is_up(container));
+    let replicas: Vec<&Container> = named.filter(is_removable).collect();
+    if !replicas.is_empty() {
+        compose_owned::remove(client, &replicas, args.volumes).await?;
     }
-    let request = ListContainersRequest { all: true, ..ListContainersRequest::default() };
-    let containers = client.node.list_containers(request).await?.into_inner().containers;
-    let services = services::list_all(client, None).await?;
-    let selected =
-        compose_owned::fully_selected(&services, &containers, |container| ids.contains(container.id.as_str()));
-    compose_owned::remove(client, &selected, args.volumes).await?;
-    Ok(selected.into_iter().flat_map(|(_, containers)| containers).map(|container| container.id.clone()).collect())
+    Ok(replicas.into_iter().map(|container| container.id.clone()).collect())
 }
 
 async fn remove_one(client: &mut Client, container: Container, args: &RemoveArgs) -> Result<()> {
-    // Without `--force`, skip this check for a running container. The node then rejects the request with its own error.
-    if let Some(error) = compose_owned::removal_error(&container).filter(|_| args.force || !is_up(&container)) {
-        return Err(error);
-    }
     let remove = RemoveContainerRequest { container: container.id, force: args.force, volumes: args.volumes };
     client.node.remove_container(remove).await?;
     Ok(())

@@ -133,7 +133,8 @@ fn matches_name(row: &Row<'_>, pattern: Option<&str>, filters: &Filters) -> bool
     pattern.is_none_or(is_match) && filters.any("reference", is_match)
 }
 
-fn labels(image: &Image) -> BTreeMap<String, String> {
+/// Returns the labels in the image's configuration.
+pub fn labels(image: &Image) -> BTreeMap<String, String> {
     let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
     let labels = document.pointer("/config/Labels").cloned().unwrap_or_default();
     serde_json::from_value(labels).unwrap_or_default()

@@ -4,7 +4,7 @@ mod copy;
 mod history;
 mod import;
 mod inspect;
-mod list;
+pub mod list;
 mod load;
 mod prune;
 mod pull;

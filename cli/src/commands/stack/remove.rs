@@ -1,6 +1,8 @@
 //! `orca stack rm`.
 
 use api::control::RemoveStackRequest;
+use compose::lifecycle::Lifecycle;
+use compose::{Progress, StateWatch};
 
 use super::services;
 use crate::client::{Client, DaemonTarget};
@@ -23,13 +25,16 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     for stack in args.stacks {
         let services = services(&mut client, &stack).await?;
         let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
+        let session = reporter::session(&client);
+        let before = StateWatch::open(&session, &stack).await?.next().await?;
         let request = RemoveStackRequest { stack: stack.clone(), services: Vec::new() };
         let since = client.control.remove_stack(request).await?.into_inner().version;
         for service in &services {
             format::write(&format!("Removing service {}\n", service.spec.name))?;
         }
         if args.detach != Some(true) {
-            compose::down::wait_until_gone(&reporter::session(&client), &stack, &keys, since).await?;
+            let (lifecycle, mut progress) = (Lifecycle::new(&session, &stack), Progress::new(&session));
+            compose::down::wait_until_gone(lifecycle, &before, &keys, since, &mut progress).await?;
         }
     }
     Ok(())

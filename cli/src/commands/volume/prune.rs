@@ -59,7 +59,7 @@ pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) ->
 fn volume_slots(service: api::types::Service) -> Option<VolumeSlots> {
     let service = model::Service::try_from(service).ok().filter(|service| !service.removing)?;
     // A global service has no slots and runs one task per node.
-    let replicas = service.spec.mode.slots().unwrap_or(1);
+    let replicas = service.slots.highest(service.spec.mode.slots().unwrap_or(1));
     Some(VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since })
 }
 

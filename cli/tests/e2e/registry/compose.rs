@@ -32,7 +32,7 @@ fn up_pulls_according_to_pull_policy() {
     let output = node.orca(&["up", "-d", "-f", file]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        output.status.success() && stderr.contains(" web Pulling\n") && stderr.contains(" db Pulled\n"),
+        output.status.success() && stderr.contains("/web:1 Pulling\n") && stderr.contains("/db:1 Pulled\n"),
         "{stderr}"
     );
     let images = node.ok(&["compose", "-f", file, "images"]);
@@ -44,7 +44,7 @@ fn up_pulls_according_to_pull_policy() {
     let stderr = String::from_utf8_lossy(&node.orca(&["up", "-d", "-f", file]).stderr).into_owned();
     assert!(!stderr.contains("Pulling"), "{stderr}");
     let stderr = String::from_utf8_lossy(&node.orca(&["up", "-d", "--pull", "always", "-f", file]).stderr).into_owned();
-    assert!(stderr.contains(" db Pulling\n"), "{stderr}");
+    assert!(stderr.contains("/db:1 Pulling\n"), "{stderr}");
     node.ok(&["down", "-f", file]);
     remove();
     node.ok(&["compose", "-f", file, "pull", "-q", "web"]);

@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 use builder::dockerfile::IgnoreRules;
 use clap::Args;
-use compose::{DryRunStep, lifecycle};
+use compose::lifecycle::Lifecycle;
+use compose::{DryRunStep, ProjectState, ServiceGraph};
 use compose_spec::Service;
 use compose_spec::node::Node;
 use compose_spec::watch::{Action, Trigger};
@@ -167,7 +168,10 @@ async fn apply_plan(
     }
     let restarts = plan.restarts();
     if !restarts.is_empty() {
-        lifecycle::restart_services(&reporter::session(client), project, &restarts, false, None).await?;
+        let session = reporter::session(client);
+        let view = ProjectState::current(&session, project).await?;
+        let graph = ServiceGraph::deployed(&view).restart_edges().with_dependents(&restarts);
+        Lifecycle::new(&session, project).restart(&view, graph).await?;
         print_line(&format!("service(s) {} restarted", quoted(&restarts)));
     }
     for trigger in plan.exec.iter().filter_map(|index| Some(&rules.get(*index)?.trigger)) {

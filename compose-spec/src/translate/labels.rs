@@ -1,0 +1,56 @@
+//! Adds Docker Compose's labels, which other tools rely on.
+
+use model::compose_label as label;
+use model::{MountSource, ServiceSpec, Stack};
+
+use super::TranslateOptions;
+use crate::config::hash;
+use crate::files::path_string;
+use crate::node::Node;
+use crate::project::Project;
+use crate::service::Service;
+
+/// Adds the labels that all containers of a service share. The node adds those of the individual container.
+pub fn add_to_service(project: &Project, service: Service, options: &TranslateOptions, spec: &mut ServiceSpec) {
+    let entry = |(name, node): (&str, &Node)| {
+        let condition = node.get("condition").and_then(Node::as_str).unwrap_or("service_started");
+        let restart = spec.depends_on.get(name).is_some_and(|dependency| dependency.restart);
+        format!("{name}:{condition}:{restart}")
+    };
+    let mut dependencies: Vec<String> = service.map("depends_on").map(entry).collect();
+    dependencies.sort();
+    let mut put = |key: &str, value: String| {
+        spec.container.labels.insert(key.to_owned(), value);
+    };
+    put(label::PROJECT, project.name.clone());
+    put(label::SERVICE, service.name.to_owned());
+    put(label::ONE_OFF, "False".into());
+    put(label::CONFIG_HASH, project.label_hash(service.name).unwrap_or_default());
+    put(label::WORKING_DIR, path_string(&project.directory));
+    put(label::CONFIG_FILES, project.files.join(","));
+    put(label::DEPENDS_ON, dependencies.join(","));
+    if !options.is_stack {
+        put(label::VERSION, label::IMPLEMENTED_VERSION.into());
+    }
+    if !options.env_files.is_empty() {
+        put(label::ENVIRONMENT_FILE, options.env_files.join(","));
+    }
+}
+
+/// Adds the version and config hash to the networks and named volumes that the project creates.
+pub fn add_to_resources(project: &Project, stack: &mut Stack) {
+    for network in &mut stack.networks {
+        let node = network.labels.get("com.docker.compose.network").and_then(|key| project.networks.get(key));
+        network.labels.extend(node.map(hash::network_hash).into_iter().flat_map(of_resource));
+    }
+    for mount in stack.services.iter_mut().flat_map(|service| &mut service.container.mounts) {
+        let MountSource::Volume { spec, .. } = &mut mount.source else { continue };
+        let node = spec.labels.get("com.docker.compose.volume").and_then(|key| project.volumes.get(key));
+        spec.labels.extend(node.map(hash::volume_hash).into_iter().flat_map(of_resource));
+    }
+}
+
+/// Returns the labels of a network or volume whose definition has this hash.
+pub fn of_resource(hash: String) -> [(String, String); 2] {
+    [(label::VERSION.into(), label::IMPLEMENTED_VERSION.into()), (label::CONFIG_HASH.into(), hash)]
+}
