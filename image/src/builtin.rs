@@ -23,8 +23,8 @@ const GROUP: &str = "root:x:0:\nnogroup:x:65534:\n";
 /// `/data`, `/etc/passwd` and `/etc/group`.
 ///
 /// If `name` already refers to an image whose [`MARKER_LABEL`] equals `marker`, `binary` is not read. `marker` must
-/// therefore change whenever the binary or `config` changes; use a build ID, or size and mtime. `now` is in seconds
-/// since the Unix epoch.
+/// therefore change whenever the binary or `config` changes. The image ID does not depend on `now`, the time of the tag
+/// in seconds since the Unix epoch, so all nodes that run the same binary have the same image.
 ///
 /// # Errors
 /// Returns the errors of [`Store::import`], or [`Error::Io`] if `binary` is shorter than `size`.
@@ -51,7 +51,7 @@ pub fn import_static_binary(
             let platform = Platform::host();
             let (diff_id, _) = layer.diff.clone().map_err(Error::archive)?;
             Ok(ImageConfig {
-                created: Some(rfc3339::format_utc(now, 0)),
+                created: Some(rfc3339::format_utc(0, 0)),
                 architecture: platform.architecture,
                 os: platform.os,
                 config,

@@ -260,6 +260,9 @@ fn builtin_image_is_rebuilt_only_when_marker_changes() {
         |binary: &[u8], marker: &str| import_static_binary(&store, &name, binary, 6, RunConfig::default(), marker, NOW);
     let id = import(b"binary", "1").unwrap();
     assert_eq!(import(b"", "1").unwrap(), id);
+    let (_other_dir, other) = open();
+    let later = import_static_binary(&other, &name, &b"binary"[..], 6, RunConfig::default(), "1", NOW + 60);
+    assert_eq!(later.unwrap(), id, "another node gets the same image");
     assert!(import(b"short", "2").is_err());
     assert_ne!(import(b"newbin", "2").unwrap(), id);
     let image = store.get("orca/demo").unwrap();
