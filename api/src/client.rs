@@ -234,6 +234,10 @@ pub fn status_message(status: &Status) -> String {
     let message = match status.code() {
         Code::Unavailable => format!("the daemon went away: {}", status.message()),
         Code::Unimplemented => format!("the daemon's version does not support this request: {}", status.message()),
+        // A status with a source was created by this client, and its message is only "transport error".
+        _ if let Some(source) = std::error::Error::source(status) => {
+            format!("lost the connection to the daemon: {}", crate::error::root_cause(source))
+        }
         _ => status.message().to_owned(),
     };
     match status.metadata().get(crate::tunnel::NODE_HEADER).and_then(|node| node.to_str().ok()) {

@@ -331,7 +331,7 @@ impl ClusterNode {
             Ok(projects) if projects.is_empty() => String::new(),
             Ok(projects) => {
                 return Err(Status::failed_precondition(format!(
-                    "the containers of {projects} run on this node only, and would be removed (volumes are kept). Take them down first, or use --force"
+                    "the containers of {projects} run on this node only, and would be removed (volumes are kept). Remove them first with `orca down -p PROJECT` on a manager, or use --force"
                 )));
             }
             // A node that was already removed does not need to notify the managers.

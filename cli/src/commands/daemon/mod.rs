@@ -89,6 +89,9 @@ pub struct DaemonArgs {
 #[derive(Debug, Subcommand)]
 enum DaemonCommand {
     /// Install the daemon as a systemd service, then enable and start it
+    #[command(
+        after_help = "The unit keeps the flags that you give before `install`. See `orca daemon --help` for them."
+    )]
     Install(install::InstallArgs),
     /// Replace the binary of a running daemon without interrupting containers, networking or DNS
     Upgrade(upgrade::UpgradeArgs),

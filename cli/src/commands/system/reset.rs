@@ -33,7 +33,7 @@ pub async fn reset(host: &DaemonTarget, args: ResetArgs) -> Result<()> {
     remove_services(&mut client).await?;
     let left = client.node.reset(ResetRequest {}).await?.into_inner().left_behind;
     if left.is_empty() {
-        eprintln!("All data was removed and the daemon has stopped.");
+        eprintln!("All containers, services, networks, volumes and images were removed. The daemon has stopped.");
         return Ok(());
     }
     Err(Error::Multiple(format!("failed to remove:\n{}", left.join("\n"))))

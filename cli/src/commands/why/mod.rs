@@ -99,7 +99,8 @@ impl ClusterView {
         }
         if let Some(update) = &service.update {
             let at = if update.completed_at.is_set() { update.completed_at } else { update.started_at };
-            let _ = writeln!(text, "{}, {}: {}.", update.state, human::ago(at, clock::now()), update.message);
+            let _ =
+                writeln!(text, "Update status ({}): {}.", human::ago(at, clock::now()).to_lowercase(), update.message);
         }
         for task in tasks {
             let old = if task.spec_version == service.spec_version { "" } else { " (outdated spec)" };
@@ -204,7 +205,7 @@ impl ClusterView {
                 Health::None | Health::Healthy | Health::Unhealthy => {}
             }
         }
-        if status.state == TaskState::Orphaned {
+        if status.state == TaskState::Orphaned && !has_details {
             add("its node missed its heartbeats for too long");
         }
         if task.failed_attempts > 0 {
