@@ -31,7 +31,7 @@ pub(super) struct State {
     servers: BTreeMap<ContainerId, DnsServer>,
     // Declared before `ports`, so that the proxies are dropped before their sockets.
     proxies: BTreeMap<Reservation, Proxy>,
-    ports: BTreeMap<Reservation, Vec<OwnedFd>>,
+    ports: BTreeMap<Reservation, Vec<Arc<OwnedFd>>>,
     /// Whether some ports could not be reserved. They are retried and reported on every update.
     has_failed_ports: bool,
     connection_limit: ConnectionLimit,
@@ -125,7 +125,7 @@ impl State {
             }
             match ports::reserve(reservation) {
                 Ok(held) => {
-                    self.ports.insert(reservation, held);
+                    self.ports.insert(reservation, held.into_iter().map(Arc::new).collect());
                 }
                 // On a host without IPv6, the IPv4 socket covers all addresses.
                 Err(error)
@@ -259,7 +259,7 @@ impl State {
         }
         let sockets = self.ports.get(&reservation).map(Vec::as_slice).unwrap_or_default();
         let Some(socket) = sockets.iter().find(|socket| tcp_proxy::is_ipv6(socket)) else { return Ok(()) };
-        let relay = Proxy::start(reservation, socket.as_fd(), backends.to_vec(), &self.connection_limit)?;
+        let relay = Proxy::start(reservation, Arc::clone(socket), backends.to_vec(), &self.connection_limit)?;
         self.proxies.insert(reservation, relay);
         Ok(())
     }
@@ -340,7 +340,7 @@ impl State {
                     state.adopted = Some((MeshHandover { secret, queues, sockets, ingress }, descriptors));
                 }
                 protocol::HandoverItem::Port { reservation, descriptors } => {
-                    let sockets = (0..descriptors).map(|_| next()).collect::<Result<_, _>>()?;
+                    let sockets = (0..descriptors).map(|_| next().map(Arc::new)).collect::<Result<_, _>>()?;
                     state.ports.insert(reservation, sockets);
                 }
             }

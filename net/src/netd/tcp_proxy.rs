@@ -7,7 +7,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -123,7 +123,7 @@ impl Backends {
 #[derive(Debug)]
 pub(super) struct Proxy {
     backends: Backends,
-    socket: OwnedFd,
+    socket: Arc<OwnedFd>,
     task: JoinHandle<()>,
     /// Whether the socket is listening and has not been handed over to a successor.
     is_listening: bool,
@@ -149,12 +149,11 @@ impl Proxy {
     /// Starts proxying on a reserved socket.
     pub(super) fn start(
         reservation: Reservation,
-        socket: BorrowedFd<'_>,
+        socket: Arc<OwnedFd>,
         backends: Vec<SocketAddr>,
         node_limit: &ConnectionLimit,
     ) -> Result<Self, Error> {
         let failed = |step| move |source| Error::Socket { step, source };
-        let socket = socket.try_clone_to_owned().map_err(failed("duplicate the socket of a published port"))?;
         let duplicate = socket.try_clone().map_err(failed("duplicate the socket of a published port"))?;
         let backends = Backends(Arc::new(Mutex::new(backends)));
         let is_listening = reservation.protocol != Protocol::Udp;
