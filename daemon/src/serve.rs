@@ -75,6 +75,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     let mut signals = ShutdownSignals::new()?;
     upgrade::reap()?;
     create_run_dir(&run_dir)?;
+    let listening = remote.iter().flat_map(|remote| remote.addresses.iter().copied()).chain(metrics).collect();
     let remote = match remote {
         Some(remote) => Some(remote.bind().await?),
         None => None,
@@ -111,6 +112,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         feature_level,
     })
     .await?;
+    tokio::spawn(cluster.protect_ports(Arc::clone(&agent.node().networks), listening));
     if let Some(address) = metrics {
         Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
     }

@@ -22,7 +22,7 @@ pub struct NetworkSpec {
     pub attachable: bool,
     /// The requested subnets, at most one per address family. Missing subnets are allocated automatically.
     pub subnets: Vec<IpSubnet>,
-    /// The network driver. `bridge` (the default) and `overlay` networks are routed. `macvlan` and `ipvlan` networks
+    /// The network driver. `overlay` networks (the default) are routed. `macvlan` and `ipvlan` networks
     /// use an interface of the node.
     pub driver: String,
     /// Driver options.

@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint_options::is_valid_interface_name;
 
-/// The `bridge` driver option that selects routed containers (`l3`, the default) or a Linux bridge (`l2`).
-const LINK: &str = "orca.link";
 const MTU: &str = "com.docker.network.driver.mtu";
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 const ICC: &str = "com.docker.network.bridge.enable_icc";
@@ -23,12 +21,12 @@ const ENCRYPTED: &str = "encrypted";
 /// The mechanism that connects containers to a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NetworkDriver {
-    /// Each container has a veth pair, and the host routes between them.
+    /// An overlay network: each container has a veth pair, and the nodes route between them.
     #[default]
     Routed,
-    /// All containers are attached to one Linux bridge, so broadcast and multicast work.
+    /// A local network: all containers are attached to one Linux bridge.
     Bridge {
-        /// An alias for the bridge interface. Orca generates the interface's actual name.
+        /// The name of the bridge interface. If `None`, Orca generates one.
         name: Option<String>,
     },
     /// Each container has a macvlan interface on a host interface, and is part of that interface's network.
@@ -119,12 +117,23 @@ pub struct DriverOptionError {
 }
 
 impl DriverOptions {
-    /// Parses the options of a network driver.
+    /// Parses the options of a local network, whose driver defaults to `bridge`.
+    ///
+    /// # Errors
+    /// See [`Self::parse`].
+    pub fn parse_local(driver: &str, options: &BTreeMap<String, String>) -> Result<Self, DriverOptionError> {
+        Self::parse(if driver.is_empty() { "bridge" } else { driver }, options)
+    }
+
+    /// Parses the options of a network driver. An empty `driver` is the managers' default, `overlay`.
     ///
     /// # Errors
     /// Returns an error that names the first option that is invalid or would have no effect.
     pub fn parse(driver: &str, options: &BTreeMap<String, String>) -> Result<Self, DriverOptionError> {
         let mut parsed = Self::default();
+        if driver == "bridge" {
+            parsed.link = NetworkDriver::Bridge { name: None };
+        }
         if driver == "macvlan" {
             parsed.link = NetworkDriver::Macvlan { parent: String::new(), mode: MacvlanMode::default() };
         }
@@ -140,10 +149,6 @@ impl DriverOptions {
             link if link.parent() == Some("") => {
                 let reason = "this driver requires a parent interface on the host, such as parent=eth0";
                 Err(DriverOptionError { key: PARENT.into(), value: String::new(), reason })
-            }
-            NetworkDriver::Bridge { .. } if parsed.disable_icc => {
-                let reason = "containers on a Linux bridge cannot be isolated from each other; remove orca.link=l2";
-                Err(DriverOptionError { key: ICC.into(), value: "false".into(), reason })
             }
             _ => Ok(parsed),
         }
@@ -197,17 +202,11 @@ impl DriverOptions {
                 let address = value.parse().ok().filter(IpAddr::is_ipv4);
                 self.host_binding = Some(address.ok_or("expected an IPv4 address")?);
             }
-            LINK => match (value, &self.link) {
-                ("l2", NetworkDriver::Routed) => self.link = NetworkDriver::Bridge { name: None },
-                ("l3", NetworkDriver::Bridge { .. }) => {
-                    return Err("a network with a named bridge interface must use l2");
-                }
-                ("l2" | "l3", _) => {}
-                _ => return Err("expected l2 or l3"),
-            },
-            // A bridge name implies a Linux bridge (`l2`).
             BRIDGE_NAME if is_valid_interface_name(value) => {
-                self.link = NetworkDriver::Bridge { name: Some(value.to_owned()) }
+                // As in Docker, an overlay network ignores this option.
+                if let NetworkDriver::Bridge { name } = &mut self.link {
+                    *name = Some(value.to_owned());
+                }
             }
             // Traffic between nodes is always encrypted. Docker also ignores the value of this option.
             ENCRYPTED => {}
@@ -239,14 +238,13 @@ mod tests {
         };
         assert_eq!(parsed, Ok(expected));
         for encrypted in ["", "true", "false"] {
-            let no_op = [(ICC, "true"), (MASQUERADE, "true"), (LINK, "l3"), (ENCRYPTED, encrypted)];
+            let no_op = [(ICC, "true"), (MASQUERADE, "true"), (BRIDGE_NAME, "br7"), (ENCRYPTED, encrypted)];
             assert_eq!(parse("overlay", &no_op), Ok(DriverOptions::default()));
         }
         for (key, value) in [
             (MTU, "7"),
             (ICC, "yes"),
             (HOST_BINDING, "::1"),
-            (LINK, "l7"),
             (BRIDGE_NAME, "a bridge"),
             ("com.docker.network.bridge.trusted_host_interfaces", "eth0"),
             ("parent", "eth0"),
@@ -258,10 +256,9 @@ mod tests {
     #[test]
     fn driver_and_options_select_link_type() {
         let link = |driver, options: &[(&str, &str)]| parse(driver, options).map(|parsed| parsed.link);
-        assert_eq!(link("", &[(LINK, "l2")]), Ok(NetworkDriver::Bridge { name: None }));
+        assert_eq!(link("bridge", &[(ICC, "false")]), Ok(NetworkDriver::Bridge { name: None }));
         let named = NetworkDriver::Bridge { name: Some("br7".into()) };
-        assert_eq!(link("", &[(BRIDGE_NAME, "br7")]), Ok(named.clone()));
-        assert_eq!(link("", &[(BRIDGE_NAME, "br7"), (LINK, "l2")]), Ok(named));
+        assert_eq!(link("bridge", &[(BRIDGE_NAME, "br7")]), Ok(named));
         let macvlan = |mode| Ok(NetworkDriver::Macvlan { parent: "eth0.7".into(), mode });
         assert_eq!(link("macvlan", &[(PARENT, "eth0.7")]), macvlan(MacvlanMode::Bridge));
         assert_eq!(link("macvlan", &[(PARENT, "eth0.7"), (MACVLAN_MODE, "vepa")]), macvlan(MacvlanMode::Vepa));
@@ -277,8 +274,6 @@ mod tests {
             ("macvlan", &[][..], "parent=eth0"),
             ("macvlan", &[(PARENT, "eth0"), (MACVLAN_MODE, "odd")], "macvlan_mode"),
             ("macvlan", &[(PARENT, "eth0"), (MTU, "1400")], "mtu"),
-            ("", &[(LINK, "l2"), (ICC, "false")], "enable_icc"),
-            ("", &[(BRIDGE_NAME, "br7"), (LINK, "l3")], "orca.link"),
         ] {
             assert!(link(driver, options).unwrap_err().to_string().contains(expected_text), "{expected_text}");
         }

@@ -52,6 +52,14 @@ pub enum Error {
     /// A required network interface does not exist.
     #[error("network device {name} does not exist")]
     NoDevice { name: String },
+    /// The name chosen for a bridge belongs to an interface that Orca did not create.
+    #[error("interface {name} already exists and is not managed by Orca: choose a different bridge name")]
+    BridgeNameInUse { name: String },
+    /// The kernel cannot filter the frames between the ports of a bridge.
+    #[error(
+        "enable_icc=false needs nftables support for bridges (CONFIG_NF_TABLES_BRIDGE), which this kernel lacks: create the network without that option"
+    )]
+    NoBridgeFiltering,
     /// The host already has a route to the same subnet that Orca did not create.
     #[error(
         "the host already has a route to {subnet} through interface {device}, and Orca does not replace routes that it did not create"
@@ -163,7 +171,7 @@ pub enum Error {
     },
     /// netd has reached its limit of open files and cannot reserve another port.
     #[error(
-        "cannot reserve port {port}/{protocol}: `orca netd` has reached its limit of {limit} open files (each port needs one, or two for TCP on all addresses): publish fewer ports, or raise LimitNOFILE in the daemon's systemd unit"
+        "cannot reserve port {port}/{protocol}: `orca netd` has reached its limit of {limit} open files (a port needs up to three): publish fewer ports, or raise LimitNOFILE in the daemon's systemd unit"
     )]
     TooManyPorts {
         port: u16,

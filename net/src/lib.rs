@@ -1,8 +1,8 @@
 //! Networking for one node: interfaces, routes, nftables rules, DNS and published ports.
 //!
-//! Unless a network uses a Linux bridge or macvlan, each attachment is a veth pair with one host route per container
-//! address. One nftables table per address family isolates networks, load-balances VIPs and published ports, and
-//! masquerades outgoing traffic. Packets pass through userspace only for ports that nftables cannot forward.
+//! A local network is a Linux bridge. On an overlay network, each attachment is a veth pair with one host route per
+//! container address. One nftables table per address family isolates networks, load-balances VIPs and published ports,
+//! and masquerades outgoing traffic. Packets pass through userspace only for ports that nftables cannot forward.
 //!
 //! Pure modules, which make the decisions:
 //! - [`plan`]: the desired state of the node's network ([`plan::NodePlan`]), its difference from the kernel state

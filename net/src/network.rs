@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::peers::ConntrackZone;
 use crate::plan::{Action, AttachmentPlan, Drift, Family, NetworkPlan, NodeKey, NodePlan, Observed, diff};
-use crate::ruleset::{FlowGuards, Ruleset, SetDelta, TableFamily};
+use crate::ruleset::{FlowGuards, Protected, Ruleset, SetDelta, TableFamily};
 use crate::{Error, netlink, nft};
 
 pub use host_routes::Overlap;
@@ -45,6 +45,8 @@ pub struct Network {
     observed: Mutex<Option<Observed>>,
     /// Detects external changes to the kernel state.
     monitor: Mutex<Option<netlink::Monitor>>,
+    /// The bridges with custom names that the rules in host firewalls were last written for.
+    named_bridges: Mutex<Vec<String>>,
     /// Whether the host has input firewall rules and the kernel can apply them to published ports.
     has_host_firewall: AtomicBool,
     /// Whether this process has set up the re-injection that applies the host firewall to published ports.
@@ -70,9 +72,6 @@ struct LoadedRules {
 /// Builds one nftables table of a plan, or returns `None` if that table is not needed. The IPv6 table can be needed
 /// even without IPv6 networks, because clients can reach netd's sockets and other nodes can reach the mesh over IPv6.
 fn build_table(kind: TableFamily, before: Option<&Ruleset>, plan: &NodePlan) -> Option<Ruleset> {
-    let is_on = |network: &NetworkPlan, family| {
-        matches!(network.link, model::NetworkDriver::Bridge { .. }) && network.subnet(family).is_some()
-    };
     match kind {
         TableFamily::Host(family) => {
             let needs_ipv6 =
@@ -80,11 +79,13 @@ fn build_table(kind: TableFamily, before: Option<&Ruleset>, plan: &NodePlan) -> 
             (family == Family::V4 || needs_ipv6()).then(|| Ruleset::with_previous(family, before, plan))
         }
         TableFamily::Bridge(family) => {
-            let is_needed =
-                plan.networks.iter().any(|network| is_on(network, family)) && nft::supports_bridge_filtering(plan);
-            is_needed.then(|| Ruleset::for_bridges(family, before, plan))
+            needs_bridge_table(family, plan).then(|| Ruleset::for_bridge_ports(family, before, plan))
         }
     }
+}
+
+fn needs_bridge_table(family: Family, plan: &NodePlan) -> bool {
+    Ruleset::filters_bridge_ports(family, plan) && nft::supports_bridge_filtering(&plan.node_key)
 }
 
 impl LoadedRules {
@@ -171,6 +172,7 @@ impl Network {
             ingress_config: Mutex::new(None),
             observed: Mutex::new(None),
             monitor: Mutex::new(None),
+            named_bridges: Mutex::new(Vec::new()),
             has_host_firewall: AtomicBool::new(false),
             reinject_ready: AtomicBool::new(false),
         }
@@ -199,8 +201,8 @@ impl Network {
         let is_current = self.loaded.lock().as_ref().is_some_and(|loaded| loaded.current);
         // Check even if no network exists yet, so that the user is warned about a blocking firewall when creating the
         // first container.
-        if !is_current {
-            self.check_host_firewall(&mut report);
+        if !is_current || *self.named_bridges.lock() != plan.named_bridges() {
+            self.check_host_firewall(plan, &mut report);
         }
         self.ensure_reinjection(plan, &mut report);
         let plan = &*self.effective_plan(plan);
@@ -252,7 +254,16 @@ impl Network {
     pub fn attach(&self, network: &NetworkPlan, attachment: &AttachmentPlan) -> Result<(), Error> {
         network.validate()?;
         attachment.validate()?;
+        if network.is_bridge() && network.isolate_containers && !nft::supports_bridge_filtering(&self.node_key) {
+            return Err(Error::NoBridgeFiltering);
+        }
         netlink::attach(&self.node_key, network, attachment)
+    }
+
+    /// Returns the number of packets to a destination that were rejected since the rules were last replaced.
+    pub fn rejected_packets(&self, to: Protected) -> Result<u64, Error> {
+        let count = |family| nft::counted_packets(TableFamily::Host(family), &self.node_key.table(), to.chain_name());
+        Ok(count(Family::V4)?.saturating_add(count(Family::V6)?))
     }
 
     /// Returns whether the kernel has no interface, address or route of this node.
@@ -305,9 +316,11 @@ impl Network {
 
     /// Adds rules that let container traffic through other firewalls on the host, and detects whether the host has
     /// input rules. A failure is added to `report` but is not fatal, so that containers still get a network.
-    fn check_host_firewall(&self, report: &mut Report) {
-        match nft::allow_forwarding(&self.node_key) {
+    fn check_host_firewall(&self, plan: &NodePlan, report: &mut Report) {
+        let named_bridges = plan.named_bridges();
+        match nft::allow_forwarding(&self.node_key, &named_bridges) {
             Ok(policy) => {
+                *self.named_bridges.lock() = named_bridges;
                 let can_reinject = || {
                     self.has_host_firewall.load(Ordering::Relaxed) || nft::supports_reinjection(&self.node_key.table())
                 };
@@ -448,10 +461,6 @@ impl Network {
             let known = |kind| untouched?.tables.get(kind);
             nft::replace(&next.tables.iter().map(|(kind, ruleset)| (known(kind), ruleset)).collect::<Vec<_>>())?;
             report.table_replaced = true;
-            let chains =
-                |ruleset: &Ruleset| Ok((ruleset.table_family, nft::chains(ruleset.table_family, &ruleset.table)?));
-            let kernel_chains = desired.rulesets().map(chains).collect::<Result<_, Error>>()?;
-            desired.chains = kernel_chains;
         }
         if !removed.is_empty() || may_have_stale_flows && !desired.guards.is_empty() {
             let local: BTreeSet<_> = netlink::local_addresses()?;
@@ -463,6 +472,13 @@ impl Network {
                     Err(error) => report.failures.push(ItemError { item: "stale connections".into(), error }),
                 }
             }
+        }
+        // Read the chains last, because stale connections are refused until their entries have been deleted.
+        if report.table_replaced {
+            let chains =
+                |ruleset: &Ruleset| Ok((ruleset.table_family, nft::chains(ruleset.table_family, &ruleset.table)?));
+            let kernel_chains = desired.rulesets().map(chains).collect::<Result<_, Error>>()?;
+            desired.chains = kernel_chains;
         }
         Ok(())
     }

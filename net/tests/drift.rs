@@ -40,7 +40,7 @@ fn drift_before_the_first_check_is_detected() {
 fn manual_changes_are_reported_and_repaired() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);
-    plan.networks[1].link = NetworkDriver::Bridge { name: None };
+    plan.networks[1].link = NetworkDriver::Bridge { name: Some("br-shop".into()) };
     let network = Network::new(key());
     let fewer = NodePlan { attachments: plan.attachments[1..].to_vec(), ..plan.clone() };
     t.on_host(|| network.apply(&fewer).unwrap());
@@ -52,7 +52,7 @@ fn manual_changes_are_reported_and_repaired() {
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     t.serve("outside", OUTSIDE, 99);
     let (table, device) = (key().table(), plan.device(&plan.attachments[0]));
-    let (port, bridge) = (plan.device(&plan.attachments[3]), key().bridge(plan.networks[1].id));
+    let (port, bridge) = (plan.device(&plan.attachments[3]), "br-shop");
     for (script, kind, what) in [
         (format!("nft delete table ip {table}"), DriftKind::Filter, "is missing"),
         (format!("nft flush set ip {table} members"), DriftKind::Filter, "set members"),
@@ -75,6 +75,9 @@ fn manual_changes_are_reported_and_repaired() {
         ("ip route delete 10.1.0.0/24".into(), DriftKind::Route, "10.1.0.0/24"),
         ("ip address delete 10.1.0.1/32 dev lo".into(), DriftKind::Address, "10.1.0.1"),
         (format!("ip link set {port} nomaster"), DriftKind::Device, "no longer attached"),
+        ("ip route delete 10.2.0.0/24".into(), DriftKind::Route, "10.2.0.0/24"),
+        (format!("ip address flush dev {bridge}"), DriftKind::Route, "10.2.0.1"),
+        (format!("ip link set {bridge} down"), DriftKind::Device, "is down"),
         (format!("ip link delete {bridge}"), DriftKind::Device, "is missing"),
     ] {
         let found = inject_drift(&t, &network, &plan, &script);

@@ -50,7 +50,7 @@ fn bridge_network_containers_share_a_link() {
     let kernel = Network::new(key());
     let report = apply(&t, &kernel, &plan);
     assert_eq!((report.attached, report.adopted), (5, 0));
-    assert!(links(&t, "host").contains("altname br-shop"), "{}", links(&t, "host"));
+    assert!(links(&t, "host").contains(": br-shop: "), "{}", links(&t, "host"));
     t.serve("a", "10.1.0.5".parse::<Ipv4Addr>().unwrap(), 80);
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("d", "10.3.0.8".parse::<Ipv4Addr>().unwrap(), 80);
@@ -84,7 +84,7 @@ fn bridge_network_containers_share_a_link() {
     assert!(!t.request("d", "tcp", ip("10.3.0.6"), 80).starts_with("b "), "the detached address must be unreachable");
     t.on_host(|| kernel.teardown_all().unwrap());
     let left = links(&t, "host");
-    assert!(!left.contains("bridge") && !left.contains("altname"), "{left}");
+    assert!(!left.contains("bridge") && !left.contains("br-shop"), "{left}");
     assert!(t.run("host", "nft", &["list", "ruleset"]).stdout.is_empty());
 }
 

@@ -1,6 +1,7 @@
 //! Tests against the real kernel, in network namespaces that they create. They need root.
 #![allow(clippy::unwrap_used)]
 
+mod bridge;
 mod cross_node;
 mod drift;
 mod drivers;

@@ -47,6 +47,7 @@ fn kernel_nftables_table_matches_rendered_ruleset() {
         backends: vec![backend],
         ..port(model::Protocol::Tcp, 81, &[])
     });
+    plan.networks[1].link = model::NetworkDriver::Bridge { name: None };
     let network = Network::new(key());
     apply(&topology, &network, &plan);
     assert_table_matches(&topology, &plan, Family::V4, "ip");
@@ -407,10 +408,17 @@ fn network_can_isolate_containers_and_disable_masquerading() {
 /// Adding a container exchanges the same number of bytes with the kernel, regardless of how many containers exist.
 #[test]
 fn adding_a_container_has_constant_cost() {
+    [model::NetworkDriver::Routed, model::NetworkDriver::Bridge { name: None }]
+        .into_iter()
+        .for_each(check_constant_cost);
+}
+
+fn check_constant_cost(link: model::NetworkDriver) {
     const CONTAINER_COUNTS: [u8; 3] = [5, 20, 60];
     let mut t = Topology::new();
     let network = Network::new(key());
     let mut plan = NodePlan { networks: vec![crate::topology::network(1, false)], ..NodePlan::empty(key()) };
+    plan.networks[0].link = link;
     let mut costs = Vec::new();
     for c in 2..=CONTAINER_COUNTS[2] + 2 {
         let path = t.namespace(&format!("c{c}"));

@@ -1,5 +1,7 @@
 //! Creates and removes local-scope networks, and connects containers to networks or disconnects them.
 
+use std::time::Duration;
+
 use model::event::EventType;
 use model::ipam::CreateNetwork;
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
@@ -10,6 +12,9 @@ use crate::network::NetworkView;
 use crate::record::{ContainerRecord, ContainerView};
 use crate::task::ContainerState;
 use crate::{Error, Result};
+
+/// How long `network create` waits for the network to be set up in the kernel. The network is valid even if that fails.
+const BRIDGE_SETUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ContainerManager {
     /// Creates a local-scope network. The network is on disk when this returns.
@@ -22,6 +27,8 @@ impl ContainerManager {
             self.shared.executor.networks().remove_local(network.id);
             return Err(error);
         }
+        // As in Docker, the bridge exists on return, so that a script can add routes and firewall rules for it.
+        self.shared.executor.networks().wait_attempted(BRIDGE_SETUP_TIMEOUT).await;
         self.shared.emit_network_event("create", network.id, &network.name, None);
         Ok(network)
     }

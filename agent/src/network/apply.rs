@@ -8,9 +8,11 @@ use model::{NetworkId, NodeId, WireGuardEndpoint};
 use net::netd::{MeshReport, Tables};
 use net::nft::ForwardPolicy;
 use net::plan::{Drift, DriftKind, NetworkPlan, NodePlan};
+use net::ruleset::Protected;
 
 use tokio::time::Instant;
 
+use super::blocked::BlockedTraffic;
 use super::conflicts::containers_on_excluded_networks;
 use super::doctor::check_conntrack;
 use super::incremental::incremental_plan;
@@ -52,6 +54,7 @@ struct ApplyLoop {
     /// Another node that advertises the same endpoint as this node.
     duplicate_addr_node: Option<NodeId>,
     last_conntrack_warning: Option<Instant>,
+    blocked: [BlockedTraffic; 2],
 }
 
 impl NetworkController {
@@ -65,6 +68,7 @@ impl NetworkController {
             netd_pid: 0,
             duplicate_addr_node: None,
             last_conntrack_warning: None,
+            blocked: Protected::ALL.map(BlockedTraffic::new),
         };
         apply_loop.run().await;
     }
@@ -114,6 +118,9 @@ impl ApplyLoop {
                 () = tokio::time::sleep_until(next_poll) => {
                     next_poll = Instant::now() + POLL_INTERVAL;
                     self.check_conntrack();
+                    if self.status.applied.request > 0 {
+                        self.blocked.iter_mut().for_each(|blocked| blocked.poll(&self.controller.kernel));
+                    }
                     let failed = self.status.applied.fatal_error.is_some();
                     let kernel = &self.controller.kernel;
                     if !is_drift_check_due(failed, last_drift_check.elapsed(), || kernel.may_have_drifted()) {
@@ -178,7 +185,7 @@ impl ApplyLoop {
             let mut from = networks.snapshot_inputs();
             from.excluded = Arc::new(networks.excluded_networks(&networks.borrow_inputs(&from)));
             let inputs = &networks.borrow_inputs(&from);
-            let mut node_plan = plan::plan(inputs);
+            let mut node_plan = NodePlan { daemon_ports: from.daemon_ports.clone(), ..plan::plan(inputs) };
             // A conflict over one address or port must not prevent the rest of the plan from being applied.
             let (mut containers, denied) = describe_rejections(inputs, &node_plan.sanitize());
             containers.extend(containers_on_excluded_networks(inputs));
@@ -191,7 +198,7 @@ impl ApplyLoop {
             }
         };
         // An incomplete plan is not used as a baseline, so the missing parts are retried on every change.
-        let mut is_complete = from.excluded.is_empty() && denied.is_empty();
+        let mut is_complete = from.excluded.keys().all(|id| *id == self.controller.bridge.id) && denied.is_empty();
         self.record_omissions(from.excluded.clone(), denied);
         let mut applied = ApplyResult { request, containers, ..ApplyResult::default() };
         let (kernel, wanted) = (self.controller.kernel.clone(), node_plan.clone());
@@ -228,6 +235,9 @@ impl ApplyLoop {
     /// caller then runs a full pass, which either repairs the problem or reports it for the affected containers.
     async fn apply_incremental(&mut self, before: Baseline) -> Option<(Baseline, net::netd::Report)> {
         let inputs = self.controller.snapshot_inputs();
+        if inputs.daemon_ports != before.inputs.daemon_ports {
+            return None;
+        }
         let (part, names) = incremental_plan(
             &self.controller.borrow_inputs(&before.inputs),
             &before.networks,

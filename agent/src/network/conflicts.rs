@@ -117,6 +117,10 @@ impl NetworkController {
             (network.id, format!("cannot create network {} on this node: {}", network.name, net::Error::NoIpv6))
         };
         all.extend(self.kernel.unsupported_ipv6_networks(&networks).unwrap_or_default().into_iter().map(without_ipv6));
+        let name_in_use = |(network, error): (&NetworkPlan, net::Error)| {
+            (network.id, format!("cannot create network {} on this node: {error}", network.name))
+        };
+        all.extend(self.kernel.bridge_name_conflicts(&networks).unwrap_or_default().into_iter().map(name_in_use));
         all
     }
 
@@ -169,7 +173,9 @@ impl NetworkController {
                 endpoint.backends.len()
             )
         });
-        left_out.values().cloned().chain(overlaps).chain(rejected).chain(crowded).collect()
+        // The default network exists whether or not it is needed. Containers that join it get the reason as an error.
+        let left_out = left_out.iter().filter(|(id, _)| **id != self.bridge.id).map(|(_, reason)| reason.clone());
+        left_out.chain(overlaps).chain(rejected).chain(crowded).collect()
     }
 }
 

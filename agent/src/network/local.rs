@@ -8,6 +8,7 @@ use model::ipam::{self, CreateNetwork, UsedSubnet};
 use model::{AddressRange, DriverOptions, IpSubnet, LocalNetwork, NetworkDriver, NetworkId, NodeId};
 use net::plan::NodeKey;
 
+use super::resolved::ResolvedNetwork;
 use super::{BRIDGE, NetworkController, predefined_id};
 use crate::db::LoadedState;
 use crate::record::ContainerRecord;
@@ -112,7 +113,7 @@ impl NetworkController {
             return Err(invalid(net::Error::NoIpv6.to_string()));
         }
         let driver = if PARENT_DRIVERS.contains(&driver.as_str()) { driver } else { String::new() };
-        let link = DriverOptions::parse(&driver, &options).map_err(|error| invalid(error.to_string()))?.link;
+        let link = DriverOptions::parse_local(&driver, &options).map_err(|error| invalid(error.to_string()))?.link;
         // A macvlan or ipvlan network uses the subnet of the host's network, so that overlap is expected.
         let foreign = if link.parent().is_some() { Vec::new() } else { net::netlink::host_subnets(&self.key)? };
         let id = NetworkId::from_random(random::bits128()?);
@@ -143,8 +144,18 @@ impl NetworkController {
                     format!("cannot use {parent} as the parent interface (-o parent=DEVICE[.VLAN]): {error}")
                 })
             }
-            NetworkDriver::Bridge { name: Some(name) } if net::netlink::has_device(name).map_err(unknown)? => {
-                Err(format!("interface {name} already exists and is not managed by Orca: choose a different name"))
+            NetworkDriver::Bridge { name: Some(name) } => {
+                let local = self.state.lock().local.clone();
+                if let Some(other) = local.values().find(|other| ResolvedNetwork::from(*other).link.link == *link) {
+                    return Err(format!(
+                        "network {} already has a bridge named {name}: choose a different name",
+                        other.name
+                    ));
+                }
+                match net::netlink::is_foreign_device(&self.key, name).map_err(unknown)? {
+                    true => Err(net::Error::BridgeNameInUse { name: name.clone() }.to_string()),
+                    false => Ok(()),
+                }
             }
             NetworkDriver::Bridge { .. } | NetworkDriver::Routed => Ok(()),
         }
@@ -190,7 +201,8 @@ impl NetworkController {
     /// Returns the container's current interface names, in the order of its attachments.
     pub fn interface_names(&self, record: &ContainerRecord) -> Vec<String> {
         let active = self.build_sandbox(record, 0);
-        active.attachments.into_iter().map(|on| on.interface).collect()
+        let name = |network| Some(active.attachments.iter().find(|on| on.network == network)?.interface.clone());
+        record.attachments.iter().filter_map(|on| name(on.network)).collect()
     }
 }
 
@@ -200,12 +212,9 @@ pub fn bridge_subnet(node: NodeId, default: IpSubnet, contents: &LoadedState) ->
     let attachments = contents.containers.iter().flat_map(|record| &record.attachments);
     // Only addresses in a subnet that is still configured in the kernel must be kept. After a reboot there are none,
     // and containers get new addresses when they start.
-    let observed = net::netlink::observe(&NodeKey::from_node_id(node)).ok();
-    let is_configured = |address: &IpAddr| {
-        observed.as_ref().is_none_or(|found| found.subnets.keys().any(|subnet| subnet.contains(*address)))
-    };
+    let is_configured = net::netlink::has_device(&NodeKey::from_node_id(node).bridge(id)).unwrap_or(true);
     let held = attachments.filter(|on| on.network == id).flat_map(|on| &on.addresses).copied();
-    let mut held = held.filter(is_configured);
+    let mut held = held.filter(|_| is_configured);
     let assigned = contents.networks.networks.values().filter(|network| network.name != BRIDGE);
     let own = contents.local_networks.values().flat_map(|network| network.pools.iter().map(|pool| pool.subnet));
     // If the kernel cannot be queried, any overlap is reported when the first container joins the network.

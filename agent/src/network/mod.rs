@@ -6,10 +6,12 @@
 
 mod apply;
 mod attachments;
+mod blocked;
 pub mod claims;
 mod conflicts;
 mod doctor;
 mod drift;
+mod gateway;
 mod incremental;
 pub mod ip_allocator;
 mod local;
@@ -25,7 +27,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,6 +50,7 @@ use crate::{Error, Reexec, Result};
 pub use attachments::HeldAddresses;
 pub use doctor::{Diagnosis, Finding};
 pub use drift::DriftReporter;
+use gateway::sort_by_preference;
 pub use local::{NetworkView, bridge_subnet};
 use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, ports_conflict, service_ports};
 pub use remote_names::remote_containers;
@@ -100,6 +103,7 @@ struct InputsSnapshot {
     excluded: Arc<BTreeMap<NetworkId, String>>,
     sandboxes: Sandboxes,
     mtu: u32,
+    daemon_ports: BTreeSet<u16>,
 }
 
 /// The user namespace that owns a network namespace, if it is not the host's.
@@ -141,7 +145,7 @@ impl NetworkController {
             internal: false,
             attachable: true,
             fixed: Vec::new(),
-            driver: String::new(),
+            driver: BRIDGE.into(),
             options: BTreeMap::new(),
             gateways: Vec::new(),
             reserved: Vec::new(),
@@ -431,6 +435,8 @@ impl NetworkController {
                 interface,
             })
         };
+        let mut attachments: Vec<_> = record.attachments.iter().zip(interface_names(&given)).filter_map(on).collect();
+        sort_by_preference(&mut attachments, &networks);
         Sandbox {
             name: record.name.clone(),
             hostname: record.spec.hostname.clone(),
@@ -440,7 +446,7 @@ impl NetworkController {
             generation,
             netns: self.paths.netns(record.id, generation),
             ready: false,
-            attachments: record.attachments.iter().zip(interface_names(&given)).filter_map(on).collect(),
+            attachments,
             ports: record.ports.clone(),
             has_embedded_dns: self.needs_embedded_dns(record),
             dns: record.spec.dns.clone(),
@@ -543,16 +549,22 @@ impl NetworkController {
 
     fn snapshot_inputs(&self) -> InputsSnapshot {
         let excluded = self.status.borrow().excluded.clone();
-        let (node, assigned, local, sandboxes) = {
+        let (node, assigned, local, sandboxes, daemon_ports) = {
             let state = self.state.lock();
-            (state.node, state.assigned.clone(), state.local.clone(), state.sandboxes.clone())
+            (
+                state.node,
+                state.assigned.clone(),
+                state.local.clone(),
+                state.sandboxes.clone(),
+                state.daemon_ports.clone(),
+            )
         };
         let mtu = if assigned.data_path_port.is_some() { self.mesh_mtu() } else { net::peers::MTU };
-        InputsSnapshot { node, assigned, local, excluded, sandboxes, mtu }
+        InputsSnapshot { node, assigned, local, excluded, sandboxes, mtu, daemon_ports }
     }
 
     fn borrow_inputs<'a>(&'a self, owned: &'a InputsSnapshot) -> Inputs<'a> {
-        let InputsSnapshot { node, assigned, local, excluded, sandboxes, mtu } = owned;
+        let InputsSnapshot { node, assigned, local, excluded, sandboxes, mtu, daemon_ports: _ } = owned;
         Inputs { mtu: *mtu, node: *node, key: &self.key, bridge: &self.bridge, local, assigned, excluded, sandboxes }
     }
 

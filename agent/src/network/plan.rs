@@ -42,6 +42,7 @@ pub struct Sandbox {
     pub netns: PathBuf,
     /// Whether the namespace has been created.
     pub ready: bool,
+    /// The attachments, in order of preference for the default route and for published ports.
     pub attachments: Vec<SandboxAttachment>,
     /// The ports that the container itself publishes, each with its host port set.
     pub ports: Vec<PortSpec>,
@@ -153,12 +154,10 @@ impl Inputs<'_> {
     }
 }
 
-/// Returns the networks that should exist on the node.
+/// Returns the networks that should exist on the node. As in Docker, the default network exists even without
+/// containers, because its gateway is a well-known address of the host.
 pub fn networks(inputs: &Inputs<'_>) -> Vec<NetworkPlan> {
-    let is_used = |id| inputs.sandboxes.values().any(|active| active.attachments.iter().any(|on| on.network == id));
-    // The default network is only created once a container uses it.
-    let served = inputs.networks().filter(|network| network.id != inputs.bridge.id || is_used(network.id));
-    served.filter_map(|network| network.plan()).collect()
+    inputs.networks().filter_map(|network| network.plan()).collect()
 }
 
 /// Computes the node's full network plan.
@@ -241,8 +240,14 @@ pub(super) fn attach(plan: &mut NodePlan, inputs: &Inputs<'_>, id: ContainerId, 
                 .map(|(family, _)| *family)
                 .collect(),
             host_access: active.host_access.clone(),
+            hairpin: !active.ports.is_empty() || publishes(active, inputs),
         });
     }
+}
+
+/// Returns whether the container is a task of a service with published ports.
+fn publishes(active: &Sandbox, inputs: &Inputs<'_>) -> bool {
+    active.service.and_then(|service| inputs.assigned.endpoints.get(&service)).is_some_and(|of| !of.ports.is_empty())
 }
 
 pub(super) fn addresses_on(backend: &Backend, network: NetworkId) -> impl Iterator<Item = IpAddr> + '_ {
@@ -340,10 +345,12 @@ fn empty_port_plan((protocol, published, host_ip): PortKey) -> PortPlan {
     PortPlan { protocol, published, host_ip, backends: Vec::new(), snat: false, affinity: false }
 }
 
-/// Returns the [`targets`] of a port on a local container, preferring the first network with external access.
+/// Returns the [`targets`] of a port on a local container, preferring the first network with external access. As in
+/// Docker, no port is forwarded into an internal bridge network.
 fn local_targets(active: &Sandbox, port: &PortSpec, plan: &NodePlan, inputs: &Inputs<'_>) -> Vec<SocketAddr> {
     targets(port, |family| {
-        let meets_host = |on: &&SandboxAttachment| plan.network(on.network).is_some_and(NetworkPlan::is_host_routed);
+        let is_exposed = |network: &NetworkPlan| network.is_host_routed() && !(network.is_bridge() && network.internal);
+        let meets_host = |on: &&SandboxAttachment| plan.network(on.network).is_some_and(is_exposed);
         let on = || active.attachments.iter().filter(meets_host).filter(move |on| on.address(family).is_some());
         on().find(|on| !inputs.is_internal(on.network)).or_else(|| on().next())?.address(family)
     })

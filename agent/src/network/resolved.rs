@@ -54,7 +54,9 @@ impl From<&NetworkAssignment> for ResolvedNetwork {
         };
         let gateways: Vec<_> = subnets.iter().filter_map(gateway).collect();
         reserved.extend(gateways.iter().copied());
-        let link = link_options(&driver, &options);
+        // The options were validated at creation, but a newer release may have written some that this one rejects.
+        let link = DriverOptions::parse(&driver, &options);
+        let link = link.or_else(|_| DriverOptions::parse(&driver, &BTreeMap::new())).unwrap_or_default();
         Self { id, name, subnets, blocks, gateways, reserved, fixed, internal, attachable, link }
     }
 }
@@ -74,15 +76,11 @@ impl From<&LocalNetwork> for ResolvedNetwork {
             fixed: Vec::new(),
             internal: *internal,
             attachable: true,
-            link: link_options(driver, options),
+            link: DriverOptions::parse_local(driver, options)
+                .or_else(|_| DriverOptions::parse_local(driver, &BTreeMap::new()))
+                .unwrap_or_default(),
         }
     }
-}
-
-/// Parses driver options, falling back to the defaults. They were validated at creation, but a newer release may have
-/// written options that this one does not support.
-fn link_options(driver: &str, options: &BTreeMap<String, String>) -> DriverOptions {
-    DriverOptions::parse(driver, options).unwrap_or_default()
 }
 
 impl ResolvedNetwork {

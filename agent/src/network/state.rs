@@ -1,6 +1,6 @@
 //! The network controller's mutable inputs, guarded by a single lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -37,6 +37,8 @@ pub(super) struct State {
     pub advertise_addr: Option<IpAddr>,
     /// The smallest path MTU to any other node, in bytes, or 0 if unknown.
     pub path_mtu: u32,
+    /// The TCP ports on which the daemon listens.
+    pub daemon_ports: BTreeSet<u16>,
 }
 
 impl State {
@@ -51,6 +53,7 @@ impl State {
             shared_netns: BTreeMap::new(),
             advertise_addr: None,
             path_mtu: 0,
+            daemon_ports: BTreeSet::new(),
         }
     }
 

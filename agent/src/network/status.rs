@@ -1,6 +1,7 @@
 //! The status that the apply loop publishes, and the methods that request a pass, wait for it and read its warnings.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +64,18 @@ impl NetworkController {
     pub(super) fn request_apply(&self) -> u64 {
         self.apply_requests.send_modify(|request| *request += 1);
         *self.apply_requests.borrow()
+    }
+
+    /// Sets the TCP addresses on which the daemon listens, so that their ports are closed to containers.
+    pub fn set_daemon_addresses(&self, addresses: impl Iterator<Item = SocketAddr>) {
+        let ports = addresses.filter(|address| !address.ip().is_loopback()).map(|address| address.port()).collect();
+        let mut state = self.state.lock();
+        let has_changed = std::mem::replace(&mut state.daemon_ports, ports) != state.daemon_ports;
+        drop(state);
+        // A node that has never had a container has no rules to update.
+        if has_changed && self.last_request() > 0 {
+            self.request_apply();
+        }
     }
 
     /// Requests an apply pass and waits for its result.

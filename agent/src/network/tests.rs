@@ -134,8 +134,8 @@ pub(super) fn with_inputs<T>(
 fn plan_is_valid_and_default_route_skips_internal_networks() {
     let plan = with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(2, 70), (1, 70)]), plan);
     plan.validate().unwrap();
-    assert_eq!(plan.networks.len(), 2, "the unused default network is not planned");
-    assert_eq!(plan.networks[0].subnets[0].gateway, address(1, 64));
+    assert_eq!(plan.networks.len(), 3, "the default network exists even if it is unused");
+    assert_eq!(plan.networks[1].subnets[0].gateway, address(1, 64));
     let interfaces: Vec<_> =
         plan.attachments.iter().map(|a| (a.interface.as_str(), a.default_route_families == Family::ALL[..1])).collect();
     assert_eq!(interfaces, [("eth0", false), ("eth1", true)]);
@@ -438,7 +438,10 @@ fn only_the_network_overlapping_a_local_one_is_excluded() {
         let inputs = Inputs { excluded: &left_out, ..inputs };
         let plan = plan(&inputs);
         plan.validate().unwrap();
-        assert_eq!(plan.networks.iter().map(|network| network.name.as_str()).collect::<Vec<_>>(), ["net1", "front"]);
+        assert_eq!(
+            plan.networks.iter().map(|network| network.name.as_str()).collect::<Vec<_>>(),
+            ["net200", "net1", "front"]
+        );
         let why = "cannot create network net2 on this node: its subnet 10.2.0.0/24 overlaps with 10.2.0.128/25, which the node already uses (network front)";
         let stranded: Vec<String> = containers_on_excluded_networks(&inputs).into_values().collect();
         assert!(stranded.len() == 1 && stranded[0].starts_with(why), "{stranded:?}");

@@ -144,13 +144,13 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
         ["--build-arg", "BUILDKIT_CACHE_MOUNT_NS=own", "--build-arg", "BUILDKIT_SANDBOX_HOSTNAME=forge", "ctx"];
     let progress = build(&node, &custom);
     assert!(progress.contains("forge has 1 arg") && progress.contains("then late"), "{progress}");
-    // By default a build step has a separate network, from which only the node's published ports are reachable.
+    // By default a build step has a separate network, from which the node and its published ports are reachable.
     node.ok(&["run", "-d", "-p", "8080:80", "busybox", "httpd", "-f", "-h", "/etc"]);
     node.ok(&["run", "-d", "--network", "host", "busybox", "httpd", "-f", "-p", "8081", "-h", "/etc"]);
     node.wait_for("both servers respond", || {
         [8080, 8081].iter().all(|port| node.get(&format!("http://192.0.2.1:{port}/passwd")).is_some())
     });
-    let custom = "FROM busybox\nRUN ! ip link show of-the-host && wget -O - 192.0.2.1:8080/passwd && ! wget -O - 192.0.2.1:8081/passwd\n";
+    let custom = "FROM busybox\nRUN ! ip link show of-the-host && wget -O - 192.0.2.1:8080/passwd && wget -O - 192.0.2.1:8081/passwd\n";
     node.file("ctx/Dockerfile", custom);
     build(&node, &["ctx"]);
     let disk_usage = node.ok(&["buildx", "du", "--verbose"]);

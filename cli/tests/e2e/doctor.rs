@@ -25,8 +25,8 @@ fn doctor_reports_problems_and_node_repairs_drift() {
     assert!(found.contains("listening on 80/tcp") && !found.contains("BROKEN"), "{found}");
 
     // Each accidental change by an administrator is repaired, reported and counted.
-    let address = node.ok(&["inspect", "-f", "{{.NetworkSettings.Networks.bridge.IPAddress}}", "web"]);
-    node.in_host(&["ip", "route", "delete", address.trim()]);
+    let subnet = node.ok(&["network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "bridge"]);
+    node.in_host(&["ip", "route", "delete", subnet.trim()]);
     node.in_host(&["nft", "flush", "ruleset"]);
     node.wait_for("both repairs are counted", || {
         repair_count(&node, "route") == 1.0 && repair_count(&node, "filter") >= 1.0
@@ -34,7 +34,7 @@ fn doctor_reports_problems_and_node_repairs_drift() {
     node.wait_for("the server responds again", responds);
     let events =
         node.ok(&["events", "--since", "1", "--until", "0s", "--filter", "type=daemon", "--filter", "event=repair"]);
-    assert!(events.contains(address.trim()) && events.contains("is missing"), "{events}");
+    assert!(events.contains(subnet.trim()) && events.contains("is missing"), "{events}");
 
     run(&node, "deaf", "8081:80", "exec httpd -f -p 8000 -h /etc");
     run(&node, "shy", "8082:80", "exec httpd -f -p 127.0.0.1:80 -h /etc");

@@ -129,8 +129,7 @@ fn running_containers_connect_and_disconnect() {
 
     // The default route moves immediately to the network with the highest gateway priority, and back on disconnect.
     let assert_default_route = |node: &Node, device: &str| {
-        let routes = exec(node, "one-a", "ip route");
-        assert!(routes.contains(&format!("default via 169.254.1.1 dev {device}")), "{routes}");
+        assert_eq!(default_route_device(node, "one-a"), device);
     };
     node.ok(&["network", "create", "best"]);
     node.ok(&["network", "connect", "--gw-priority", "1", "best", "one-a"]);
@@ -159,14 +158,18 @@ fn running_containers_connect_and_disconnect() {
     node.ok(&["network", "connect", "--ip", "10.64.4.77", "two", "later"]);
     node.ok(&["start", "later"]);
     assert!(exec(&node, "later", "ip -4 addr show eth1").contains("10.64.4.77/22"));
-    assert!(exec(&node, "later", "ip route").contains("default via 169.254.1.1 dev eth1"));
+    assert_eq!(default_route_device(&node, "later"), "eth1");
     node.ok(&["network", "create", "unused"]);
     assert_eq!(node.ok(&["network", "prune", "-f"]), "Deleted Networks:\nbest\none\nunused\n\n");
 }
 
+fn default_route_device(node: &Node, container: &str) -> String {
+    exec(node, container, "ip route | awk '/^default/ { print $5 }'").trim().to_owned()
+}
+
 fn assert_only_second_network(node: &Node) {
     assert_eq!(exec(node, "one-a", "ls /sys/class/net"), "eth1\nlo\n");
-    assert!(exec(node, "one-a", "ip route").contains("default via 169.254.1.1 dev eth1"));
+    assert_eq!(default_route_device(node, "one-a"), "eth1");
     assert_eq!(exec(node, "one-a", "grep -c \"$(hostname)\" /etc/hosts"), "1\n");
     assert!(exec(node, "two-b", "ping -c 1 -w 5 friend").contains("1 packets received"));
 }

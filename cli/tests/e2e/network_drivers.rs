@@ -123,7 +123,7 @@ fn compose_supports_bridge_device_and_macvlan_networks() {
     let file = node.file("compose.yml", PROJECT);
     let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "-f", file]);
-    assert!(node.in_host(&["ip", "link", "show", "dev", "br-linked"]).contains("altname br-linked"));
+    assert!(node.in_host(&["ip", "link", "show", "dev", "br-linked"]).contains(": br-linked: "));
     assert!(exec(&node, "linked-shout-1", "ping -c 1 -w 5 hear").contains("1 packets received"));
     // Containers on the same bridge find each other by ARP.
     assert!(

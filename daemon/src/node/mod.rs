@@ -330,6 +330,22 @@ impl ClusterNode {
         Ok(())
     }
 
+    /// Returns a task that keeps the cluster port and the daemon's `other` addresses closed to containers.
+    pub fn protect_ports(
+        &self,
+        networks: Arc<agent::network::NetworkController>,
+        other: Vec<SocketAddr>,
+    ) -> impl Future<Output = ()> + use<> {
+        let mut membership = self.membership.subscribe();
+        membership.mark_changed();
+        async move {
+            while membership.changed().await.is_ok() {
+                let cluster = membership.borrow_and_update().as_ref().map(|membership| membership.listen);
+                networks.set_daemon_addresses(other.iter().copied().chain(cluster));
+            }
+        }
+    }
+
     /// Returns the layer for client connections, which serves `services` and the manager's API.
     pub fn client_layer(&self, services: Routes) -> impl tower::Layer<Routes, Service = Router> + Clone + use<> {
         tower_layer(Router::with_services(self.gate.subscribe(), self.locked.subscribe(), services))

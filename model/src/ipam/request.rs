@@ -45,7 +45,7 @@ impl CreateNetwork {
         let invalid = |source: Cause| InvalidNetwork { name: name.clone(), source };
         let link = DriverOptions::parse(&driver, &options).map_err(|error| invalid(error.into()))?.link;
         if link != NetworkDriver::Routed {
-            return Err(invalid("a bridge interface is local to one node: omit the bridge options".into()));
+            return Err(invalid(format!("a {driver} network is local to one node: use the overlay driver").into()));
         }
         validate_ipam(families, &wanted).map_err(invalid)?;
         let IpamRequest { subnets, ranges, gateways, auxiliary } = wanted;
@@ -123,7 +123,7 @@ mod tests {
             (spec(Families::V4, &["fd00:7::/64"], |_| ()), "add --ipv6"),
             (spec(Families::V4, &["10.7.0.0/24", "fd00:7::/64"], |_| ()), "add --ipv6"),
             (spec(Families::NONE, &[], |_| ()), "neither IPv4 nor IPv6"),
-            (spec(Families::V4, &[], option("orca.link", "l2")), "local to one node"),
+            (spec(Families::V4, &[], |request| request.driver = "bridge".into()), "local to one node"),
             (spec(Families::V4, &[], option("colour", "red")), "colour=red"),
         ];
         for (outcome, expected) in cases {

@@ -4,22 +4,25 @@ use std::fs::File;
 
 use model::{IpSubnet, NetworkDriver as NetworkLink};
 
-use super::bridge::{attach_on_parent, enable_ipv6};
+use super::bridge::{attach_on_parent, enable_ipv6, find_bridge};
 use super::message::Batch;
 use super::route::{self, Route};
 use super::rtnetlink::{self, Link};
 use super::socket::Netlink;
 use super::{netns, sysctl_if_present};
 use crate::Error;
+use crate::hash::stable_hash;
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey};
 
-/// IPv4 settings for the host side of a veth pair, by their numbers in `linux/ip.h`:
+/// IPv4 settings for bridges and for the host side of a routed veth pair, by their numbers in `linux/ip.h`:
 /// - 6: send no ICMP redirects, because traffic between containers of one network is meant to pass through the host.
 /// - 8: loose reverse-path filtering, because nftables does the strict check.
 /// - 26: `route_localnet`, which allows 127.0.0.1 as a source.
 pub(super) const HOST_SIDE_CONF: [(u16, u32); 3] = [(6, 0), (RP_FILTER, 2), (26, 1)];
 /// The number of the `rp_filter` setting in `linux/ip.h`.
 const RP_FILTER: u16 = 8;
+/// The number of the `arp_notify` setting in `linux/ip.h`.
+const ARP_NOTIFY: u16 = 22;
 
 /// Base ID of the per-interface routing tables in a container. The interface index is added to it.
 const ROUTE_TABLE_BASE: u32 = 1000;
@@ -91,17 +94,51 @@ fn set_up(
     attachment: &AttachmentPlan,
 ) -> Result<(), Error> {
     let device = key.device(attachment.container, attachment.network);
-    let mut batch = Batch::default();
-    if network.link != NetworkLink::Routed {
-        let name = key.bridge(network.id);
-        let bridge = rtnetlink::find(outside, &name)?.ok_or(Error::NoDevice { name })?;
+    // The alias of the host side records the settings that the container's side was given. They are not applied again,
+    // for example by the next daemon, because the container may have changed its routes on purpose.
+    let settings = settings_digest(network, attachment);
+    let configure_inside = || match host_side.alias.as_ref() == Some(&settings) {
+        true => Ok(()),
+        false => set_up_inside(inside, network, attachment),
+    };
+    let mut last = Batch::default();
+    if let Some(name) = network.bridge(key) {
+        let bridge = find_bridge(key, outside, network)?.ok_or(Error::NoDevice { name })?;
         // A bridge port needs no addresses, because the bridge has them.
         sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), "1")?;
-        rtnetlink::set_master(&mut batch, host_side.index, bridge.index);
-        rtnetlink::set_up(&mut batch, host_side.index);
-        outside.execute(&batch, &[])?;
-        return set_up_inside(inside, network, attachment);
+        // The container announces its addresses when the port comes up, so it must have them by then.
+        configure_inside()?;
+        rtnetlink::set_master(&mut last, host_side.index, bridge, attachment.hairpin);
+        rtnetlink::set_up(&mut last, host_side.index);
+    } else {
+        set_up_routed(outside, &device, host_side, network, attachment)?;
+        configure_inside()?;
     }
+    rtnetlink::set_alias(&mut last, host_side.index, &settings);
+    outside.execute(&last, &[])?;
+    if network.is_bridge() {
+        // A port forwards only after the kernel has processed its carrier change. Reading the link does that at once.
+        rtnetlink::find(outside, &device)?;
+    }
+    Ok(())
+}
+
+/// Returns a digest of everything that [`set_up_inside`] depends on.
+fn settings_digest(network: &NetworkPlan, attachment: &AttachmentPlan) -> String {
+    let AttachmentPlan { addresses, link_local, sysctls, default_route_families, .. } = attachment;
+    let settings = (&network.subnets, network.internal, addresses, link_local, sysctls, default_route_families);
+    format!("orca settings {:016x}", stable_hash(&[&serde_json::to_vec(&settings).unwrap_or_default()]))
+}
+
+/// Configures the host side of a veth pair on a routed network.
+fn set_up_routed(
+    outside: &Netlink,
+    device: &str,
+    host_side: &Link,
+    network: &NetworkPlan,
+    attachment: &AttachmentPlan,
+) -> Result<(), Error> {
+    let mut batch = Batch::default();
     let has_ipv6 = attachment.address(Family::V6).is_some();
     // Never accept router advertisements from a container.
     sysctl_if_present(&format!("net/ipv6/conf/{device}/accept_ra"), "0")?;
@@ -113,8 +150,7 @@ fn set_up(
     }
     rtnetlink::set_up(&mut batch, host_side.index);
     outside.execute(&batch, &[])?;
-    outside.execute(&host_routes(host_side.index, network, attachment)?, &[libc::EEXIST])?;
-    set_up_inside(inside, network, attachment)
+    outside.execute(&host_routes(host_side.index, network, attachment)?, &[libc::EEXIST])
 }
 
 /// Configures the addresses, routes and sysctls of the container's interface, for any network driver.
@@ -177,6 +213,10 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
             &rtnetlink::Address { index, address, prefix, scope, mark, no_prefix_route },
         );
     }
+    if network.is_bridge() {
+        // Neighbours may have cached the MAC address of an earlier container with the same IP address.
+        rtnetlink::configure(&mut batch, index, &[(ARP_NOTIFY, 1)]);
+    }
     rtnetlink::set_up(&mut batch, index);
     for &address in &attachment.addresses {
         let family = Family::of(address);
@@ -198,6 +238,13 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
         }
         let all = IpSubnet::new(family.unspecified(), 0).ok_or(Error::Malformed { what: "a route" })?;
         let via = Some(next_hop).filter(|_| !network.link.is_ipvlan_l3());
+        if network.is_bridge() {
+            // As in Docker, there is no policy routing that could bypass a VPN in the container.
+            if is_default_route {
+                route::add_route(&mut batch, &Route { via, is_plain: true, ..Route::to(all, index) });
+            }
+            continue;
+        }
         // If another interface has the default route, use policy routing so that packets with this source address still
         // leave through this interface.
         let table = (!is_default_route).then_some(ROUTE_TABLE_BASE + index);

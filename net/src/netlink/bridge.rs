@@ -9,44 +9,65 @@ use model::NetworkDriver as NetworkLink;
 use super::message::Batch;
 use super::rtnetlink;
 use super::socket::Netlink;
-use super::{addresses_of, netns, remove_device, sysctl, sysctl_if_present};
+use super::{dump, netns, remove_device, sysctl, sysctl_if_present};
 use crate::Error;
-use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey};
+use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodeKey, SubnetPlan};
+
+/// The MTU in bytes of a bridge whose network does not set one.
+const DEFAULT_MTU: u32 = 1500;
 
 /// Creates or updates the bridge or VLAN parent interface of a network. Returns the name of the VLAN interface if one
 /// was created.
 pub fn ensure_link(key: &NodeKey, network: &NetworkPlan) -> Result<Option<String>, Error> {
     match &network.link {
         NetworkLink::Routed => Ok(None),
-        NetworkLink::Bridge { name } => ensure_bridge(key, network, name.as_deref()).map(|()| None),
+        NetworkLink::Bridge { .. } => ensure_bridge(key, network).map(|()| None),
         NetworkLink::Macvlan { parent, .. } | NetworkLink::Ipvlan { parent, .. } => {
             Ok(ensure_parent(key, parent)?.then(|| parent.clone()))
         }
     }
 }
 
-fn ensure_bridge(key: &NodeKey, network: &NetworkPlan, name: Option<&str>) -> Result<(), Error> {
-    let device = key.bridge(network.id);
-    let socket = Netlink::route()?;
+/// Returns whether the host has an interface with this name that is not one of this node's bridges.
+pub fn is_foreign_device(key: &NodeKey, name: &str) -> Result<bool, Error> {
+    Ok(rtnetlink::find(&Netlink::route()?, name)?.is_some_and(|found| found.alias != Some(key.bridge_alias())))
+}
+
+/// Returns the interface index of a network's bridge, or `None` if it does not exist.
+pub(super) fn find_bridge(key: &NodeKey, socket: &Netlink, network: &NetworkPlan) -> Result<Option<u32>, Error> {
+    let Some(name) = network.bridge(key) else { return Ok(None) };
+    match rtnetlink::find(socket, &name)? {
+        Some(found) if network.custom_bridge_name().is_some() && found.alias != Some(key.bridge_alias()) => {
+            Err(Error::BridgeNameInUse { name })
+        }
+        found => Ok(found.map(|found| found.index)),
+    }
+}
+
+/// Creates a network's bridge and returns its interface index.
+///
+/// The kernel ignores the alias of a new interface. The bridge therefore gets its custom name last, so that it can be
+/// recognized as this node's at every step.
+fn create_bridge(key: &NodeKey, socket: &Netlink, network: &NetworkPlan) -> Result<u32, Error> {
+    let name = key.bridge(network.id);
     let mut batch = Batch::default();
-    let exists = rtnetlink::find(&socket, &device)?;
-    if exists.is_none() {
-        rtnetlink::create_bridge(&mut batch, &device, network.mtu);
-        socket.execute(&batch, &[])?;
-    }
-    let bridge = rtnetlink::find(&socket, &device)?.ok_or_else(|| Error::NoDevice { name: device.clone() })?;
-    if let Some(name) = name {
-        let mut batch = Batch::default();
-        rtnetlink::add_altname(&mut batch, bridge.index, name);
-        // An existing bridge already has the name.
-        let tolerated: &[i32] = if exists.is_some() { &[libc::EEXIST] } else { &[] };
-        socket.execute(&batch, tolerated).inspect_err(|_| {
-            // Do not remove an existing bridge, because containers are attached to it.
-            if exists.is_none() {
-                let _ = remove_device(&device);
-            }
-        })?;
-    }
+    rtnetlink::create_bridge(&mut batch, &name, key.bridge_mac(network.id));
+    socket.execute(&batch, &[libc::EEXIST])?;
+    let index = rtnetlink::find(socket, &name)?.ok_or_else(|| Error::NoDevice { name: name.clone() })?.index;
+    let mut batch = Batch::default();
+    rtnetlink::set_alias(&mut batch, index, &key.bridge_alias());
+    network.custom_bridge_name().into_iter().for_each(|custom| rtnetlink::rename(&mut batch, index, custom));
+    socket.execute(&batch, &[]).map(|()| index).inspect_err(|_| {
+        // Report the original error.
+        let _ = remove_device(&name);
+    })
+}
+
+fn ensure_bridge(key: &NodeKey, network: &NetworkPlan) -> Result<(), Error> {
+    let Some(device) = network.bridge(key) else { return Ok(()) };
+    let socket = Netlink::route()?;
+    let existing = find_bridge(key, &socket, network)?;
+    let index = existing.map_or_else(|| create_bridge(key, &socket, network), Ok)?;
     let has_ipv6 = network.subnet(Family::V6).is_some();
     // Never accept router advertisements from a container.
     for parameter in ["accept_ra", "accept_dad"] {
@@ -54,23 +75,38 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan, name: Option<&str>) -> Re
     }
     sysctl_if_present(&format!("net/ipv6/conf/{device}/disable_ipv6"), if has_ipv6 { "0" } else { "1" })?;
     let mut batch = Batch::default();
-    for address in addresses_of(&socket, bridge.index)? {
-        if !network.subnets.iter().any(|side| side.gateway == address) && !super::dump::is_link_local(address) {
-            // The address is left over from an earlier configuration of the network.
-            rtnetlink::remove_address(&mut batch, bridge.index, address);
-        }
+    rtnetlink::set_mtu(&mut batch, index, network.mtu.unwrap_or(DEFAULT_MTU));
+    rtnetlink::configure(&mut batch, index, &super::attach::host_side_conf());
+    rtnetlink::set_up(&mut batch, index);
+    socket.execute(&batch, &[])?;
+    let mut batch = Batch::default();
+    if existing.is_some() {
+        remove_stale_addresses(&mut batch, &socket, index, network)?;
     }
     for side in &network.subnets {
         let (address, prefix) = (side.gateway, side.subnet.prefix());
-        let (index, mark) = (bridge.index, None);
         rtnetlink::add_address(
             &mut batch,
-            &rtnetlink::Address { index, address, prefix, scope: 0, mark, no_prefix_route: false },
+            &rtnetlink::Address { index, address, prefix, scope: 0, mark: None, no_prefix_route: false },
         );
     }
-    rtnetlink::configure(&mut batch, bridge.index, &super::attach::HOST_SIDE_CONF);
-    rtnetlink::set_up(&mut batch, bridge.index);
     socket.execute(&batch, &[libc::EEXIST, libc::EADDRNOTAVAIL])
+}
+
+/// Removes the addresses that a bridge has from an earlier configuration. Also removes a gateway address whose subnet
+/// route is missing, because adding the address again restores the route.
+fn remove_stale_addresses(batch: &mut Batch, socket: &Netlink, index: u32, network: &NetworkPlan) -> Result<(), Error> {
+    let routes = dump::prefix_routes_of(socket, index)?;
+    for found in dump::addresses_of(socket, index)? {
+        let is_current = |side: &SubnetPlan| {
+            (side.gateway, side.subnet.prefix()) == (found.address, found.prefix)
+                && (side.subnet.size() == 1 || routes.contains(&side.subnet))
+        };
+        if !network.subnets.iter().any(is_current) && !dump::is_link_local(found.address) {
+            rtnetlink::remove_address(batch, index, found.address, found.prefix);
+        }
+    }
+    Ok(())
 }
 
 /// Ensures that the parent interface of a macvlan or ipvlan network exists. A missing parent named `DEVICE.ID` is
@@ -170,7 +206,7 @@ pub fn try_ipvlan(parent: &str, link: &NetworkLink) -> Result<(), Error> {
 pub fn remove_stale_interfaces(key: &NodeKey, path: &Path, desired: &BTreeSet<String>) -> Result<(), Error> {
     let Some(inside) = socket_in_netns(path)? else { return Ok(()) };
     let (alias, mut stale) = (key.alias(), Vec::new());
-    super::dump::devices(&inside, |device| {
+    dump::devices(&inside, |device| {
         if device.alias.as_ref() == Some(&alias) && !desired.contains(&device.name) {
             stale.push(device.name);
         }

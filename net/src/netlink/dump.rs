@@ -8,8 +8,8 @@ use model::IpSubnet;
 use super::message::{NLM_F_DUMP, attribute, read_text, read_u32};
 use super::rtnetlink::{
     ADDRESS_HEADER_LEN, FRA_FWMARK, FRA_PRIORITY, GETADDR, GETLINK, GETROUTE, GETRULE, IFF_UP, IFLA_IFALIAS,
-    IFLA_IFNAME, IFLA_MASTER, LINK_HEADER_LEN, LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL, RULE_HEADER_LEN,
-    family_number, link_header,
+    IFLA_IFNAME, IFLA_MASTER, KERNEL_PROTOCOL, LINK_HEADER_LEN, LOOPBACK, ROUTE_HEADER_LEN, ROUTE_PROTOCOL,
+    RULE_HEADER_LEN, TABLE_MAIN, family_number, link_header,
 };
 use super::socket::Netlink;
 use crate::Error;
@@ -26,11 +26,11 @@ const IFF_POINTOPOINT: u32 = 0x10;
 pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
     let socket = Netlink::route()?;
     let mut observed = Observed::default();
-    let (prefix, alias) = (key.device_prefix(), key.alias());
+    let (prefix, alias, bridge_alias) = (key.device_prefix(), key.alias(), key.bridge_alias());
     let mut own_devices = BTreeMap::new();
     let mut masters = Vec::new();
     devices(&socket, |device| {
-        if device.name.starts_with(&prefix) {
+        if device.name.starts_with(&prefix) || device.alias.as_ref() == Some(&bridge_alias) {
             own_devices.insert(device.index, device.name.clone());
             masters.extend(device.master.map(|master| (device.name.clone(), master)));
             if !device.is_up {
@@ -61,6 +61,9 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
     let rules = mark_rules(&socket, key)?;
     let mesh = key.mesh_device();
     routes(&socket, |payload| {
+        let of_bridge =
+            prefix_route(payload).and_then(|(subnet, index)| Some((subnet, own_devices.get(&index)?.clone())));
+        observed.bridge_routes.extend(of_bridge);
         let Some(route) = OwnRoute::read(payload) else { return };
         let zone_route = ConntrackZone::from_mark(route.table).map(|zone| (route.family, zone));
         observed.mark_routes.extend(
@@ -124,10 +127,12 @@ fn mark_rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Connt
 /// similar catch-all routes are excluded.
 pub fn host_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
     let socket = Netlink::route()?;
-    let (prefix, alias) = (key.device_prefix(), key.alias());
+    let (prefix, alias, bridge_alias) = (key.device_prefix(), key.alias(), key.bridge_alias());
     let mut others = BTreeMap::new();
     devices(&socket, |device| {
-        if !device.name.starts_with(&prefix) && device.alias.as_ref() != Some(&alias) {
+        if !device.name.starts_with(&prefix)
+            && device.alias.as_ref().is_none_or(|it| *it != alias && *it != bridge_alias)
+        {
             others.insert(device.index, device);
         }
     })?;
@@ -171,10 +176,23 @@ pub(super) fn foreign_route_device(socket: &Netlink, destination: IpSubnet) -> R
     Ok(name)
 }
 
-/// Returns all addresses of the interface with this index.
-pub(super) fn addresses_of(socket: &Netlink, index: u32) -> Result<Vec<IpAddr>, Error> {
+/// Parses the route that the kernel added for the subnet of an address. Returns the subnet and the interface index.
+fn prefix_route(payload: &[u8]) -> Option<(IpSubnet, u32)> {
+    let route = ForeignRoute::read(payload).filter(|_| payload.get(5) == Some(&KERNEL_PROTOCOL))?;
+    (route.destination.size() > 1).then_some((route.destination, route.device))
+}
+
+/// Returns the subnets that the kernel routes to an interface because of its addresses.
+pub(super) fn prefix_routes_of(socket: &Netlink, index: u32) -> Result<Vec<IpSubnet>, Error> {
     let mut all = Vec::new();
-    addresses(socket, |found| all.extend((found.index == index).then_some(found.address)))?;
+    routes(socket, |payload| all.extend(prefix_route(payload).filter(|(_, at)| *at == index).map(|(to, _)| to)))?;
+    Ok(all)
+}
+
+/// Returns all addresses of the interface with this index.
+pub(super) fn addresses_of(socket: &Netlink, index: u32) -> Result<Vec<InterfaceAddress>, Error> {
+    let mut all = Vec::new();
+    addresses(socket, |found| all.extend((found.index == index).then_some(found)))?;
     Ok(all)
 }
 
@@ -182,7 +200,8 @@ pub(super) fn addresses_of(socket: &Netlink, index: u32) -> Result<Vec<IpAddr>, 
 pub fn device_addresses(name: &str) -> Result<Option<Vec<IpAddr>>, Error> {
     let socket = Netlink::route()?;
     let device = super::rtnetlink::find(&socket, name)?;
-    device.map(|device| addresses_of(&socket, device.index)).transpose()
+    let found = device.map(|device| addresses_of(&socket, device.index)).transpose()?;
+    Ok(found.map(|all| all.iter().map(|at| at.address).collect()))
 }
 
 /// Returns the MTU of the interface that has `address`, or `None` if no interface has it.
@@ -269,6 +288,7 @@ pub(super) fn devices(socket: &Netlink, mut each: impl FnMut(Device)) -> Result<
 pub(super) struct InterfaceAddress {
     pub(super) index: u32,
     pub(super) address: IpAddr,
+    pub(super) prefix: u8,
     label: String,
     metric: Option<u32>,
 }
@@ -287,8 +307,10 @@ pub(super) fn addresses(socket: &Netlink, mut each: impl FnMut(InterfaceAddress)
                 let metric = attribute(attributes, IFA_RT_PRIORITY).and_then(|value| read_u32(value, 0));
                 // For IPv6, `IFA_LOCAL` is present only if the address has a peer address.
                 let value = attribute(attributes, IFA_LOCAL).or_else(|| attribute(attributes, IFA_ADDRESS));
-                if let (Some(index), Some(address)) = (read_u32(payload, 4), value.and_then(ip)) {
-                    each(InterfaceAddress { index, address, label, metric });
+                if let (Some(index), Some(address), Some(&prefix)) =
+                    (read_u32(payload, 4), value.and_then(ip), payload.get(1))
+                {
+                    each(InterfaceAddress { index, address, prefix, label, metric });
                 }
             },
         )?;
@@ -321,14 +343,13 @@ impl ForeignRoute {
     /// Parses a route message. Skips link-local and multicast destinations, which every IPv6 interface has, and the
     /// kernel's own IPv6 routes to loopback addresses.
     fn read(payload: &[u8]) -> Option<Self> {
-        const TABLE_MAIN: u8 = 254;
-        const RTPROT_KERNEL: u8 = 2;
         let header = payload.get(..ROUTE_HEADER_LEN)?;
         let attributes = payload.get(ROUTE_HEADER_LEN..)?;
         // A multipath route lists its next hops in `RTA_MULTIPATH`. Use the first one.
         let hops = attribute(attributes, 9);
         let device = attribute(attributes, 4).and_then(|value| read_u32(value, 0)).or_else(|| read_u32(hops?, 4))?;
-        if header[4] != TABLE_MAIN || header[5] == ROUTE_PROTOCOL || (header[5], device) == (RTPROT_KERNEL, LOOPBACK) {
+        if header[4] != TABLE_MAIN || header[5] == ROUTE_PROTOCOL || (header[5], device) == (KERNEL_PROTOCOL, LOOPBACK)
+        {
             return None;
         }
         let destination = attribute(attributes, 1).and_then(ip).unwrap_or(family_of(header)?.unspecified());

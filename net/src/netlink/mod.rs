@@ -23,7 +23,9 @@ pub mod userns;
 pub(crate) mod wireguard;
 
 pub use attach::attach;
-pub use bridge::{container_has_device, detach, ensure_link, ensure_parent, remove_stale_interfaces, try_ipvlan};
+pub use bridge::{
+    container_has_device, detach, ensure_link, ensure_parent, is_foreign_device, remove_stale_interfaces, try_ipvlan,
+};
 pub use container_state::{NetnsState, read_netns_state};
 pub use dump::{device_addresses, host_subnets, local_addresses, mtu_for_address, observe};
 pub use ingress::{ensure_ingress, remove_zone_rules};
@@ -32,8 +34,6 @@ pub use monitor::Monitor;
 pub use reinject::ensure_reinject_veth;
 pub use sock_diag::{Connection, Connections};
 pub(crate) use socket::bytes_exchanged;
-
-use dump::addresses_of;
 
 use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
@@ -68,7 +68,7 @@ pub fn add_loopback_address(key: &NodeKey, address: IpAddr) -> Result<(), Error>
 /// Removes an address from the loopback interface. Succeeds if the address does not exist.
 pub fn remove_loopback_address(address: IpAddr) -> Result<(), Error> {
     let mut batch = Batch::default();
-    rtnetlink::remove_address(&mut batch, rtnetlink::LOOPBACK, address);
+    rtnetlink::remove_address(&mut batch, rtnetlink::LOOPBACK, address, Family::of(address).width());
     Netlink::route()?.execute(&batch, &[libc::EADDRNOTAVAIL])
 }
 

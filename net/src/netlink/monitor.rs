@@ -1,7 +1,9 @@
 //! Detects external changes to interfaces, addresses, routes and rules through rtnetlink notifications.
 
 use super::message::{attribute, messages, read_text, read_u32};
-use super::rtnetlink::{IFF_UP, IFLA_IFNAME, LINK_HEADER_LEN, ROUTE_HEADER_LEN, ROUTE_PROTOCOL};
+use super::rtnetlink::{
+    IFF_UP, IFLA_IFALIAS, IFLA_IFNAME, KERNEL_PROTOCOL, LINK_HEADER_LEN, ROUTE_HEADER_LEN, ROUTE_PROTOCOL,
+};
 use super::socket::Netlink;
 use crate::Error;
 use crate::plan::NodeKey;
@@ -19,13 +21,14 @@ const GROUPS: [u32; 7] = [1, 5, 7, 8, 9, 11, 19];
 pub struct Monitor {
     socket: Netlink,
     prefix: String,
+    bridge_alias: String,
 }
 
 impl Monitor {
     /// Starts monitoring changes that affect the node with this key.
     pub fn open(key: &NodeKey) -> Result<Self, Error> {
         let groups = GROUPS.iter().fold(0, |groups, group| groups | 1 << (group - 1));
-        Ok(Self { socket: Netlink::subscribe(groups)?, prefix: key.device_prefix() })
+        Ok(Self { socket: Netlink::subscribe(groups)?, prefix: key.device_prefix(), bridge_alias: key.bridge_alias() })
     }
 
     /// Returns whether an interface, address, route or rule of this node may have been removed or set down since the
@@ -43,14 +46,17 @@ impl Monitor {
         match kind {
             NEWLINK | DELLINK => {
                 let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
-                let name = attribute(attributes, IFLA_IFNAME).map(read_text).unwrap_or_default();
+                let text = |kind| attribute(attributes, kind).map(read_text).unwrap_or_default();
+                let is_ours = text(IFLA_IFNAME).starts_with(&self.prefix) || text(IFLA_IFALIAS) == self.bridge_alias;
                 // A new interface reports all flags as changed. Ignore that notification, because the code that created
                 // the interface also brings it up.
                 let changed = read_u32(payload, 12).filter(|changed| *changed != u32::MAX).unwrap_or_default();
                 let goes_down = read_u32(payload, 8).is_some_and(|flags| !flags & changed & IFF_UP != 0);
-                name.starts_with(&self.prefix) && (kind == DELLINK || goes_down)
+                is_ours && (kind == DELLINK || goes_down)
             }
-            DELROUTE => payload.get(..ROUTE_HEADER_LEN).is_some_and(|header| header[5] == ROUTE_PROTOCOL),
+            DELROUTE => payload
+                .get(..ROUTE_HEADER_LEN)
+                .is_some_and(|header| [ROUTE_PROTOCOL, KERNEL_PROTOCOL].contains(&header[5])),
             DELADDR | DELRULE => true,
             _ => false,
         }

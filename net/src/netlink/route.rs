@@ -17,19 +17,22 @@ const DELROUTE: u16 = 25;
 pub(super) struct Route {
     pub(super) destination: IpSubnet,
     pub(super) device: u32,
-    /// The next hop. It is treated as on-link, regardless of other routes.
+    /// The next hop. Unless the route is plain, it is treated as on-link, regardless of other routes.
     pub(super) via: Option<IpAddr>,
     pub(super) source: Option<IpAddr>,
     /// The route metric. Lower values are preferred.
     pub(super) metric: u32,
     /// The routing table, or `None` for the main table.
     pub(super) table: Option<u32>,
+    /// Whether the route looks like one from `ip route add`, without Orca's protocol number and the `onlink` flag.
+    /// Scripts in containers parse the output of `ip route`.
+    pub(super) is_plain: bool,
 }
 
 impl Route {
     /// Creates an on-link route to `destination` through the interface with index `device`.
     pub(super) const fn to(destination: IpSubnet, device: u32) -> Self {
-        Self { destination, device, via: None, source: None, metric: 0, table: None }
+        Self { destination, device, via: None, source: None, metric: 0, table: None, is_plain: false }
     }
 }
 
@@ -66,13 +69,14 @@ pub(super) fn remove_route(batch: &mut Batch, route: &Route) {
 
 fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route: &Route) {
     const RTNH_F_ONLINK: u32 = 4;
+    const RTPROT_BOOT: u8 = 3;
     const RTN_UNICAST: u8 = 1;
     const RTN_LOCAL: u8 = 2;
     const RTN_UNREACHABLE: u8 = 7;
     let family = Family::of(route.destination.network());
     let scope = if route.via.is_some() { 0 } else { SCOPE_LINK };
     // An IPv6 next hop is link-local, so it is always on-link.
-    let onlink = if route.via.is_some() && family == Family::V4 { RTNH_F_ONLINK } else { 0 };
+    let onlink = if route.via.is_some() && family == Family::V4 && !route.is_plain { RTNH_F_ONLINK } else { 0 };
     // IPv6 routes packets to the loopback interface only if they are for a local address.
     let route_type =
         match (family == Family::V6 && route.device == LOOPBACK, route.destination.prefix() == family.width()) {
@@ -87,7 +91,7 @@ fn route_message(batch: &mut Batch, label: String, kind: u16, flags: u16, route:
         0,
         0,
         if route.table.is_some() { 0 } else { TABLE_MAIN },
-        ROUTE_PROTOCOL,
+        if route.is_plain { RTPROT_BOOT } else { ROUTE_PROTOCOL },
         scope,
         route_type,
     ]);

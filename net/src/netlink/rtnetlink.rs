@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use model::{IpSubnet, IpvlanFlag, IpvlanMode, MacvlanMode};
 
 use super::message::{
-    Attributes, Batch, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, attribute, read_u32,
+    Attributes, Batch, NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, attribute, read_text, read_u32,
 };
 use super::socket::Netlink;
 use crate::Error;
@@ -15,7 +15,6 @@ use crate::plan::Family;
 pub(super) const NEWLINK: u16 = 16;
 pub(super) const DELLINK: u16 = 17;
 pub(super) const GETLINK: u16 = 18;
-const NEWLINKPROP: u16 = 108;
 const NEWADDR: u16 = 20;
 const DELADDR: u16 = 21;
 pub(super) const GETADDR: u16 = 22;
@@ -43,6 +42,8 @@ pub(super) const SCOPE_LINK: u8 = 253;
 /// The routing protocol number that marks routes as Orca's (`proto` in ip-route(8)). The kernel leaves numbers from 5
 /// upwards to userspace.
 pub(super) const ROUTE_PROTOCOL: u8 = 111;
+/// `RTPROT_KERNEL`: a route that the kernel added for an address.
+pub(super) const KERNEL_PROTOCOL: u8 = 2;
 const INET: u8 = libc::AF_INET as u8;
 const INET6: u8 = libc::AF_INET6 as u8;
 pub(super) const TABLE_MAIN: u8 = 254;
@@ -107,11 +108,11 @@ pub(super) fn create_veth(batch: &mut Batch, name: &str, peer: &Peer<'_>, mtu: O
 }
 
 /// Creates a Linux bridge.
-pub(super) fn create_bridge(batch: &mut Batch, name: &str, mtu: Option<u32>) {
+pub(super) fn create_bridge(batch: &mut Batch, name: &str, mac: [u8; 6]) {
     let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
     batch.message(format!("create bridge {name}"), NEWLINK, flags, &link_header(0, 0, 0), |a| {
         a.text(IFLA_IFNAME, name);
-        mtu.into_iter().for_each(|mtu| a.number(IFLA_MTU, mtu));
+        a.bytes(IFLA_ADDRESS, &mac);
         a.nest(IFLA_LINKINFO, |a| a.bytes(1, b"bridge"));
     });
 }
@@ -216,18 +217,10 @@ fn ipvlan(
     });
 }
 
-/// Adds an alternative name to an interface.
-pub(super) fn add_altname(batch: &mut Batch, index: u32, name: &str) {
-    let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL | NLM_F_APPEND;
-    batch.message(
-        format!("add alternative interface name {name}"),
-        NEWLINKPROP,
-        flags,
-        &link_header(index, 0, 0),
-        |a| {
-            a.nest(52, |a| a.text(53, name)); // IFLA_PROP_LIST, IFLA_ALT_IFNAME
-        },
-    );
+/// Renames an interface, which must be down.
+pub(super) fn rename(batch: &mut Batch, index: u32, name: &str) {
+    let label = format!("rename an interface to {name}");
+    batch.message(label, NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| a.text(IFLA_IFNAME, name));
 }
 
 /// Sets the alias of an interface, which Orca uses to mark the interfaces that it owns.
@@ -237,16 +230,16 @@ pub(super) fn set_alias(batch: &mut Batch, index: u32, alias: &str) {
     });
 }
 
-/// Adds an interface to a bridge and enables hairpin mode (`IFLA_BRPORT_MODE`). Hairpin mode lets a packet leave
-/// through the port on which it arrived, as when a container connects to its own published port.
-pub(super) fn set_master(batch: &mut Batch, index: u32, bridge: u32) {
+/// Adds an interface to a bridge. Hairpin mode (`IFLA_BRPORT_MODE`) lets a frame leave through the port on which it
+/// arrived.
+pub(super) fn set_master(batch: &mut Batch, index: u32, bridge: u32, hairpin: bool) {
     batch.message("add a port to a bridge", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.number(IFLA_MASTER, bridge);
     });
     batch.message("configure a bridge port", NEWLINK, NLM_F_ACK, &link_header(index, 0, 0), |a| {
         a.nest(IFLA_LINKINFO, |a| {
             a.bytes(4, b"bridge"); // IFLA_INFO_SLAVE_KIND
-            a.nest(5, |a| a.bytes(4, &[1])); // IFLA_INFO_SLAVE_DATA
+            a.nest(5, |a| a.bytes(4, &[hairpin.into()])); // IFLA_INFO_SLAVE_DATA
         });
     });
 }
@@ -392,6 +385,7 @@ pub(super) struct Link {
     /// For a veth, the index of its peer in the peer's namespace. For a macvlan or ipvlan interface, the index of its
     /// parent.
     pub(super) peer: Option<u32>,
+    pub(super) alias: Option<String>,
 }
 
 /// Looks up an interface by name. Returns `None` if it does not exist.
@@ -407,7 +401,8 @@ pub(super) fn find(socket: &Netlink, name: &str) -> Result<Option<Link>, Error> 
         |payload| {
             let attributes = payload.get(LINK_HEADER_LEN..).unwrap_or_default();
             let peer = attribute(attributes, IFLA_LINK).and_then(|value| read_u32(value, 0));
-            found = read_u32(payload, 4).map(|index| Link { index, peer });
+            let alias = attribute(attributes, IFLA_IFALIAS).map(read_text);
+            found = read_u32(payload, 4).map(|index| Link { index, peer, alias });
         },
     );
     match result {
@@ -433,7 +428,7 @@ pub(super) struct Mark<'a> {
     pub(super) metric: u32,
 }
 
-/// Adds an IP address to an interface.
+/// Adds an IP address to an interface. An IPv4 address whose subnet is on-link also gets a broadcast address.
 pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
     const IFA_F_NODAD: u32 = 2;
     const IFA_F_NOPREFIXROUTE: u32 = 0x200;
@@ -446,6 +441,12 @@ pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
     batch.message(label, NEWADDR, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, &header, |a| {
         a.bytes(1, &octets(address.address)); // IFA_ADDRESS
         a.bytes(2, &octets(address.address)); // IFA_LOCAL
+        if let IpAddr::V4(own) = address.address
+            && address.prefix < 31
+            && !address.no_prefix_route
+        {
+            a.be32(4, u32::from(own) | u32::MAX >> address.prefix); // IFA_BROADCAST
+        }
         match (&address.mark, family) {
             (Some(mark), Family::V4) => a.text(3, mark.label),    // IFA_LABEL
             (Some(mark), Family::V6) => a.number(9, mark.metric), // IFA_RT_PRIORITY
@@ -457,12 +458,13 @@ pub(super) fn add_address(batch: &mut Batch, address: &Address<'_>) {
     });
 }
 
-/// Removes a /32 or /128 address from an interface.
-pub(super) fn remove_address(batch: &mut Batch, index: u32, address: IpAddr) {
-    let family = Family::of(address);
-    let header = address_header(family, index, family.width(), 0);
+/// Removes the address with this prefix length from an interface.
+pub(super) fn remove_address(batch: &mut Batch, index: u32, address: IpAddr, prefix: u8) {
+    let header = address_header(Family::of(address), index, prefix, 0);
     batch.message(format!("remove address {address}"), DELADDR, NLM_F_ACK, &header, |a| {
-        a.bytes(2, &octets(address));
+        // Without `IFA_ADDRESS`, IPv4 ignores the prefix length.
+        a.bytes(1, &octets(address));
+        a.bytes(2, &octets(address)); // IFA_LOCAL
     });
 }
 

@@ -50,7 +50,7 @@ impl Network {
         let known = self.loaded.lock().as_ref().map(|loaded| loaded.generation);
         // Changes by iptables-legacy are not signalled, so its tables are always checked.
         if known.is_some_and(|known| known != nft::generation().ok() || nft::has_legacy_tables()) {
-            self.check_host_firewall(&mut firewall_report);
+            self.check_host_firewall(plan, &mut firewall_report);
             let altered = self.table_drift()?;
             if let Some(loaded) = &mut *self.loaded.lock() {
                 loaded.current &= altered.is_empty();

@@ -50,6 +50,24 @@ impl Network {
         Ok(new.filter(|network| network.subnet(Family::V6).is_some()).collect())
     }
 
+    /// Returns the `networks` whose custom bridge name belongs to another interface, each with the error. They must be
+    /// left out of the plan, or their rules would apply to that interface.
+    ///
+    /// # Errors
+    /// Fails if the kernel state cannot be read.
+    pub fn bridge_name_conflicts<'a>(
+        &self,
+        networks: &'a [NetworkPlan],
+    ) -> Result<Vec<(&'a NetworkPlan, Error)>, Error> {
+        let mut conflicts = Vec::new();
+        for (network, name) in networks.iter().filter_map(|network| Some((network, network.custom_bridge_name()?))) {
+            if netlink::is_foreign_device(&self.node_key, name)? {
+                conflicts.push((network, Error::BridgeNameInUse { name: name.into() }));
+            }
+        }
+        Ok(conflicts)
+    }
+
     /// Returns the `networks` that are not yet set up on this host.
     fn pending_networks<'a>(&self, networks: &'a [NetworkPlan]) -> Result<Vec<&'a NetworkPlan>, Error> {
         let mut slot = self.observed.lock();

@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use super::{LoadedRules, Network, uses_ipv6};
+use super::{LoadedRules, Network, needs_bridge_table, uses_ipv6};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan, PortPlan};
 use crate::ruleset::{Flow, FlowGuards, Ruleset, SetDelta, TableFamily};
 use crate::{Error, netlink, nft};
@@ -21,7 +21,7 @@ impl LoadedRules {
     fn tables_for(&self, part: &NodePlan) -> Vec<Ruleset> {
         let table = |kind: &TableFamily| match *kind {
             TableFamily::Host(family) => Ruleset::new(family, part),
-            TableFamily::Bridge(family) => Ruleset::for_bridges(family, None, part),
+            TableFamily::Bridge(family) => Ruleset::for_bridge_ports(family, None, part),
         };
         self.tables.keys().map(table).collect()
     }
@@ -110,6 +110,11 @@ impl Network {
     fn load_incremental(&self, part: &NodePlan) -> Result<bool, Error> {
         let mut loaded = self.loaded.lock();
         let Some(loaded) = loaded.as_mut().filter(|loaded| loaded.current) else { return Ok(false) };
+        let lacks =
+            |family| !loaded.tables.contains_key(&TableFamily::Bridge(family)) && needs_bridge_table(family, part);
+        if Family::ALL.into_iter().any(lacks) {
+            return Ok(false);
+        }
         let tables = loaded.tables_for(part);
         let Some(changes) = loaded.add(part, &tables) else { return Ok(false) };
         // Mark the cached rules as stale until the kernel has accepted the change.
@@ -142,7 +147,7 @@ mod tests {
             let before = before.map(|before| &before.tables[&kind]);
             match kind {
                 TableFamily::Host(family) => (kind, Ruleset::with_previous(family, before, plan)),
-                TableFamily::Bridge(family) => (kind, Ruleset::for_bridges(family, before, plan)),
+                TableFamily::Bridge(family) => (kind, Ruleset::for_bridge_ports(family, before, plan)),
             }
         };
         let (tables, guards) = (TableFamily::ALL.map(table).into(), FlowGuards::from_plan(plan));

@@ -135,11 +135,35 @@ pub(crate) fn chains(table_family: TableFamily, table: &str) -> Result<ChainDige
     let rules = socket.query("rules", GETRULE, NLM_F_DUMP, &header, request, |payload| {
         let Some((chain, body)) = of_table(payload, 2) else { return };
         if let (Some(chain), Some(expressions)) = (found.get_mut(&chain), attribute(&body, 4)) {
-            chain.extend(expressions);
+            let fixed = attributes(expressions).filter(|(_, expression)| counter_packets(expression).is_none());
+            chain.extend(fixed.flat_map(|(_, expression)| expression));
         }
     });
     none_if_absent(rules)?;
     Ok(found.into_iter().map(|(name, content)| (name, stable_hash(&[&content]))).collect())
+}
+
+/// Returns the number of packets that the counters in a chain have seen since the rules were last replaced, or 0 if
+/// the chain does not exist.
+pub(crate) fn counted_packets(table_family: TableFamily, table: &str, chain: &str) -> Result<u64, Error> {
+    let mut packets = 0u64;
+    let request = |a: &mut Attributes| {
+        a.text(1, table);
+        a.text(2, chain);
+    };
+    let header = nfgenmsg(nfproto(table_family), 0);
+    let listed = Netlink::netfilter()?.query("rules", GETRULE, NLM_F_DUMP, &header, request, |payload| {
+        let expressions = payload.get(4..).and_then(|body| attribute(body, 4)).unwrap_or_default();
+        let counts = attributes(expressions).filter_map(|(_, expression)| counter_packets(expression));
+        packets = counts.fold(packets, u64::saturating_add);
+    });
+    none_if_absent(listed).map(|_| packets)
+}
+
+/// Returns the packet count of an expression, or `None` if it is not a counter.
+fn counter_packets(expression: &[u8]) -> Option<u64> {
+    let data = attribute(expression, 2).filter(|_| attribute(expression, 1) == Some(b"counter\0"))?;
+    Some(u64::from_be_bytes(attribute(data, 2)?.try_into().ok()?))
 }
 
 fn elements(table_family: TableFamily, table: &str, set: &str) -> Result<Option<Elements>, Error> {

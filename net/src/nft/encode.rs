@@ -33,6 +33,10 @@ const ELEMENTS_PER_MESSAGE: usize = 500;
 pub(super) const RULE_COMMENT: u8 = 0;
 /// `NFTNL_UDATA_CHAIN_COMMENT`.
 const CHAIN_COMMENT: u8 = 0;
+/// `NFTNL_UDATA_SET_KEYBYTEORDER`.
+const SET_KEY_BYTE_ORDER: u8 = 0;
+/// `BYTEORDER_HOST_ENDIAN` in the source of `nft`.
+const HOST_ENDIAN: u32 = 1;
 /// `NFTNL_UDATA_SET_COMMENT`.
 const SET_COMMENT: u8 = 7;
 /// Maximum length in bytes of a comment that `nft` accepts.
@@ -138,6 +142,7 @@ fn add_chain(batch: &mut Batch, header: &[u8], table: &str, chain: &Chain, comme
 const fn hook_parameters(hook: Hook) -> (&'static str, u32, i32) {
     match hook {
         Hook::RawPrerouting | Hook::BridgePrerouting => ("filter", 0, -300),
+        Hook::BridgeInput => ("filter", 1, -200),
         Hook::RawOutput => ("filter", 3, -300),
         Hook::ManglePrerouting => ("filter", 0, -150),
         Hook::NatPrerouting => ("nat", 0, -100),
@@ -185,8 +190,12 @@ fn add_set(
             a.nest(9, |a| a.be32(1, set.capacity));
         }
         a.be32(10, id);
-        if let Some(comment) = comment {
-            a.bytes(13, &comment);
+        // `nft` assumes network byte order for a key with one part, and would list interface names as empty strings.
+        let byte_order =
+            (set.key == [Type::IfName]).then(|| [&[SET_KEY_BYTE_ORDER, 4][..], &HOST_ENDIAN.to_ne_bytes()].concat());
+        let data: Vec<u8> = byte_order.into_iter().chain(comment).flatten().collect();
+        if !data.is_empty() {
+            a.bytes(13, &data);
         }
     });
 }
@@ -201,7 +210,6 @@ fn type_number(family: Family, types: &[Type]) -> u32 {
     types.iter().fold(0, |number, part| match part {
         Type::Verdict => VERDICT_TYPE,
         Type::Address | Type::Prefix => number << 6 | address,
-        Type::Mac => number << 6 | 9,
         Type::Protocol => number << 6 | 12,
         Type::Port => number << 6 | 13,
         Type::Slot => number << 6 | 19,
@@ -214,7 +222,6 @@ const fn width(family: Family, part: Type) -> u32 {
     match part {
         Type::IfName | Type::Verdict => IFNAME_LEN as u32,
         Type::Address | Type::Prefix => family.width() as u32 / 8,
-        Type::Mac => 6,
         Type::Slot => 4,
         Type::Port => 2,
         Type::Protocol => 1,
@@ -311,7 +318,6 @@ fn data(parts: &[Datum], concatenated: bool) -> Vec<u8> {
                 bytes.extend(padded);
             }
             Datum::Address(address) => bytes.extend(octets(*address)),
-            Datum::Mac(octets) => bytes.extend(octets),
             Datum::Protocol(protocol) => bytes.push(protocol_number(*protocol)),
             Datum::Port(port) => bytes.extend(port.to_be_bytes()),
             Datum::Slot(slot) => bytes.extend(slot.to_ne_bytes()),

@@ -20,6 +20,7 @@ const META_PROTOCOL: u32 = 1;
 const META_MARK: u32 = 3;
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
+const META_PKTTYPE: u32 = 19;
 const CT_STATE: u32 = 0;
 const CT_DIRECTION: u32 = 1;
 const CT_STATUS: u32 = 2;
@@ -71,7 +72,7 @@ pub(super) fn accept_devices(a: &mut Attributes, direction: Direction, prefix: &
     // Interface matches do not depend on the address family.
     write_match(a, Family::V4, &condition);
     // Add a counter, because iptables can only list rules in its own format, which includes one.
-    expression(a, "counter", |_| {});
+    write_action(a, Family::V4, &Action::Count);
     write_action(a, Family::V4, &Action::Accept);
 }
 
@@ -116,6 +117,10 @@ fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
             meta(a, META_PROTOCOL, FIRST_REGISTER);
             compare(a, CMP_EQ, &(*kind as u16).to_be_bytes());
         }
+        Match::ToHostMac => {
+            meta(a, META_PKTTYPE, FIRST_REGISTER);
+            compare(a, CMP_EQ, &[0]); // PACKET_HOST
+        }
         Match::OriginalDestination { set, negate } => {
             load(a, family, &[Field::OriginalDestination]);
             lookup(a, set, None, *negate);
@@ -156,6 +161,7 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
     match action {
         Action::Accept => verdict(a, 1, None),
         Action::Drop => verdict(a, 0, None),
+        Action::Count => expression(a, "counter", |_| {}),
         Action::Goto(chain) => verdict(a, -4, Some(chain)),
         Action::VerdictMap { field, map } => {
             load(a, family, &[*field]);
@@ -247,13 +253,11 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
     for field in fields {
         match field {
             Field::IifName => meta(a, META_IIFNAME, register),
+            Field::OifName => meta(a, META_OIFNAME, register),
             Field::Source | Field::Destination => {
                 let (offset, length) = address_location(family, *field);
                 payload(a, Header::Network, offset, length, register);
             }
-            Field::SourceMac => payload(a, Header::Link, 6, 6, register),
-            Field::ClaimedAddress if family == Family::V4 => payload(a, Header::Network, 14, 4, register),
-            Field::ClaimedAddress => payload(a, Header::Transport, 8, 16, register),
             Field::OriginalDestination => {
                 ct_original(a, if family == Family::V4 { CT_DST_IP } else { CT_DST_IP6 }, register);
             }
@@ -282,11 +286,8 @@ fn load(a: &mut Attributes, family: Family, fields: &[Field]) {
             }
         }
         register += match field {
-            Field::IifName => 4,
-            Field::Source | Field::Destination | Field::OriginalDestination | Field::ClaimedAddress => {
-                u32::from(family.width()) / 32
-            }
-            Field::SourceMac => 2,
+            Field::IifName | Field::OifName => 4,
+            Field::Source | Field::Destination | Field::OriginalDestination => u32::from(family.width()) / 32,
             Field::Protocol | Field::Port | Field::SourcePort | Field::OriginalPort | Field::OriginalProtocol => 1,
             Field::RandomSlot(_) | Field::SourceHashSlot(_) => 1,
         };

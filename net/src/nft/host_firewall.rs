@@ -1,7 +1,8 @@
 //! Lets Orca's forwarded traffic through host firewall tables that would drop it.
 //!
 //! A forward base chain with a drop policy, such as Docker's or ufw's, passes only packets that one of its rules
-//! accepts. Orca appends two accept rules to such a chain, so they see only packets that no host rule has matched.
+//! accepts. Orca appends two accept rules to such a chain, and two for each bridge with a custom name, so they see only
+//! packets that no host rule has matched.
 //! Explicit host denials still apply, and Orca's own table decides which traffic is allowed.
 //!
 //! Appending does not work if the chain ends with an unconditional reject, either directly or in a chain that all
@@ -76,6 +77,13 @@ struct HostRule {
     mentions_our_devices: bool,
 }
 
+impl HostRule {
+    /// Returns whether the rule was added by the node whose comments start with `mark`.
+    fn is_marked(&self, mark: &str) -> bool {
+        self.comment.starts_with(mark)
+    }
+}
+
 /// How the host firewall treats forwarded and incoming packets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ForwardPolicy {
@@ -99,10 +107,15 @@ fn rule_comment(devices: &str) -> String {
 /// denials.
 ///
 /// If other rules were appended after Orca's, moves Orca's rules back to the end. The result also lists the chains that
-/// block traffic and to which the rules cannot be added.
-pub fn allow_forwarding(key: &NodeKey) -> Result<ForwardPolicy, Error> {
+/// block traffic and to which the rules cannot be added. `named_bridges` are the bridges whose names lack the node's
+/// prefix.
+pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<ForwardPolicy, Error> {
     let (own_table, devices) = (&key.table(), &key.device_prefix());
     let mark = rule_comment(devices);
+    // The terminating NUL turns a prefix into an exact name.
+    let named = named_bridges.iter().map(|name| (format!("{name}\0"), format!("{mark} {name}")));
+    let patterns = [(devices.clone(), mark.clone())].into_iter().chain(named);
+    let wanted: Vec<_> = patterns.flat_map(|it| [(Direction::From, it.clone()), (Direction::To, it)]).collect();
     let mut policy = ForwardPolicy::default();
     let mut batch = begin();
     for chain in chains(INPUT, own_table)? {
@@ -135,15 +148,15 @@ pub fn allow_forwarding(key: &NodeKey) -> Result<ForwardPolicy, Error> {
             None => continue,
         };
         let (before, after) = rules.split_at(end);
-        let last = before.iter().rev().take_while(|rule| rule.comment == mark).count();
-        let ours = rules.iter().filter(|rule| rule.comment == mark).count();
-        if (last, ours) == (2, 2) {
+        let ours = || rules.iter().filter(|rule| rule.is_marked(&mark));
+        let last = before.iter().rev().take(wanted.len()).map(|rule| &rule.comment);
+        if ours().count() == wanted.len() && last.eq(wanted.iter().rev().map(|(_, (_, comment))| comment)) {
             continue;
         }
-        rules.iter().filter(|rule| rule.comment == mark).for_each(|rule| delete(&mut batch, &chain, rule));
+        ours().for_each(|rule| delete(&mut batch, &chain, rule));
         let flags = if after.is_empty() { NLM_F_APPEND } else { 0 };
-        for direction in [Direction::From, Direction::To] {
-            add(&mut batch, &chain, (flags, after.first()), (direction, devices), &mark);
+        for (direction, (pattern, comment)) in &wanted {
+            add(&mut batch, &chain, (flags, after.first()), (*direction, pattern), comment);
         }
         policy.opened.insert(label);
     }
@@ -180,17 +193,14 @@ fn insert_position(chain: &HostChain, all: &[HostRule], last: usize, mark: &str)
     }
     let zones = all.iter().position(jumps_to(|name| name.ends_with(ZONES_SUFFIX)));
     let decides = all.get(zones.map_or(0..=last, |index| index..=index)).unwrap_or_default();
-    if decides.iter().any(|rule| rule.mentions_our_devices && rule.comment != mark) {
+    if decides.iter().any(|rule| rule.mentions_our_devices && !rule.is_marked(mark)) {
         return Ok(InsertPosition::NotNeeded);
     }
-    // The reject rule may have been appended after this node's two accept rules. If one accept rule is missing, insert
-    // both again at the position of the remaining one.
-    let own = decides.iter().filter(|rule| rule.comment == mark).count();
-    let first = decides.iter().position(|rule| rule.comment == mark);
-    Ok(match (zones, first) {
+    // The reject rule may have been appended after this node's accept rules, which then keep their position.
+    let own = decides.iter().rposition(|rule| rule.is_marked(mark));
+    Ok(match (zones, own) {
         (Some(index), _) if !is_owned(chain)? => InsertPosition::Before(index),
-        (None, Some(_)) if own > 1 => InsertPosition::NotNeeded,
-        (None, Some(first)) => InsertPosition::Before(first + 1),
+        (None, Some(own)) => InsertPosition::Before(own + 1),
         _ => InsertPosition::None,
     })
 }
@@ -213,7 +223,7 @@ pub fn remove_forwarding_rules(key: &NodeKey) -> Result<(), Error> {
     let mut batch = begin();
     for chain in [chains(FORWARD, own_table)?, chains(OUTPUT, own_table)?].concat() {
         let rules = rules(&chain, devices)?;
-        rules.iter().filter(|rule| rule.comment == mark).for_each(|rule| delete(&mut batch, &chain, rule));
+        rules.iter().filter(|rule| rule.is_marked(&mark)).for_each(|rule| delete(&mut batch, &chain, rule));
     }
     if batch.len() > 1 { commit(batch) } else { Ok(()) }
 }
@@ -396,7 +406,7 @@ mod tests {
             };
             insert_position(&chain, &comments.iter().map(rule).collect::<Vec<_>>(), comments.len() - 1, "ours").unwrap()
         };
-        assert!(matches!(place(&["", "ours", "ours", "refuses"]), InsertPosition::NotNeeded));
+        assert!(matches!(place(&["", "ours", "ours", "refuses"]), InsertPosition::Before(3)));
         assert!(matches!(place(&["", "ours", "", "refuses"]), InsertPosition::Before(2)));
         assert!(matches!(place(&["", "refuses"]), InsertPosition::None));
         assert!(matches!(place(&["names ours", "refuses"]), InsertPosition::NotNeeded));

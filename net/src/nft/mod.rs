@@ -20,12 +20,12 @@ use std::sync::OnceLock;
 use crate::Error;
 use crate::netlink::message::{Batch, NLM_F_CREATE, NLM_F_EXCL, attribute};
 use crate::netlink::socket::Netlink;
-use crate::plan::{Family, NodePlan};
+use crate::plan::{Family, NodeKey, NodePlan};
 use crate::ruleset::{Action, Chain, Rule, Ruleset, SetDelta, TableFamily};
 
 pub use conntrack::{conntrack_usage, delete_stale_flows};
 pub use dump::{ChainDigests, TableDump};
-pub(crate) use dump::{chains, table_exists};
+pub(crate) use dump::{chains, counted_packets, table_exists};
 pub use host_firewall::{ForwardPolicy, allow_forwarding, remove_forwarding_rules};
 pub(crate) use iptables_legacy::has_legacy_tables;
 
@@ -149,13 +149,13 @@ pub(crate) fn supports_reinjection(table: &str) -> bool {
 }
 
 /// Returns whether the kernel supports nftables filtering on bridge ports.
-pub(crate) fn supports_bridge_filtering(plan: &NodePlan) -> bool {
+pub(crate) fn supports_bridge_filtering(key: &NodeKey) -> bool {
     static SUPPORTED: OnceLock<bool> = OnceLock::new();
     *SUPPORTED.get_or_init(|| {
-        let ruleset = Ruleset::for_bridges(Family::V4, None, &NodePlan::empty(plan.node_key.clone()));
+        let ruleset = Ruleset::for_bridge_ports(Family::V4, None, &NodePlan::empty(key.clone()));
         let supported = kernel_accepts(&Ruleset { table: format!("{}_try", ruleset.table), ..ruleset });
         if !supported {
-            tracing::warn!("the kernel does not support nftables for bridges: containers on the same bridge can spoof each other's addresses");
+            tracing::warn!("the kernel does not support nftables for bridges: a container can use the access to cloud metadata and to the daemon's ports that extra_hosts grants to another container on its network");
         }
         supported
     })

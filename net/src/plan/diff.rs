@@ -5,13 +5,13 @@ use std::net::IpAddr;
 
 use model::{IpSubnet, NetworkDriver};
 
-use super::{AttachmentPlan, Family, MeshPlan, NetworkPlan, NodePlan, VipPlan};
+use super::{AttachmentPlan, Family, MeshPlan, NetworkPlan, NodePlan, SubnetPlan, VipPlan};
 use crate::peers::ConntrackZone;
 
 /// The interfaces, addresses and routes in the kernel that belong to this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// The interfaces whose names start with this node's prefix, such as the host sides of veth pairs.
+    /// The node's bridges, and the interfaces whose names start with its prefix, such as the host sides of veth pairs.
     pub devices: BTreeSet<String>,
     /// The interfaces that this node created under other names: VLAN interfaces and the re-injection veth pair.
     pub aliased: BTreeSet<String>,
@@ -30,6 +30,8 @@ pub struct Observed {
     pub address_devices: BTreeMap<IpAddr, String>,
     /// Maps each bridge port to its bridge.
     pub bridge_ports: BTreeMap<String, String>,
+    /// Maps the subnet of a bridge to the bridge that it is routed to.
+    pub bridge_routes: BTreeMap<IpSubnet, String>,
     /// The interfaces that are down.
     pub down: BTreeSet<String>,
 }
@@ -54,6 +56,7 @@ impl Observed {
             mark_routes,
             address_devices,
             bridge_ports,
+            bridge_routes: bridge_routes(plan),
             down: BTreeSet::new(),
         }
     }
@@ -167,11 +170,16 @@ pub fn diff<'a>(observed: &Observed, desired: &'a NodePlan) -> Vec<Action<'a>> {
     }
     let links = desired.networks.iter().filter(|network| network.link != NetworkDriver::Routed);
     actions.extend(links.map(Action::Link));
+    let mut new = Vec::new();
     for attachment in &desired.attachments {
         let Some(network) = desired.network(attachment.network) else { continue };
         let adopt = observed.devices.contains(&desired.device(attachment));
-        actions.push(Action::Attach { attachment, network, adopt });
+        let list = if adopt { &mut actions } else { &mut new };
+        list.push(Action::Attach { attachment, network, adopt });
     }
+    // An existing interface must record that it loses the default route before a new one takes it. Otherwise a crash in
+    // between would leave the container without that route.
+    actions.append(&mut new);
     actions
 }
 
@@ -197,7 +205,7 @@ fn vip_route(plan: &NodePlan, vip: &VipPlan) -> Option<(IpSubnet, IpAddr)> {
 /// network.
 fn remote_routes(plan: &NodePlan) -> BTreeMap<IpSubnet, IpAddr> {
     let entries = routed(plan).flat_map(|network| network.subnets.iter().map(move |entry| (network.id, entry)));
-    let prefixes_of = |(id, entry): (_, &super::SubnetPlan)| {
+    let prefixes_of = |(id, entry): (_, &SubnetPlan)| {
         let gateway = entry.gateway;
         plan.remote_prefixes(id, Family::of(gateway)).map(move |prefix| (prefix, gateway)).collect::<Vec<_>>()
     };
@@ -217,27 +225,33 @@ fn addresses(plan: &NodePlan) -> BTreeSet<IpAddr> {
     subnets(plan).into_values().chain(next_hop).collect()
 }
 
+/// Returns the subnets of bridge networks, each with the name of its bridge.
+fn bridged_subnets(plan: &NodePlan) -> impl Iterator<Item = (&SubnetPlan, String)> {
+    let entries = plan.networks.iter().flat_map(|network| network.subnets.iter().map(move |entry| (network, entry)));
+    entries.filter_map(|(network, entry)| Some((entry, network.bridge(&plan.node_key)?)))
+}
+
+/// Returns the routes that the kernel adds for the addresses of bridges. A single address has no such route.
+fn bridge_routes(plan: &NodePlan) -> BTreeMap<IpSubnet, String> {
+    let routes = bridged_subnets(plan).map(|(entry, bridge)| (entry.subnet, bridge));
+    routes.filter(|(subnet, _)| subnet.size() > 1).collect()
+}
+
 /// Returns the interface of each routed container address and bridge gateway, and the bridge of each bridge port.
 fn device_assignments(plan: &NodePlan) -> (BTreeMap<IpAddr, String>, BTreeMap<String, String>) {
     let (mut at, mut ports) = (BTreeMap::new(), BTreeMap::new());
-    for network in plan.networks.iter().filter(|network| matches!(network.link, NetworkDriver::Bridge { .. })) {
-        at.extend(network.subnets.iter().map(|entry| (entry.gateway, plan.node_key.bridge(network.id))));
-    }
+    at.extend(bridged_subnets(plan).map(|(entry, bridge)| (entry.gateway, bridge)));
     for attachment in &plan.attachments {
-        match plan.network(attachment.network).map(|network| &network.link) {
-            Some(NetworkDriver::Routed) => {
-                at.extend(attachment.addresses.iter().map(|address| (*address, plan.device(attachment))))
-            }
-            Some(NetworkDriver::Bridge { .. }) => {
-                ports.insert(plan.device(attachment), plan.node_key.bridge(attachment.network));
-            }
-            Some(NetworkDriver::Macvlan { .. } | NetworkDriver::Ipvlan { .. }) | None => {}
+        let Some(network) = plan.network(attachment.network) else { continue };
+        if network.link == NetworkDriver::Routed {
+            at.extend(attachment.addresses.iter().map(|address| (*address, plan.device(attachment))));
         }
+        ports.extend(network.bridge(&plan.node_key).map(|bridge| (plan.device(attachment), bridge)));
     }
     (at, ports)
 }
 
-/// Returns two sets of interface names that the plan needs. The first has the interfaces with this node's name prefix.
+/// Returns two sets of interface names that the plan needs. The first is for [`Observed::devices`].
 /// The second has the re-injection veth pair and the macvlan and ipvlan parents.
 fn devices(plan: &NodePlan) -> (BTreeSet<String>, BTreeSet<String>) {
     let is_host_routed = |a: &&AttachmentPlan| plan.network(a.network).is_some_and(NetworkPlan::is_host_routed);
@@ -252,7 +266,7 @@ fn devices(plan: &NodePlan) -> (BTreeSet<String>, BTreeSet<String>) {
     for network in &plan.networks {
         match &network.link {
             NetworkDriver::Routed => {}
-            NetworkDriver::Bridge { .. } => drop(devices.insert(plan.node_key.bridge(network.id))),
+            NetworkDriver::Bridge { .. } => devices.extend(network.bridge(&plan.node_key)),
             NetworkDriver::Macvlan { parent, .. } | NetworkDriver::Ipvlan { parent, .. } => {
                 aliased.insert(parent.clone());
             }
@@ -273,6 +287,7 @@ mod tests {
             Action::RemoveDevice(name) => {
                 assert!(observed.devices.remove(name) || observed.aliased.remove(name));
                 observed.address_devices.retain(|_, device| device != name);
+                observed.bridge_routes.retain(|_, bridge| bridge != name);
                 observed.bridge_ports.retain(|port, bridge| port != name && bridge != name);
                 if *name == plan.node_key.mesh_device() {
                     observed.remote_routes.clear();
@@ -299,6 +314,7 @@ mod tests {
                 NetworkDriver::Bridge { .. } => {
                     let bridge = plan.node_key.bridge(network.id);
                     observed.devices.insert(bridge.clone());
+                    observed.bridge_routes.extend(network.subnets.iter().map(|entry| (entry.subnet, bridge.clone())));
                     observed.address_devices.retain(|_, device| *device != bridge);
                     observed
                         .address_devices

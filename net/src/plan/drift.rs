@@ -72,6 +72,7 @@ impl Observed {
             mark_routes: intersect_sets(&self.mark_routes, &other.mark_routes),
             address_devices: intersect_maps(&self.address_devices, &other.address_devices),
             bridge_ports: intersect_maps(&self.bridge_ports, &other.bridge_ports),
+            bridge_routes: intersect_maps(&self.bridge_routes, &other.bridge_routes),
             down: intersect_sets(&self.down, &other.down),
         }
     }
@@ -129,6 +130,12 @@ pub fn drift(key: &NodeKey, applied: &Observed, found: &Observed) -> Vec<Drift> 
     for (port, bridge) in applied.bridge_ports.iter().filter(|(port, bridge)| is_up(port) && is_up(bridge)) {
         if found.bridge_ports.get(port) != Some(bridge) {
             report(DriftKind::Device, format!("device {port} is no longer attached to bridge {bridge}"));
+        }
+    }
+    for (subnet, bridge) in applied.bridge_routes.iter().filter(|(_, bridge)| is_up(bridge)) {
+        let has_address = || found.address_devices.iter().any(|(at, device)| device == bridge && subnet.contains(*at));
+        if found.bridge_routes.get(subnet) != Some(bridge) && has_address() {
+            report(DriftKind::Route, format!("the route to {subnet} through bridge {bridge} is missing"));
         }
     }
     if is_up(&key.ingress_device()) {

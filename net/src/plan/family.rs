@@ -34,7 +34,7 @@ impl Family {
         }
     }
 
-    /// Returns the next hop of every route inside a container.
+    /// Returns the next hop of the routes of a container on a routed network.
     ///
     /// It is a link-local address of the host that is the same on every veth, so networks need not reserve an address
     /// for it.

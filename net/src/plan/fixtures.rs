@@ -48,6 +48,7 @@ pub(crate) fn attachment(c: u8, n: u8, interface: &str) -> AttachmentPlan {
         sysctls: BTreeMap::new(),
         default_route_families: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
         host_access: HostAccess::default(),
+        hairpin: false,
     }
 }
 
@@ -96,6 +97,7 @@ pub(crate) fn plan() -> NodePlan {
         ],
         mesh: None,
         firewall: Firewall::default(),
+        daemon_ports: BTreeSet::new(),
         host_has_input_rules: false,
         running: BTreeSet::new(),
         draining: BTreeSet::new(),
@@ -111,11 +113,16 @@ pub(crate) fn sticky_plan() -> NodePlan {
     plan
 }
 
-/// Returns the dual-stack fixture with the bridge driver on the first network.
+/// Returns the dual-stack fixture with a bridge on the first network and a named bridge with `enable_icc=false` on the
+/// second. The container on both networks has host access.
 pub(crate) fn bridge_plan() -> NodePlan {
     let mut plan = dual_stack_plan();
     plan.networks[0].link = NetworkDriver::Bridge { name: None };
-    plan.attachments[0].mac = Some([2, 0x42, 10, 1, 0, 5]);
+    plan.networks[1].link = NetworkDriver::Bridge { name: Some("br-back".into()) };
+    plan.networks[1].isolate_containers = true;
+    plan.attachments[1..3].iter_mut().for_each(|on| on.host_access.host = true);
+    plan.vips.clear();
+    plan.daemon_ports.insert(2377);
     plan
 }
 

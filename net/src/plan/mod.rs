@@ -34,8 +34,8 @@ pub use maglev::{MAX_BACKENDS, SizeClass, fill_slots, update_slots};
 pub use names::NodeKey;
 pub use sanitize::{PlanItem, Rejection};
 
-/// The IPv4 next hop inside every container. It is assigned to the host's loopback interface, so the host answers ARP
-/// for it on every veth.
+/// The IPv4 next hop of containers on routed networks. It is assigned to the host's loopback interface, so the
+/// host answers ARP for it on every veth.
 pub const NEXT_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 
 /// The desired state of one node's network.
@@ -57,6 +57,9 @@ pub struct NodePlan {
     /// The rules that restrict which clients may reach published ports.
     #[serde(default)]
     pub firewall: Firewall,
+    /// The TCP ports on which the daemon listens. Containers reach them only with [`HostAccess::host`].
+    #[serde(default)]
+    pub daemon_ports: BTreeSet<u16>,
     /// Whether the host firewall has input rules, which then also apply to published ports. [`crate::Network`] detects
     /// this automatically.
     #[serde(skip)]
@@ -165,12 +168,16 @@ pub struct AttachmentPlan {
     /// The host resources that the container may access.
     #[serde(default)]
     pub host_access: HostAccess,
+    /// Whether a bridge may send frames back through the container's port. With `br_netfilter`, a container needs this
+    /// to reach its own published ports. It also reflects the container's broadcasts, so it is off otherwise.
+    #[serde(default)]
+    pub hairpin: bool,
 }
 
 /// The destinations that a container may reach in addition to other containers, published ports and external networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostAccess {
-    /// Whether the container may reach the host's own ports.
+    /// Whether the container may reach all ports of the host, including the daemon's.
     pub host: bool,
     /// The allowed addresses on the host's local links, such as a cloud metadata endpoint.
     pub link: BTreeSet<IpAddr>,
@@ -220,6 +227,7 @@ impl NodePlan {
             ports: Vec::new(),
             mesh: None,
             firewall: Firewall::default(),
+            daemon_ports: BTreeSet::new(),
             host_has_input_rules: false,
             running: BTreeSet::new(),
             draining: BTreeSet::new(),
@@ -254,14 +262,25 @@ impl NodePlan {
         self.node_key.device(attachment.container, attachment.network)
     }
 
-    /// Returns the host interface on which an attachment's packets arrive, or `None` for macvlan and ipvlan, which
-    /// bypass the host.
-    pub(crate) fn input_device(&self, attachment: &AttachmentPlan) -> Option<String> {
-        match self.network(attachment.network)?.link {
-            NetworkDriver::Routed => Some(self.device(attachment)),
-            NetworkDriver::Bridge { .. } => Some(self.node_key.bridge(attachment.network)),
-            NetworkDriver::Macvlan { .. } | NetworkDriver::Ipvlan { .. } => None,
+    /// Returns the names of the bridges that the user has named.
+    pub fn named_bridges(&self) -> Vec<String> {
+        self.networks.iter().filter_map(NetworkPlan::custom_bridge_name).map(str::to_owned).collect()
+    }
+
+    /// Pairs each of `attachments` that is a bridge port with each one of the same container, including itself.
+    pub(crate) fn bridge_ports_with_siblings<'a>(
+        &self,
+        attachments: impl Iterator<Item = &'a AttachmentPlan>,
+    ) -> Vec<(&'a AttachmentPlan, &'a AttachmentPlan)> {
+        let mut sorted: Vec<_> = attachments.collect();
+        sorted.sort_by_key(|on| on.container);
+        let mut pairs = Vec::new();
+        for siblings in sorted.chunk_by(|one, other| one.container == other.container) {
+            for &port in siblings.iter().filter(|on| self.network(on.network).is_some_and(NetworkPlan::is_bridge)) {
+                pairs.extend(siblings.iter().map(|&other| (port, other)));
+            }
         }
+        pairs
     }
 }
 
@@ -269,6 +288,21 @@ impl NetworkPlan {
     /// Returns whether the network's packets pass through the host's network stack.
     pub fn is_host_routed(&self) -> bool {
         self.link.parent().is_none()
+    }
+
+    /// Returns whether the network's containers share a Linux bridge.
+    pub const fn is_bridge(&self) -> bool {
+        matches!(self.link, NetworkDriver::Bridge { .. })
+    }
+
+    /// Returns the name that the user chose for the network's bridge.
+    pub fn custom_bridge_name(&self) -> Option<&str> {
+        if let NetworkDriver::Bridge { name } = &self.link { name.as_deref() } else { None }
+    }
+
+    /// Returns the name of the network's bridge, or `None` if the network has another driver.
+    pub fn bridge(&self, key: &NodeKey) -> Option<String> {
+        self.is_bridge().then(|| self.custom_bridge_name().map_or_else(|| key.bridge(self.id), str::to_owned))
     }
 
     /// Returns the network's subnet and gateway for `family`.

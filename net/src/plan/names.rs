@@ -75,7 +75,7 @@ impl NodeKey {
         10_000 + (stable_hash(&[b"rule", self.0.as_bytes()]) % 10_000) as u32
     }
 
-    /// Returns the name of a network's bridge interface.
+    /// Returns the generated name of a network's bridge, which it has unless the user chose one.
     pub fn bridge(&self, network: NetworkId) -> String {
         let hash = stable_hash(&[b"bridge", network.to_string().as_bytes()]);
         format!("o{}{}", self.0, base36(hash, DEVICE_LEN))
@@ -85,6 +85,18 @@ impl NodeKey {
     /// Orca cannot choose.
     pub fn alias(&self) -> String {
         format!("orca {}", self.0)
+    }
+
+    /// Returns the interface alias of this node's bridges. It identifies those that have a custom name.
+    pub fn bridge_alias(&self) -> String {
+        format!("orca {} bridge", self.0)
+    }
+
+    /// Returns the MAC address of a network's bridge. Without a fixed address, a bridge takes the lowest address of its
+    /// ports, and containers keep sending to the old one after that port is removed.
+    pub fn bridge_mac(&self, network: NetworkId) -> [u8; 6] {
+        let [a, b, c, d, ..] = stable_hash(&[b"mac", self.0.as_bytes(), network.to_string().as_bytes()]).to_be_bytes();
+        [0x02, 0x6f, a, b, c, d]
     }
 
     /// Returns the name of this node's nftables table.

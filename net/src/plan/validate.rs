@@ -55,9 +55,14 @@ impl NodePlan {
             for other in self.networks.iter().take(index) {
                 let shared =
                     network.subnets.iter().find(|entry| other.subnets.iter().any(|o| o.subnet.overlaps(&entry.subnet)));
-                if other.id == network.id || shared.is_some() {
+                let bridge = network.custom_bridge_name().filter(|name| other.custom_bridge_name() == Some(name));
+                let what = shared
+                    .map(|entry| format!("subnet {}", entry.subnet))
+                    .or_else(|| bridge.map(|name| format!("bridge name {name}")))
+                    .or_else(|| (other.id == network.id).then(|| network.id.to_string()));
+                if let Some(what) = what {
                     return Err(PlanItem::Network(network.id).reject(Error::Conflict {
-                        what: shared.map_or_else(|| network.id.to_string(), |entry| format!("subnet {}", entry.subnet)),
+                        what,
                         first: format!("network {}", other.name),
                         second: format!("network {}", network.name),
                     }));

@@ -1,6 +1,6 @@
 //! Builds the nftables table of a plan.
 //!
-//! A packet passes these chains:
+//! A packet from a bridge is filtered as described in `bridge`. Any other packet passes these chains:
 //! 1. `antispoof` (raw prerouting) and `from_devices`: a packet from a container must have a source address that
 //!    belongs to its veth. It must not be addressed to 127.0.0.0/8, which `route_localnet` on the veth would otherwise
 //!    allow (CVE-2020-8558). ICMPv6 with a link-local or unspecified source is allowed for neighbour discovery.
@@ -23,10 +23,11 @@ use std::net::IpAddr;
 
 use model::{IpSubnet, NetworkDriver, Protocol};
 
+use super::bridge::{self, BRIDGED_SUBNETS, BridgeRules};
 use super::delta::{capacity, keep_capacity};
 use super::firewall::firewall;
 use super::host_input;
-use super::host_isolation;
+use super::host_isolation::{self, Protected};
 use super::ingress::IngressRules;
 use super::load_balancer::{IDLE_PORTS, balancer_sets, idle_ports};
 use super::mesh::{MeshRules, remote_set_name};
@@ -40,6 +41,9 @@ pub(super) const REJECT_CHAIN: &str = "reject_all";
 /// The name of the set of container subnets that external packets must not use as their source. Traffic from these
 /// subnets is masqueraded, so their addresses never appear outside.
 const INNER_SET: &str = "inner";
+
+/// The name of the set of the node's own addresses in container networks.
+pub(super) const GATEWAY_ADDRESSES: &str = "gateway_addresses";
 
 /// The chain for packets that arrive on Orca's own interfaces.
 const OWN_DEVICES_CHAIN: &str = "from_devices";
@@ -56,16 +60,11 @@ impl Ruleset {
     /// Builds the table of a plan, moving as few load balancer slots as possible from the `previous` table.
     pub fn with_previous(family: Family, previous: Option<&Self>, plan: &NodePlan) -> Self {
         let members: Vec<Member> = plan.attachments.iter().filter_map(|a| Member::new(family, plan, a)).collect();
-        let networks: Vec<TableNetwork> =
-            plan.networks.iter().filter_map(|n| TableNetwork::new(family, plan, n)).collect();
+        let networks: Vec<TableNetwork> = plan.networks.iter().filter_map(|n| TableNetwork::new(family, n)).collect();
+        let bridges = BridgeRules::new(family, plan);
         let mut sets = member_sets(&members);
-        sets.push(set("subnets", &[Type::Prefix], prefixes(&networks, |_| true)));
-        sets.push(set(
-            "outbound",
-            &[Type::Prefix],
-            prefixes(&networks, |network| !network.internal && !network.disable_masquerade),
-        ));
-        sets.push(set(INNER_SET, &[Type::Prefix], prefixes(&networks, |network| !network.disable_masquerade)));
+        sets.extend(subnet_sets(family, plan));
+        sets.extend(bridges.sets());
         sets.extend(networks.iter().map(|resolved| network_members(&members, resolved.network)));
         let mesh = MeshRules::new(family, plan, &networks);
         sets.extend(mesh.iter().flat_map(MeshRules::sets));
@@ -79,8 +78,10 @@ impl Ruleset {
         keep_capacity(previous, &mut sets);
 
         let mut chains = vec![reject_all()];
+        chains.extend(Protected::ALL.map(Protected::chain));
         let cross_node = CrossNode { mesh: mesh.as_ref(), ingress: ingress.as_ref() };
         chains.extend(networks.iter().map(|resolved| from_network(resolved, cross_node)));
+        chains.extend(bridges.chains(cross_node.ingress));
         let prefix = plan.node_key.device_prefix();
         chains.extend(mesh.iter().map(|mesh| mesh.chain(&networks)));
         chains.extend(ingress.iter().map(IngressRules::chain));
@@ -89,18 +90,19 @@ impl Ruleset {
             chain("nat_prerouting", Hook::NatPrerouting, host_input::skip_dnat(plan).chain(balanced.clone()).collect()),
             chain("nat_output", Hook::NatOutput, balanced),
             input(&prefix, cross_node),
-            forward(&prefix, &networks, cross_node),
+            forward(&prefix, cross_node),
             output(cross_node),
-            nat_postrouting(family, &prefix, &networks, plan, cross_node.ingress),
+            nat_postrouting(family, plan, cross_node.ingress),
         ]);
         chains.extend(ingress.iter().flat_map(|ingress| ingress.base_chains(&prefix)));
         chains.extend(firewall(family, plan));
         chains.extend(host_input::reinject_chain(family, plan));
         chains.extend(host_input::confine_copies(plan));
-        let comments = networks.iter().flat_map(|TableNetwork { network, .. }| {
-            let names = [from_chain(network), members_set(network), remote_set_name(network.id)];
-            names.map(|name| (name, format!("network {}", network.name)))
+        let owners = networks.iter().flat_map(|&TableNetwork { network, .. }| {
+            [from_chain(network), members_set(network), remote_set_name(network.id)].map(|name| (name, network))
         });
+        let comments =
+            owners.chain(bridges.chain_owners()).map(|(name, network)| (name, format!("network {}", network.name)));
         let table_family = TableFamily::Host(family);
         Self { table_family, table: table_family.table(&plan.node_key), sets, chains, comments: comments.collect() }
     }
@@ -130,25 +132,22 @@ struct Member<'a> {
 
 impl<'a> Member<'a> {
     fn new(family: Family, plan: &'a NodePlan, attachment: &AttachmentPlan) -> Option<Self> {
-        let network = plan.network(attachment.network)?;
+        let network = plan.network(attachment.network).filter(|network| network.is_host_routed())?;
         let gateway = network.subnet(family)?.gateway;
-        Some(Self { device: plan.input_device(attachment)?, address: attachment.address(family)?, gateway, network })
+        Some(Self { device: plan.device(attachment), address: attachment.address(family)?, gateway, network })
     }
 }
 
-/// A network with its subnet in the table's address family.
+/// A routed network with its subnet in the table's address family.
 pub(super) struct TableNetwork<'a> {
     pub(super) network: &'a NetworkPlan,
     pub(super) subnet: IpSubnet,
-    /// The name of the network's bridge, if it has one.
-    pub(super) bridge: Option<String>,
 }
 
 impl<'a> TableNetwork<'a> {
-    fn new(family: Family, plan: &NodePlan, network: &'a NetworkPlan) -> Option<Self> {
+    fn new(family: Family, network: &'a NetworkPlan) -> Option<Self> {
         let subnet = network.subnet(family)?.subnet;
-        let bridge = (network.link != NetworkDriver::Routed).then(|| plan.node_key.bridge(network.id));
-        network.is_host_routed().then_some(Self { network, subnet, bridge })
+        (network.link == NetworkDriver::Routed).then_some(Self { network, subnet })
     }
 }
 
@@ -158,11 +157,12 @@ fn member_sets(members: &[Member<'_>]) -> Vec<Set> {
     let jump = |member: &Member<'_>| (address(member), vec![Datum::Jump(from_chain(member.network))]);
     let itself = |member: &Member<'_>| vec![Datum::Address(member.address), Datum::Address(member.address)];
     let gateway = |member: &Member<'_>| (address(member), vec![Datum::Address(member.gateway)]);
+    let routed = || members.iter().filter(|member| member.network.link == NetworkDriver::Routed);
     vec![
-        set("owners", &[Type::IfName, Type::Address], members.iter().map(owner)),
-        map("networks", &[Type::Address], &[Type::Verdict], members.iter().map(jump)),
+        set("owners", &[Type::IfName, Type::Address], routed().map(owner)),
+        map("networks", &[Type::Address], &[Type::Verdict], routed().map(jump)),
         set("members", &[Type::Address], members.iter().map(address)),
-        set("hairpin", &[Type::Address, Type::Address], members.iter().map(itself)),
+        set("hairpin", &[Type::Address, Type::Address], routed().map(itself)),
         map("gateways", &[Type::Address], &[Type::Address], members.iter().map(gateway)),
     ]
 }
@@ -193,11 +193,19 @@ pub(super) fn map(
     Set { name: name.into(), key: key.into(), value: value.into(), elements, capacity }
 }
 
-fn prefixes(networks: &[TableNetwork<'_>], wanted: fn(&NetworkPlan) -> bool) -> impl Iterator<Item = Vec<Datum>> {
-    networks
-        .iter()
-        .filter(move |resolved| wanted(resolved.network))
-        .map(|resolved| vec![Datum::Prefix(resolved.subnet)])
+fn subnet_sets(family: Family, plan: &NodePlan) -> [Set; 4] {
+    let sides = |wanted: fn(&NetworkPlan) -> bool| {
+        let networks = plan.networks.iter().filter(move |network| network.is_host_routed() && wanted(network));
+        networks.filter_map(move |network| network.subnet(family))
+    };
+    let prefixes =
+        |name, wanted| set(name, &[Type::Prefix], sides(wanted).map(|side| vec![Datum::Prefix(side.subnet)]));
+    [
+        prefixes("subnets", |_| true),
+        prefixes("outbound", |network| !network.internal && !network.disable_masquerade),
+        prefixes(INNER_SET, |network| !network.disable_masquerade),
+        set(GATEWAY_ADDRESSES, &[Type::Address], sides(|_| true).map(|side| vec![Datum::Address(side.gateway)])),
+    ]
 }
 
 fn network_members(members: &[Member<'_>], network: &NetworkPlan) -> Set {
@@ -222,7 +230,7 @@ pub(super) fn not_in_set(fields: &[Field], set: &str) -> Match {
 }
 
 /// Matches connections whose original destination is in a container network.
-fn to_container_subnet() -> Match {
+pub(super) fn to_container_subnet() -> Match {
     Match::OriginalDestination { set: "subnets".into(), negate: false }
 }
 
@@ -234,7 +242,7 @@ fn reject_all() -> Chain {
     Chain { name: REJECT_CHAIN.into(), hook: None, rules }
 }
 
-/// Builds the chain that decides which destinations a network's containers may reach.
+/// Builds the chain that decides which destinations a routed network's containers may reach.
 ///
 /// Unassigned addresses in the network's subnet are rejected immediately, for example a VIP without backends or a
 /// removed container.
@@ -247,11 +255,7 @@ fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain
         members.push(Match::IsDnat);
         others.push(Match::IsDnat);
     }
-    // With `br_netfilter`, broadcast and multicast traffic on the bridge also passes this chain.
-    let on_bridge =
-        |bridge: &String| rule("stays on the bridge", vec![Match::ToDevices(bridge.clone())], Action::Accept);
-    let mut rules: Vec<Rule> = resolved.bridge.iter().map(on_bridge).collect();
-    rules.push(rule("local containers on the same network", members, Action::Accept));
+    let mut rules = vec![rule("local containers on the same network", members, Action::Accept)];
     if let Some(mesh) = mesh.filter(|mesh| mesh.to_remote(network.id).is_some()) {
         let lost = vec![Match::InPrefix(Field::Destination, resolved.subnet), mesh.to_orphaned()];
         rules.extend([
@@ -260,6 +264,8 @@ fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain
         ]);
     }
     rules.extend(cross_node.ingress.filter(|_| !network.internal).map(IngressRules::container_rule));
+    let to_gateway = vec![Match::IsDnat, Match::OriginalDestination { set: GATEWAY_ADDRESSES.into(), negate: false }];
+    rules.extend((!network.internal).then(|| rule("published ports at a gateway", to_gateway, Action::Accept)));
     rules.extend([
         rule(
             "unassigned address",
@@ -295,7 +301,10 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
     }
     rules.push(rule("spoofed container source address", Vec::new(), Action::Drop));
     let ours = vec![Match::FromDevices(plan.node_key.device_prefix())];
-    let mut all = vec![rule("containers and other nodes", ours, Action::Goto(OWN_DEVICES_CHAIN.into()))];
+    let mut all = vec![
+        bridge::prerouting_dispatch(),
+        rule("containers and other nodes", ours, Action::Goto(OWN_DEVICES_CHAIN.into())),
+    ];
     all.extend(host_input::track_rerouted(plan));
     all.push(rule("traffic from the host", vec![Match::FromDevice("lo".into())], Action::Accept));
     if family == Family::V4 {
@@ -315,24 +324,27 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
     [own, chain("antispoof", Hook::RawPrerouting, all)]
 }
 
-fn forward(prefix: &str, networks: &[TableNetwork<'_>], cross_node: CrossNode<'_>) -> Chain {
+fn forward(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
     let ours = Match::FromDevices(prefix.into());
     let to_us = in_set(&[Field::Destination], "subnets");
-    // Except on a bridge, an unassigned address is routed to `lo`. Checking the interface first saves the set lookups
-    // for most packets.
-    let is_routed = networks.iter().all(|resolved| resolved.bridge.is_none());
-    let gone = |is_routed: bool, connection: Match| {
-        let mut gone: Vec<Match> = is_routed.then(|| Match::ToDevice("lo".into())).into_iter().collect();
-        gone.extend([to_us.clone(), not_in_set(&[Field::Destination], "members"), connection]);
-        gone.into_iter().chain(cross_node.not_remote()).collect()
+    let gone = |conditions: &[Match]| {
+        let unassigned = [not_in_set(&[Field::Destination], "members"), to_us.clone()];
+        conditions.iter().cloned().chain(unassigned).chain(cross_node.not_remote()).collect()
     };
+    // An unassigned address of a routed network is routed to `lo`.
+    let looping = [Match::ToDevice("lo".into()), Match::Established];
     let mut rules: Vec<Rule> = cross_node.mesh.and_then(MeshRules::protect_tunnel_rule).into_iter().collect();
     rules.extend([
-        rule("container was removed", gone(is_routed, Match::IsDnat), Action::Goto(REJECT_CHAIN.into())),
+        rule(
+            "container was removed",
+            gone(&[Match::OriginalDirection, Match::IsDnat]),
+            Action::Goto(REJECT_CHAIN.into()),
+        ),
         // Otherwise the connection's packets would loop through `lo` until their TTL expires.
-        rule("connection of a removed container", gone(true, Match::Established), Action::Goto(REJECT_CHAIN.into())),
-        rule("established connections", vec![Match::Established], Action::Accept),
+        rule("connection of a removed container", gone(&looping), Action::Goto(REJECT_CHAIN.into())),
     ]);
+    rules.extend(bridge::forward_dispatch());
+    rules.push(rule("established connections", vec![Match::Established], Action::Accept));
     rules.extend(cross_node.mesh.map(MeshRules::dispatch));
     rules.extend(cross_node.ingress.map(IngressRules::dispatch));
     let by_network = Action::VerdictMap { field: Field::Source, map: "networks".into() };
@@ -361,6 +373,7 @@ fn input(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
     let mut rules: Vec<Rule> = cross_node.mesh.into_iter().flat_map(MeshRules::input_rules).collect();
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::input_rules));
     rules.extend(IDLE_PORTS.either().map(idle));
+    rules.extend(bridge::input_dispatch());
     rules.extend(host_isolation::input_rules(prefix));
     chain("input", Hook::FilterInput, rules)
 }
@@ -369,6 +382,8 @@ fn output(cross_node: CrossNode<'_>) -> Chain {
     let mut unassigned = vec![
         in_set(&[Field::Destination], "subnets"),
         not_in_set(&[Field::Destination], "members"),
+        // On a bridge, a container may hold any address.
+        not_in_set(&[Field::Destination], BRIDGED_SUBNETS),
         Match::LocalDestination(false),
     ];
     unassigned.extend(cross_node.not_remote());
@@ -387,18 +402,12 @@ fn snat_ports(family: Family, plan: &NodePlan) -> Option<[Set; 2]> {
     snat.clone().next().is_some().then(|| SNAT_PORTS.sets(snat))
 }
 
-fn nat_postrouting(
-    family: Family,
-    prefix: &str,
-    networks: &[TableNetwork<'_>],
-    plan: &NodePlan,
-    ingress: Option<&IngressRules>,
-) -> Chain {
+fn nat_postrouting(family: Family, plan: &NodePlan, ingress: Option<&IngressRules>) -> Chain {
     let as_gateway = || Action::Snat { field: Field::Destination, map: "gateways".into() };
     let itself = vec![in_set(&[Field::Source, Field::Destination], "hairpin")];
     let mut rules = vec![rule("hairpin from a container to itself", itself, as_gateway())];
     if family == Family::V4 {
-        let loopback = vec![Match::ToDevices(prefix.into()), Match::InLoopback(Field::Source)];
+        let loopback = vec![Match::InLoopback(Field::Source)];
         rules.push(rule("host client with a loopback source address", loopback, as_gateway()));
     }
     let not_a_vip = Match::OriginalDestination { set: "subnets".into(), negate: true };
@@ -406,16 +415,12 @@ fn nat_postrouting(
     let snat = snat_ports(family, plan).map(|_| snat).into_iter().flatten();
     rules.extend(ingress.into_iter().flat_map(|ingress| ingress.snat_rules(family, snat.clone())));
     rules.extend(snat.map(|matches| rule("published with snat", matches, as_gateway())));
-    // Without SNAT, a reply on a bridge would go directly to the client, with a source address that the client did not
-    // connect to.
-    for (resolved, bridge) in networks.iter().filter_map(|resolved| Some((resolved, resolved.bridge.as_ref()?))) {
-        let within = |field| in_set(&[field], &members_set(resolved.network));
-        let via_published_port = vec![within(Field::Source), within(Field::Destination), Match::IsDnat];
-        rules.push(rule("same-bridge traffic through a published port", via_published_port, as_gateway()));
-        // Traffic that stays on the bridge keeps its source address, even with `br_netfilter`.
-        let on_link = vec![Match::ToDevices(bridge.clone()), within(Field::Source)];
-        rules.push(rule("stays on the bridge", on_link, Action::Accept));
-    }
+    // Without SNAT, a backend that shares a bridge with its client would reply directly, from an address that the
+    // client did not connect to. Docker's proxy also connects from the gateway.
+    let to_bridged =
+        vec![Match::IsDnat, in_set(&[Field::Source], "subnets"), in_set(&[Field::Destination], BRIDGED_SUBNETS)];
+    rules.push(rule("container to a published port on a bridge", to_bridged, as_gateway()));
+    rules.push(rule("frames that br_netfilter passes to this hook", vec![bridge::to_bridge()], Action::Accept));
     let out = vec![in_set(&[Field::Source], "outbound"), not_in_set(&[Field::Destination], "subnets")];
     rules.push(rule("masquerade outbound container traffic", out, Action::Masquerade));
     chain("nat_postrouting", Hook::NatPostrouting, rules)

@@ -9,6 +9,7 @@
 //! 1. [`confine_copies`] lets a copy leave only through the veth pair or `lo`, so it can only arrive on one of these.
 //! 2. [`reinject_chain`] never copies a packet that arrived on one of these.
 
+use super::bridge::not_from_bridge;
 use super::build::{chain, rule};
 use super::ports::PortSets;
 use super::{Action, Chain, Hook, Match, Rule, Set};
@@ -31,6 +32,7 @@ fn from_outside(plan: &NodePlan) -> impl Iterator<Item = Vec<Match>> {
         vec![
             port,
             Match::NotFromDevices(plan.node_key.device_prefix()),
+            not_from_bridge(),
             Match::NotFromDevice(plan.node_key.reinject_rx_device()),
             Match::NotFromDevice("lo".into()),
             Match::LocalDestination(true),

@@ -1,29 +1,71 @@
-//! Rules that keep containers away from the host's own ports and from cloud metadata endpoints. Pure.
+//! Rules that keep containers away from cloud metadata endpoints and from ports of the host. Pure.
 //!
-//! A compromised container is already behind the node's firewall. Without these rules it could reach services meant
-//! only for the host, and the addresses at which a cloud provider serves credentials.
+//! A compromised container is already behind the node's firewall. Without these rules it could reach the daemon, and
+//! the addresses at which a cloud provider serves credentials. Containers on overlay networks cannot reach other
+//! services of the host either.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use model::{IpSubnet, Protocol};
 
 use super::build::{REJECT_CHAIN, in_set, not_in_set, rule, set};
-use super::ports::{PortSets, port_key_shape};
-use super::{Action, Datum, Field, Match, Rule, Set, Type};
-use crate::plan::{Family, NodePlan};
+use super::ports::PortSets;
+use super::{Action, Chain, Datum, Field, Match, Rule, Set, Type};
+use crate::plan::{Family, HostAccess, NodePlan};
 
 /// The published ports of this node, whether forwarded by DNAT or proxied by netd.
 pub(super) const PUBLISHED_PORTS: PortSets = PortSets(["published_at", "published"]);
-/// The set of containers that may reach the host's own ports.
+/// The set of containers that may reach all ports of the host.
 const HOST_ACCESS_SET: &str = "host_access";
 /// The set of cloud metadata prefixes.
 const METADATA_SET: &str = "metadata";
 /// The set of allowed pairs of container address and metadata address.
 const METADATA_ACCESS_SET: &str = "metadata_access";
-/// The set of DNS ports on metadata addresses, which all containers may reach.
-const METADATA_DNS_SET: &str = "metadata_names";
-/// Azure's metadata address. It is also Azure's DNS server, which containers may be configured to use.
-const AZURE: IpAddr = IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16));
+/// The set of DNS ports. Several clouds serve DNS at their metadata address, and so do some hosts, so these ports are
+/// open to all containers with external access.
+const DNS_PORTS_SET: &str = "dns_ports";
+/// The set of ports on which the daemon and the mesh listen.
+const DAEMON_PORTS_SET: &str = "daemon_ports";
+const PORT_TYPES: [Type; 2] = [Type::Protocol, Type::Port];
+const PORT_FIELDS: [Field; 2] = [Field::Protocol, Field::Port];
+
+/// A destination that containers reach only with a grant in `extra_hosts`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protected {
+    Metadata,
+    DaemonPort,
+}
+
+impl Protected {
+    pub const ALL: [Self; 2] = [Self::Metadata, Self::DaemonPort];
+
+    /// Returns the name of the chain that counts and rejects packets to the destination.
+    pub(crate) const fn chain_name(self) -> &'static str {
+        match self {
+            Self::Metadata => "reject_metadata",
+            Self::DaemonPort => "reject_daemon_port",
+        }
+    }
+
+    pub(super) fn chain(self) -> Chain {
+        let rules = vec![
+            rule("the daemon logs a warning when this count grows", Vec::new(), Action::Count),
+            rule("not granted in extra_hosts", Vec::new(), Action::Goto(REJECT_CHAIN.into())),
+        ];
+        Chain { name: self.chain_name().into(), hook: None, rules }
+    }
+
+    pub(super) fn reject(self) -> Action {
+        Action::Goto(self.chain_name().into())
+    }
+
+    pub(super) fn destination(self) -> Match {
+        match self {
+            Self::Metadata => in_set(&[Field::Destination], METADATA_SET),
+            Self::DaemonPort => in_set(&PORT_FIELDS, DAEMON_PORTS_SET),
+        }
+    }
+}
 
 /// Returns the prefixes at which cloud providers serve instance metadata, including credentials.
 ///
@@ -37,54 +79,75 @@ fn metadata_prefixes(family: Family) -> impl Iterator<Item = IpSubnet> {
     prefixes.iter().filter_map(|prefix| prefix.parse().ok())
 }
 
+fn granted_metadata(family: Family, access: &HostAccess) -> impl Iterator<Item = IpAddr> {
+    access.link.iter().copied().filter(move |to| metadata_prefixes(family).any(|prefix| prefix.contains(*to)))
+}
+
+/// Returns whether a container may reach a [`Protected`] destination.
+pub(super) fn has_grant(family: Family, access: &HostAccess) -> bool {
+    access.host || granted_metadata(family, access).next().is_some()
+}
+
+fn port_element((protocol, port): (Protocol, u16)) -> Vec<Datum> {
+    vec![Datum::Protocol(protocol), Datum::Port(port)]
+}
+
+/// Returns the sets that [`Protected::destination`] refers to.
+pub(super) fn protected_sets(family: Family, plan: &NodePlan) -> [Set; 2] {
+    let mesh = plan.mesh.iter().map(|mesh| (Protocol::Udp, mesh.mesh.port));
+    let ports = plan.daemon_ports.iter().map(|port| (Protocol::Tcp, *port)).chain(mesh);
+    [
+        set(METADATA_SET, &[Type::Prefix], metadata_prefixes(family).map(|prefix| vec![Datum::Prefix(prefix)])),
+        set(DAEMON_PORTS_SET, &PORT_TYPES, ports.map(port_element)),
+    ]
+}
+
+pub(super) fn has_host_access() -> Match {
+    in_set(&[Field::Source], HOST_ACCESS_SET)
+}
+
 pub(super) fn sets(family: Family, plan: &NodePlan) -> impl Iterator<Item = Set> {
     let own = || plan.attachments.iter().filter_map(|attachment| Some((attachment, attachment.address(family)?)));
     let host_access =
         own().filter(|(attachment, _)| attachment.host_access.host).map(|(_, address)| vec![Datum::Address(address)]);
     let metadata_access = own().flat_map(|(attachment, address)| {
-        let is_metadata = |to: &&IpAddr| metadata_prefixes(family).any(|prefix| prefix.contains(**to));
-        attachment
-            .host_access
-            .link
-            .iter()
-            .filter(is_metadata)
-            .map(move |to| vec![Datum::Address(address), Datum::Address(*to)])
+        granted_metadata(family, &attachment.host_access)
+            .map(move |to| vec![Datum::Address(address), Datum::Address(to)])
     });
-    let dns = [Protocol::Tcp, Protocol::Udp].into_iter().filter(|_| family == Family::V4);
-    let dns = dns.map(|protocol| vec![Datum::Address(AZURE), Datum::Protocol(protocol), Datum::Port(53)]);
     let more = [
         set(HOST_ACCESS_SET, &[Type::Address], host_access),
-        set(METADATA_SET, &[Type::Prefix], metadata_prefixes(family).map(|prefix| vec![Datum::Prefix(prefix)])),
         set(METADATA_ACCESS_SET, &[Type::Address, Type::Address], metadata_access),
-        set(METADATA_DNS_SET, &port_key_shape(true).0, dns),
+        set(DNS_PORTS_SET, &PORT_TYPES, [(Protocol::Tcp, 53), (Protocol::Udp, 53)].into_iter().map(port_element)),
     ];
-    PUBLISHED_PORTS.sets(plan.ports.iter().filter(move |port| port.serves_family(family))).into_iter().chain(more)
+    let published = PUBLISHED_PORTS.sets(plan.ports.iter().filter(move |port| port.serves_family(family)));
+    published.into_iter().chain(protected_sets(family, plan)).chain(more)
 }
 
 /// Returns the rule that rejects traffic to cloud metadata endpoints. It must precede the rule that accepts outbound
 /// traffic.
 pub(super) fn metadata_rule() -> Rule {
     let matches = vec![
-        in_set(&[Field::Destination], METADATA_SET),
+        Protected::Metadata.destination(),
         not_in_set(&[Field::Source, Field::Destination], METADATA_ACCESS_SET),
-        not_in_set(&port_key_shape(true).1, METADATA_DNS_SET),
+        not_in_set(&PORT_FIELDS, DNS_PORTS_SET),
     ];
-    rule("cloud metadata endpoint not listed in extra_hosts", matches, Action::Goto(REJECT_CHAIN.into()))
+    rule("cloud metadata endpoint not listed in extra_hosts", matches, Protected::Metadata.reject())
 }
 
-/// Returns the input rules for traffic from containers to the host.
+/// Returns the input rules for traffic from containers on overlay networks to the host.
 ///
-/// They accept replies, published ports and containers with host access, and reject all other TCP, UDP and SCTP.
+/// They accept replies, published ports, DNS and containers with host access, and reject all other TCP, UDP and SCTP.
 /// Neighbour discovery and ping are not affected.
 pub(super) fn input_rules(prefix: &str) -> Vec<Rule> {
-    let ours = |condition| vec![Match::FromDevices(prefix.into()), condition];
-    let accepted = [
-        ("replies to the host", Match::Established),
-        ("extra_hosts has host-gateway", in_set(&[Field::Source], HOST_ACCESS_SET)),
+    let ours = |conditions: &[Match]| [&[Match::FromDevices(prefix.into())], conditions].concat();
+    let dns = [in_set(&PORT_FIELDS, DNS_PORTS_SET), in_set(&[Field::Source], "outbound")];
+    let mut rules = vec![
+        rule("replies to the host", ours(&[Match::Established]), Action::Accept),
+        rule("extra_hosts has host-gateway", ours(&[has_host_access()]), Action::Accept),
+        rule("a DNS server on the host", ours(&dns), Action::Accept),
     ];
-    let accepted = accepted.into_iter().chain(PUBLISHED_PORTS.either().map(|condition| ("published ports", condition)));
-    let accepted = accepted.map(|(comment, condition)| rule(comment, ours(condition), Action::Accept));
+    rules.extend(PUBLISHED_PORTS.either().map(|port| rule("published ports", ours(&[port]), Action::Accept)));
     let rejected = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].map(Match::ProtocolIs);
-    let rejected = rejected.map(|condition| rule("host ports", ours(condition), Action::Goto(REJECT_CHAIN.into())));
-    accepted.chain(rejected).collect()
+    rules.extend(rejected.map(|protocol| rule("host ports", ours(&[protocol]), Action::Goto(REJECT_CHAIN.into()))));
+    rules
 }

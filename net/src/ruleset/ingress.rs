@@ -12,7 +12,8 @@ use std::net::IpAddr;
 
 use model::Protocol;
 
-use super::build::{chain, in_set, map, not_in_set, rule, set};
+use super::bridge::{BRIDGED_SUBNETS, from_bridge};
+use super::build::{GATEWAY_ADDRESSES, chain, in_set, map, not_in_set, rule, set};
 use super::ports::{PortSets, port_key_shape};
 use super::{Action, Chain, Datum, Field, Hook, Match, Rule, Set, Type};
 use crate::peers::ConntrackZone;
@@ -138,6 +139,11 @@ impl IngressRules {
         rule("published port with a remote backend", matches, Action::Accept)
     }
 
+    /// Returns the rule that lets a local backend reply to a client that entered at another node.
+    pub(super) fn reply_rule(&self) -> Rule {
+        rule("replies through the ingress node", vec![Match::Established, self.match_output()], Action::Accept)
+    }
+
     pub(super) fn dispatch(&self) -> Rule {
         rule("ingress traffic from other nodes", vec![self.match_input()], Action::Goto(CHAIN.into()))
     }
@@ -173,8 +179,8 @@ impl IngressRules {
     /// Returns the SNAT rules for traffic that leaves through the ingress interface.
     ///
     /// Clients normally keep their addresses. They are masqueraded as this node if the port uses SNAT, or if a reply
-    /// could not reach them. Replies cannot reach a client on this host's 127.0.0.1, or a client that is itself the
-    /// node on which the backend runs.
+    /// could not reach them. Replies cannot reach a client on this host's 127.0.0.1, a client that is itself the node
+    /// on which the backend runs, or a client on a bridge, whose subnet the other node may use for a bridge too.
     pub(super) fn snat_rules(&self, family: Family, snat: impl Iterator<Item = Vec<Match>>) -> Vec<Rule> {
         let mut rules = Vec::new();
         if family == Family::V4 {
@@ -184,6 +190,8 @@ impl IngressRules {
         let node_and_backend =
             vec![self.match_output(), in_set(&[Field::Source, Field::Destination], BACKEND_NODES_SET)];
         rules.push(rule("client is the node that runs the backend", node_and_backend, Action::Masquerade));
+        let bridged = vec![self.match_output(), in_set(&[Field::Source], BRIDGED_SUBNETS)];
+        rules.push(rule("client on a local network", bridged, Action::Masquerade));
         rules.extend(snat.map(|mut snat| {
             snat.insert(0, self.match_output());
             rule("published with snat", snat, Action::Masquerade)
@@ -198,20 +206,21 @@ impl IngressRules {
         let reply = || vec![Match::ReplyDirection, Match::HasZone];
         let mark_reply =
             |matches| rule("route replies through the ingress node", matches, Action::MarkFromZone(unmarked));
-        let mut from_container = reply();
-        from_container.insert(0, Match::FromDevices(prefix.into()));
-        let not_a_vip = || Match::OriginalDestination { set: "subnets".into(), negate: true };
-        let mark_remote = || {
-            let matches = vec![Match::OriginalDirection, Match::IsDnat, not_a_vip()];
+        let from_container = [Match::FromDevices(prefix.into()), from_bridge()]
+            .map(|device| mark_reply(reply().into_iter().chain([device]).collect()));
+        // An original destination in a container network is a VIP, unless it is the node's own address there.
+        let not_a_vip = [("subnets", true), (GATEWAY_ADDRESSES, false)];
+        let mark_remote = not_a_vip.map(|(set, negate)| {
+            let to_port = Match::OriginalDestination { set: set.into(), negate };
             // Use the connection's protocol and port instead of the packet's, so that ICMP errors are routed like their
             // connection.
             let fields = vec![Field::OriginalProtocol, Field::OriginalPort, Field::Destination];
             rule(
                 "route to the node that runs the backend",
-                matches,
+                vec![Match::OriginalDirection, Match::IsDnat, to_port],
                 Action::MarkFromMap { fields, map: REMOTE_MARKS_MAP.into() },
             )
-        };
+        });
         // The host's own packets are rerouted right after DNAT, before the backend's mark is set. Until then they get a
         // placeholder mark that has a route to any destination.
         let to_ports = REMOTE_PORTS.either().map(|condition| {
@@ -219,16 +228,16 @@ impl IngressRules {
             let matches = vec![Match::ToDevice("lo".into()), condition, Match::LocalDestination(true)];
             rule("set a placeholder mark until DNAT selects a backend", matches, Action::Mark(unmarked))
         });
-        let own = vec![
-            mark_remote(),
+        let mut own = mark_remote.to_vec();
+        own.extend([
             rule("clear the placeholder mark for a local backend", vec![Match::Marked(unmarked)], Action::Mark(0)),
             mark_reply(reply()),
-        ];
+        ]);
         let syn = vec![self.match_output(), Match::ProtocolIs(Protocol::Tcp), Match::IsSyn];
         let clamp = rule("clamp the MSS for tunnel overhead", syn, Action::ClampMss(self.mss));
         vec![
-            chain("mark_answers", Hook::ManglePrerouting, vec![mark_reply(from_container)]),
-            chain("mark_remote", Hook::AfterDnat, vec![mark_remote()]),
+            chain("mark_answers", Hook::ManglePrerouting, from_container.into()),
+            chain("mark_remote", Hook::AfterDnat, mark_remote.into()),
             chain("mark_output_first", Hook::RouteBeforeDnat, to_ports.into()),
             chain("mark_output", Hook::RouteAfterDnat, own),
             chain("clamp_mss", Hook::ManglePostrouting, vec![clamp]),

@@ -32,7 +32,7 @@ impl MeshRules {
     /// Returns the builder for a plan, or `None` if the plan has no mesh.
     pub(super) fn new(family: Family, plan: &NodePlan, networks: &[TableNetwork<'_>]) -> Option<Self> {
         let device = plan.mesh.as_ref()?.mesh.device.clone();
-        let routed = networks.iter().filter(|resolved| resolved.bridge.is_none()).map(|resolved| resolved.network.id);
+        let routed = networks.iter().map(|resolved| resolved.network.id);
         let prefixes =
             |id| outermost(plan.remote_prefixes(id, family)).into_iter().map(|prefix| vec![Datum::Prefix(prefix)]);
         let remote = routed.map(|id| (id, prefixes(id).collect::<Vec<_>>()));

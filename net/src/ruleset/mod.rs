@@ -3,12 +3,12 @@
 //! [`Ruleset::new`] builds a table, [`Ruleset::to_text`] prints it like `nft list table` (the format of the golden
 //! tests), and [`crate::nft`] encodes it for the kernel. [`FlowGuards`] decides which conntrack entries are stale.
 //!
-//! A node has one table for IPv4. If any network has IPv6, a second table has the same rules for IPv6 addresses. If the
-//! node has bridges, two more tables filter the traffic between bridge ports. A table holds only the rules that this
-//! node's traffic needs. It cannot accept packets on behalf of other tables, because `accept` in one table never
-//! overrides `drop` in another.
+//! A node has one table for IPv4. If any network has IPv6, a second table has the same rules for IPv6 addresses. Some
+//! bridge networks need up to two more tables, which filter by bridge port. A table cannot accept packets on behalf of
+//! other tables, because `accept` in one table never overrides `drop` in another.
 
-mod bridge_antispoof;
+mod bridge;
+mod bridge_ports;
 mod build;
 mod delta;
 mod dns_redirect;
@@ -30,6 +30,7 @@ use model::{IpSubnet, Protocol};
 use crate::plan::{Family, NodeKey};
 
 pub use delta::SetDelta;
+pub use host_isolation::Protected;
 pub use stale_conntrack::{Flow, FlowGuards, FlowState};
 
 /// The seed for hashing source addresses to slots: "orca" in ASCII. Changing it would move clients to other backends.
@@ -97,7 +98,6 @@ pub enum Type {
     IfName,
     /// An IP address of the table's family.
     Address,
-    Mac,
     /// A prefix of the table's family. Makes the set an interval set.
     Prefix,
     /// A transport protocol.
@@ -124,7 +124,6 @@ pub enum Datum {
     /// An interface name.
     IfName(String),
     Address(IpAddr),
-    Mac([u8; 6]),
     Prefix(IpSubnet),
     Protocol(Protocol),
     Port(u16),
@@ -147,8 +146,10 @@ pub struct Chain {
 /// rule, and only Orca's traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hook {
-    /// Filters packets on bridge ports, before the bridge learns their source MAC address.
+    /// Filters all frames that arrive on bridge ports, before `br_netfilter` sees them.
     BridgePrerouting,
+    /// Filters the frames that a bridge passes up to the host, including those that the host will route.
+    BridgeInput,
     /// Filters incoming packets at `raw` priority, before connection tracking.
     RawPrerouting,
     /// Filters locally generated packets at `raw` priority, before connection tracking.
@@ -187,14 +188,12 @@ pub struct Rule {
 pub enum Field {
     /// The name of the input interface.
     IifName,
+    /// The name of the output interface.
+    OifName,
     /// The source IP address.
     Source,
     /// The destination IP address.
     Destination,
-    SourceMac,
-    /// The IP address that the sender claims to own: the ARP sender address, or the target of an IPv6 neighbour
-    /// advertisement.
-    ClaimedAddress,
     /// The transport protocol.
     Protocol,
     /// The destination port.
@@ -251,6 +250,8 @@ pub enum Match {
     IsIcmpv6,
     /// The frame has this EtherType.
     EtherType(EtherType),
+    /// The frame's destination MAC address is the bridge's own.
+    ToHostMac,
     /// The connection's original destination address is within a prefix of a set.
     OriginalDestination {
         /// The name of the set.
@@ -290,7 +291,9 @@ pub enum Match {
 pub enum EtherType {
     Ipv4 = 0x0800,
     Arp = 0x0806,
+    Vlan = 0x8100,
     Ipv6 = 0x86dd,
+    ServiceVlan = 0x88a8,
 }
 
 /// The action of an nftables rule.
@@ -300,6 +303,8 @@ pub enum Action {
     Accept,
     /// Drops the packet silently.
     Drop,
+    /// Counts the packet, and continues with the next rule.
+    Count,
     /// Continues in another chain without returning.
     Goto(String),
     /// Looks up a field in a verdict map. Continues with the next rule if the map has no entry.

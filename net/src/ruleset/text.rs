@@ -33,7 +33,7 @@ impl Ruleset {
 
 /// Replaces nft's IPv4 keywords in `text` with their IPv6 equivalents.
 fn to_ipv6_keywords(text: String) -> String {
-    const KEYWORDS: [(&str, &str); 9] = [
+    const KEYWORDS: [(&str, &str); 8] = [
         ("table ip ", "table ip6 "),
         ("ip saddr", "ip6 saddr"),
         ("ip daddr", "ip6 daddr"),
@@ -42,7 +42,6 @@ fn to_ipv6_keywords(text: String) -> String {
         ("dnat ip addr", "dnat ip6 addr"),
         ("icmp port", "icmpv6 port"),
         ("127.0.0.0/8", "::1"),
-        ("arp saddr ip", "icmpv6 taddr"),
     ];
     KEYWORDS.iter().fold(text, |text, (ipv4, ipv6)| text.replace(ipv4, ipv6))
 }
@@ -100,7 +99,6 @@ impl fmt::Display for Type {
         f.write_str(match self {
             Self::IfName => "ifname",
             Self::Address | Self::Prefix => "ipv4_addr",
-            Self::Mac => "ether_addr",
             Self::Protocol => "inet_proto",
             Self::Port => "inet_service",
             Self::Slot => "mark",
@@ -114,7 +112,6 @@ impl fmt::Display for Datum {
         match self {
             Self::IfName(name) => write!(f, "\"{name}\""),
             Self::Address(address) => write!(f, "{address}"),
-            Self::Mac(octets) => f.write_str(&octets.map(|octet| format!("{octet:02x}")).join(":")),
             Self::Prefix(subnet) => f.write_str(&prefix(subnet)),
             Self::Protocol(protocol) => write!(f, "{protocol}"),
             Self::Port(port) => write!(f, "{port}"),
@@ -128,6 +125,7 @@ impl fmt::Display for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::BridgePrerouting => "type filter hook prerouting priority dstnat;",
+            Self::BridgeInput => "type filter hook input priority filter;",
             Self::RawPrerouting => "type filter hook prerouting priority raw;",
             Self::RawOutput => "type filter hook output priority raw;",
             Self::ManglePrerouting => "type filter hook prerouting priority mangle;",
@@ -151,10 +149,9 @@ impl fmt::Display for Field {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::IifName => f.write_str("iifname"),
+            Self::OifName => f.write_str("oifname"),
             Self::Source => f.write_str("ip saddr"),
             Self::Destination => f.write_str("ip daddr"),
-            Self::SourceMac => f.write_str("ether saddr"),
-            Self::ClaimedAddress => f.write_str("arp saddr ip"),
             Self::Protocol => f.write_str("ip protocol"),
             Self::Port => f.write_str("th dport"),
             Self::SourcePort => f.write_str("th sport"),
@@ -189,6 +186,9 @@ impl fmt::Display for Match {
             Self::EtherType(EtherType::Ipv4) => f.write_str("meta protocol ip"),
             Self::EtherType(EtherType::Arp) => f.write_str("meta protocol arp"),
             Self::EtherType(EtherType::Ipv6) => f.write_str("meta protocol ip6"),
+            Self::EtherType(EtherType::Vlan) => f.write_str("meta protocol 8021q"),
+            Self::EtherType(EtherType::ServiceVlan) => f.write_str("meta protocol 8021ad"),
+            Self::ToHostMac => f.write_str("meta pkttype host"),
             Self::OriginalDestination { set, negate } => {
                 write!(f, "ct original ip daddr{} @{set}", if *negate { " !=" } else { "" })
             }
@@ -213,6 +213,7 @@ impl fmt::Display for Action {
         match self {
             Self::Accept => f.write_str("accept"),
             Self::Drop => f.write_str("drop"),
+            Self::Count => f.write_str("counter packets 0 bytes 0"),
             Self::Goto(chain) => write!(f, "goto {chain}"),
             Self::VerdictMap { field, map } => write!(f, "{field} vmap @{map}"),
             Self::Dnat { fields, map, port } => {
@@ -318,8 +319,10 @@ mod tests {
 
     #[test]
     fn bridge_tables_match_golden() {
+        let plan = fixtures::bridge_plan();
+        golden("bridge.nft", &plan);
         for (family, name) in [(Family::V4, "link.nft"), (Family::V6, "link6.nft")] {
-            golden_text(name, &Ruleset::for_bridges(family, None, &fixtures::bridge_plan()).to_text());
+            golden_text(name, &Ruleset::for_bridge_ports(family, None, &plan).to_text());
         }
     }
 

@@ -261,6 +261,7 @@ pub fn attachment(path: &Path, c: u8, n: u8, interface: &str) -> AttachmentPlan 
         sysctls: BTreeMap::new(),
         default_route_families: if interface == "eth0" { Family::ALL.to_vec() } else { Vec::new() },
         host_access: net::plan::HostAccess::default(),
+        hairpin: c == 5,
     }
 }
 
@@ -339,6 +340,7 @@ pub fn plan(topology: &mut Topology) -> NodePlan {
         ],
         mesh: None,
         firewall: model::Firewall::default(),
+        daemon_ports: Default::default(),
         host_has_input_rules: false,
         running: Default::default(),
         draining: Default::default(),

@@ -354,6 +354,7 @@ mod tests {
             sysctls: BTreeMap::new(),
             default_route_families: vec![Family::V4],
             host_access: net::plan::HostAccess::default(),
+            hairpin: false,
         };
         type Change = fn(&mut NetnsState);
         let member = |change: Change| {

@@ -1,0 +1,23 @@
+//! Chooses the network that provides a container's default route and receives its published ports. Pure.
+
+use std::cmp::Reverse;
+
+use model::{AttachmentSpec, NetworkDriver};
+
+use super::plan::SandboxAttachment;
+use super::resolved::ResolvedNetwork;
+
+/// Sorts a container's attachments so that the preferred one comes first. `networks` has the request for each.
+///
+/// The order is Docker's (`Endpoint.Less` in libnetwork): the highest gateway priority, then external access, then both
+/// address families, then the network's name. A container on an overlay network keeps the requested order, because
+/// other nodes derive the target of its published ports from that order.
+pub fn sort_by_preference(attachments: &mut [SandboxAttachment], networks: &[(AttachmentSpec, ResolvedNetwork)]) {
+    if networks.iter().any(|(_, network)| network.link.link == NetworkDriver::Routed) {
+        return;
+    }
+    attachments.sort_by_key(|on| {
+        let (spec, network) = networks.iter().find(|(_, network)| network.id == on.network)?;
+        Some((Reverse(spec.gateway_priority), network.internal, Reverse(on.addresses.len()), &network.name))
+    });
+}
