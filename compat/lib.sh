@@ -1,5 +1,6 @@
 # Functions for scenarios. See README.md.
 . "$COMPAT_DIR/host.sh"
+. "$COMPAT_DIR/network.sh"
 
 # status COMMAND...: runs the command without output and prints its exit code.
 status() {
