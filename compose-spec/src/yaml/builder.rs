@@ -1,18 +1,46 @@
-//! Builds node trees from parser events. Uses an explicit stack instead of recursion, so that deep nesting cannot
-//! overflow the call stack.
+//! Builds node trees from the parser's scalars, collections and aliases, and limits their size and depth.
 
 use std::collections::HashMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
-
-use super::{DEPTH_LIMIT, NODE_BUDGET, scalar};
+use super::scalar::{self, CORE_TAG_PREFIX};
+use super::{DEPTH_LIMIT, NODE_BUDGET};
 use crate::error::Error;
-use crate::node::{Directive, Map, Node, SourceId, Span, Value};
+use crate::node::{Directive, Map, Node, Span, Value};
+
+/// The anchor and tag before a node.
+#[derive(Default)]
+pub struct Properties<'a> {
+    pub anchor: Option<&'a str>,
+    /// The tag with its handle expanded, such as `!reset` or `tag:yaml.org,2002:str`.
+    pub tag: Option<String>,
+}
+
+impl Properties<'_> {
+    fn directive(&self) -> Option<Directive> {
+        match self.tag.as_deref()? {
+            "!reset" => Some(Directive::Reset),
+            "!override" => Some(Directive::Override),
+            _ => None,
+        }
+    }
+
+    /// Returns the name of a standard tag, such as `str` for `!!str`.
+    fn core_tag(&self) -> Option<&str> {
+        self.tag.as_deref()?.strip_prefix(CORE_TAG_PREFIX)
+    }
+}
+
+/// The target of an alias.
+enum Anchor {
+    /// The collection at this depth, which is still being parsed.
+    Open(usize),
+    Closed { node: Node, size: usize, depth: usize },
+}
 
 /// A mapping or sequence that is still being parsed.
-struct Frame {
+struct Frame<'a> {
     node: Node,
-    anchor: usize,
+    anchor: Option<&'a str>,
     /// In a mapping, the key whose value comes next.
     key: Option<(String, Span)>,
     /// Values of the merge key `<<`, in order.
@@ -28,47 +56,20 @@ enum Slot {
     Value,
 }
 
-pub struct TreeBuilder {
-    source: SourceId,
-    stack: Vec<Frame>,
-    /// The node for each anchor ID, with its size and depth.
-    anchors: HashMap<usize, (Node, usize, usize)>,
+#[derive(Default)]
+pub struct TreeBuilder<'a> {
+    stack: Vec<Frame<'a>>,
+    /// The latest definition of each anchor. As in go-yaml, later documents can use it too.
+    anchors: HashMap<&'a str, Anchor>,
     nodes: usize,
     copied: usize,
     done: Vec<Node>,
 }
 
-impl TreeBuilder {
-    pub fn new(source: SourceId) -> Self {
-        Self { source, stack: Vec::new(), anchors: HashMap::new(), nodes: 0, copied: 0, done: Vec::new() }
-    }
-
-    pub fn documents(mut self, text: &str) -> Result<Vec<Node>, Error> {
-        let mut parser = Parser::new_from_str(text);
-        while let Some(event) = parser.next_event() {
-            let (event, span) = event.map_err(|error| {
-                let reason = format!("not valid YAML: {}", error.info());
-                Error::Yaml { at: self.span(error.marker()).into(), reason }
-            })?;
-            let span = self.span(&span.start);
-            match event {
-                Event::StreamEnd => break,
-                Event::Nothing | Event::StreamStart | Event::DocumentEnd => {}
-                Event::DocumentStart(_) => self.anchors.clear(),
-                Event::Alias(id) => self.alias(id, span)?,
-                Event::Scalar(text, style, anchor, tag) => self.scalar(&text, style, anchor, tag.as_deref(), span)?,
-                Event::SequenceStart(anchor, tag) => {
-                    self.open(Value::List(Vec::new()), anchor, tag.as_deref(), span)?
-                }
-                Event::MappingStart(anchor, tag) => self.open(Value::Map(Map::new()), anchor, tag.as_deref(), span)?,
-                Event::SequenceEnd | Event::MappingEnd => self.close()?,
-            }
-        }
-        Ok(self.done)
-    }
-
-    fn span(&self, marker: &saphyr_parser::Marker) -> Span {
-        Span { source: self.source, line: marker.line() as u32, column: marker.col() as u32 + 1 }
+impl<'a> TreeBuilder<'a> {
+    /// Returns the documents.
+    pub fn finish(self) -> Vec<Node> {
+        self.done
     }
 
     fn error(at: Span, reason: impl Into<String>) -> Error {
@@ -97,47 +98,43 @@ impl TreeBuilder {
         Ok(())
     }
 
-    fn scalar(
-        &mut self,
-        text: &str,
-        style: ScalarStyle,
-        anchor: usize,
-        tag: Option<&Tag>,
-        span: Span,
-    ) -> Result<(), Error> {
+    fn define(&mut self, anchor: Option<&'a str>, node: &Node) {
+        if let Some(name) = anchor {
+            self.anchors.insert(name, Anchor::Closed { node: node.clone(), size: node.size(), depth: node.depth() });
+        }
+    }
+
+    /// Adds a key or a scalar value. The type of a `plain` scalar without a tag follows from its text.
+    pub fn scalar(&mut self, text: &str, plain: bool, properties: Properties<'a>, span: Span) -> Result<(), Error> {
         self.count_node(span)?;
-        let plain = style == ScalarStyle::Plain;
+        let is_implicit = plain && properties.tag.is_none();
+        let value = match properties.core_tag() {
+            None if is_implicit => scalar::resolve(text),
+            None => Value::String(text.to_owned()),
+            Some(tag) => scalar::tagged(tag, text)
+                .ok_or_else(|| Self::error(span, format!("cannot read {text:?} as !!{tag}")))?,
+        };
         if matches!(self.slot(), Slot::Key) {
-            if plain && tag.is_none() && text == "<<" {
+            if text == "<<" && (is_implicit || properties.core_tag() == Some("merge")) {
                 return self.merge_key(span);
             }
-            let string = !plain || tag.is_some() || matches!(scalar::resolve(text), Value::String(_));
-            if !string {
+            let node = Node::new(value, span);
+            self.define(properties.anchor, &node);
+            let Value::String(key) = node.value else {
                 let (at, key) = (span.into(), if text.is_empty() { "null".into() } else { text.to_owned() });
                 return Err(Error::NonStringKey { at, place: self.location(), key });
-            }
-            if anchor > 0 {
-                self.anchors.insert(anchor, (Node::string(text, span), 1, 1));
-            }
-            return self.key(text.to_owned(), span);
+            };
+            return self.key(key, span);
         }
-        let value = match tag {
-            None if plain => scalar::resolve(text),
-            Some(tag) if tag.is_yaml_core_schema() => scalar::tagged(&tag.suffix, text)
-                .ok_or_else(|| Self::error(span, format!("cannot read {text:?} as !!{}", tag.suffix)))?,
-            Some(tag) if directive(tag) == Some(Directive::Reset) => Value::Null,
-            _ => Value::String(text.to_owned()),
-        };
+        let directive = properties.directive();
+        let value = if directive == Some(Directive::Reset) { Value::Null } else { value };
         if let Value::Float(number) = value
             && !number.is_finite()
         {
             return Err(Self::error(span, format!("{text} is not a finite number; quote it if it is a string")));
         }
-        let mut node = Node::new(value, span);
-        node.directive = tag.and_then(directive);
-        if anchor > 0 {
-            self.anchors.insert(anchor, (node.clone(), 1, 1));
-        }
+        let node = Node { directive, ..Node::new(value, span) };
+        self.define(properties.anchor, &node);
         self.push_value(node)
     }
 
@@ -159,7 +156,8 @@ impl TreeBuilder {
         Ok(())
     }
 
-    fn open(&mut self, value: Value, anchor: usize, tag: Option<&Tag>, span: Span) -> Result<(), Error> {
+    /// Starts a collection. `value` is an empty list or mapping.
+    pub fn open(&mut self, value: Value, properties: Properties<'a>, span: Span) -> Result<(), Error> {
         self.count_node(span)?;
         if matches!(self.slot(), Slot::Key) {
             let key = if matches!(value, Value::Map(_)) { "a mapping" } else { "a list" };
@@ -168,32 +166,35 @@ impl TreeBuilder {
         if self.stack.len() >= DEPTH_LIMIT {
             return Err(Self::error(span, format!("YAML is nested deeper than {DEPTH_LIMIT} levels")));
         }
-        let mut node = Node::new(value, span);
-        node.directive = tag.and_then(directive);
+        let (node, anchor) = (Node { directive: properties.directive(), ..Node::new(value, span) }, properties.anchor);
+        self.anchors.extend(anchor.map(|name| (name, Anchor::Open(self.stack.len()))));
         self.stack.push(Frame { node, anchor, key: None, merges: Vec::new(), merge_key: None, merged_at: None });
         Ok(())
     }
 
-    fn close(&mut self) -> Result<(), Error> {
+    /// Ends the innermost collection.
+    pub fn close(&mut self) -> Result<(), Error> {
         let Some(mut frame) = self.stack.pop() else { return Ok(()) };
         if let Value::Map(map) = &mut frame.node.value {
             for merged in frame.merges {
                 expand_merge(map, merged)?;
             }
         }
-        if frame.anchor > 0 {
-            let (size, depth) = (frame.node.size(), frame.node.depth());
-            self.anchors.insert(frame.anchor, (frame.node.clone(), size, depth));
-        }
+        // A node inside the collection may have taken over the anchor's name.
+        let is_own = |name: &&str| matches!(self.anchors.get(*name), Some(Anchor::Open(depth)) if *depth == self.stack.len());
+        let anchor = frame.anchor.filter(is_own);
+        self.define(anchor, &frame.node);
         self.push_value(frame.node)
     }
 
-    fn alias(&mut self, id: usize, span: Span) -> Result<(), Error> {
-        if self.stack.iter().any(|frame| frame.anchor == id) {
-            return Err(Self::error(span, "cycle detected: an alias refers to a node that contains it"));
-        }
-        let Some((target, size, depth)) = self.anchors.get(&id) else {
-            return Err(Self::error(span, "unknown alias: no YAML anchor has this name"));
+    /// Adds a copy of the node with the anchor `name`.
+    pub fn alias(&mut self, name: &str, span: Span) -> Result<(), Error> {
+        let (target, size, depth) = match self.anchors.get(name) {
+            Some(Anchor::Closed { node, size, depth }) => (node, size, depth),
+            Some(Anchor::Open(_)) => {
+                return Err(Self::error(span, "cycle detected: an alias refers to a node that contains it"));
+            }
+            None => return Err(Self::error(span, format!("unknown anchor {name:?}: define it before the alias"))),
         };
         if self.stack.len() + depth > DEPTH_LIMIT {
             return Err(Self::error(span, format!("aliases nest deeper than {DEPTH_LIMIT} levels")));
@@ -233,14 +234,6 @@ impl TreeBuilder {
             _ => return Err(Self::error(node.span, format!("unexpected value at depth {depth}"))),
         }
         Ok(())
-    }
-}
-
-fn directive(tag: &Tag) -> Option<Directive> {
-    match (tag.handle.as_str(), tag.suffix.as_str()) {
-        ("!", "reset") | ("", "!reset") => Some(Directive::Reset),
-        ("!", "override") | ("", "!override") => Some(Directive::Override),
-        _ => None,
     }
 }
 

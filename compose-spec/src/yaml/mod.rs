@@ -1,11 +1,16 @@
-//! Parses YAML into [`Node`] trees with go-yaml's scalar rules. Supports merge keys, `!reset` and `!override`, rejects
-//! non-string and duplicate keys, and limits alias expansion to stop alias bombs.
+//! Parses YAML into [`Node`] trees with go-yaml's syntax and scalar rules. Supports merge keys, `!reset` and `!override`,
+//! rejects non-string and duplicate keys, and limits alias expansion to stop alias bombs.
 
 mod builder;
+mod cursor;
+mod parser;
 mod scalar;
 #[cfg(test)]
 mod tests;
+mod text;
 mod timestamp;
+
+use std::borrow::Cow;
 
 use crate::error::Error;
 use crate::node::{Node, SourceId, Span};
@@ -20,15 +25,32 @@ pub const DEPTH_LIMIT: usize = 100;
 /// # Errors
 /// Returns [`Error::Yaml`], [`Error::DuplicateKey`] or [`Error::NonStringKey`], with the position.
 pub fn parse(bytes: &[u8], source: SourceId) -> Result<Vec<Node>, Error> {
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => text.strip_prefix('\u{feff}').unwrap_or(text),
-        Err(error) => {
-            let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-            let at = Span { source, line: line as u32, column: 1 };
-            return Err(Error::Yaml { at: at.into(), reason: "the file is not valid UTF-8".into() });
-        }
+    let text = decode(bytes).map_err(|(line, reason)| {
+        let line = u32::try_from(line).unwrap_or(u32::MAX);
+        Error::Yaml { at: Span { source, line, column: 1 }.into(), reason: reason.into() }
+    })?;
+    parser::Parser::new(text.strip_prefix('\u{feff}').unwrap_or(&text), source).documents()
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes. Fails with a line and a reason.
+fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, (usize, &'static str)> {
+    let line_after = |before: &[u8]| 1 + before.iter().filter(|byte| **byte == b'\n').count();
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+        let text = String::from_utf16(&units).ok().filter(|_| units.len() * 2 == bytes.len());
+        text.map(Cow::Owned).ok_or((1, "the file is not valid UTF-16"))
     };
-    builder::TreeBuilder::new(source).documents(text)
+    let text = match bytes {
+        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes)?,
+        _ => std::str::from_utf8(bytes)
+            .map(Cow::Borrowed)
+            .map_err(|error| (line_after(&bytes[..error.valid_up_to()]), "the file is not valid UTF-8"))?,
+    };
+    match text.bytes().position(|byte| byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r')) {
+        Some(at) => Err((line_after(&text.as_bytes()[..at]), "not valid YAML: control characters are not allowed")),
+        None => Ok(text),
+    }
 }
 
 /// Returns whether `text` parses as a string when written as a plain scalar.

@@ -1,7 +1,13 @@
 //! Resolves plain scalars as go-yaml does: YAML 1.2 booleans, YAML 1.1 octals, and no base-60 numbers.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::timestamp;
 use crate::node::Value;
+
+/// The prefix that the handle `!!` stands for.
+pub const CORE_TAG_PREFIX: &str = "tag:yaml.org,2002:";
 
 /// Resolves an untagged plain scalar to a value.
 pub fn resolve(text: &str) -> Value {
@@ -11,6 +17,7 @@ pub fn resolve(text: &str) -> Value {
         "false" | "False" | "FALSE" => return Value::Bool(false),
         ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => return Value::Float(f64::INFINITY),
         "-.inf" | "-.Inf" | "-.INF" => return Value::Float(f64::NEG_INFINITY),
+        "-0" => return Value::Float(-0.0),
         ".nan" | ".NaN" | ".NAN" => return Value::Float(f64::NAN),
         _ => {}
     }
@@ -28,6 +35,10 @@ pub fn resolve(text: &str) -> Value {
 pub fn tagged(tag: &str, text: &str) -> Option<Value> {
     match (tag, resolve(text)) {
         ("str", _) => Some(Value::String(text.into())),
+        ("binary", _) => {
+            let bytes = STANDARD.decode(text.replace('\n', "")).ok()?;
+            Some(Value::String(String::from_utf8_lossy(&bytes).into_owned()))
+        }
         ("null", Value::Null) => Some(Value::Null),
         ("bool", value @ Value::Bool(_)) => Some(value),
         ("int", value @ Value::Int(_)) => Some(value),
@@ -59,12 +70,12 @@ fn integer(text: &str) -> Option<Value> {
     let magnitude = i128::from_str_radix(digits, radix).ok()?;
     let value = if negative { -magnitude } else { magnitude };
     let fits = i64::try_from(value).is_ok() || u64::try_from(value).is_ok();
-    Some(if fits { Value::Int(value) } else { Value::Float(value as f64) })
+    fits.then_some(Value::Int(value))
 }
 
 /// Parses `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`, ignoring underscores.
 fn float(text: &str) -> Option<Value> {
-    let plain = text.replace('_', "");
+    let plain = if text.starts_with("._") { return None } else { text.replace('_', "") };
     let unsigned = plain.strip_prefix(['-', '+']).unwrap_or(&plain);
     let (mantissa, exponent) = match unsigned.find(['e', 'E']) {
         Some(at) => (&unsigned[..at], Some(&unsigned[at + 1..])),
@@ -82,5 +93,5 @@ fn float(text: &str) -> Option<Value> {
     if !mantissa_valid || !exponent_valid {
         return None;
     }
-    plain.parse().ok().map(Value::Float)
+    plain.parse().ok().filter(|number: &f64| number.is_finite()).map(Value::Float)
 }

@@ -95,3 +95,80 @@ fn handles_empty_multi_document_and_non_utf8_input() {
     assert_eq!(parse(b"a: 1\n---\nb: 2\n", SourceId::default()).unwrap().len(), 2);
     assert!(parse(&[b'a', 0xff], SourceId::default()).is_err());
 }
+
+/// Asserts that each text parses to one document with the given JSON form.
+fn assert_documents(cases: &[(&str, &str)]) {
+    for (text, expected) in cases {
+        let documents = parse(text.as_bytes(), SourceId::default()).unwrap_or_else(|error| panic!("{text:?}: {error}"));
+        let found: Vec<String> = documents.iter().map(|document| document.to_json().to_string()).collect();
+        assert_eq!(found, [*expected], "{text:?}");
+    }
+}
+
+#[test]
+fn parses_block_collections() {
+    assert_documents(&[
+        ("a:\n- x\n-\n- - y\n  - z\nb:\n  - c: 1\n    d:\n", r#"{"a":["x",null,["y","z"]],"b":[{"c":1,"d":null}]}"#),
+        ("? a\n: - x\n? b\n'c d' : e:f\n", r#"{"a":["x"],"b":null,"c d":"e:f"}"#),
+        ("a: &m\n  &k b: 1\nc: *m\n*k : &n\nd: *n\n", r#"{"a":{"b":1},"b":null,"c":{"b":1},"d":null}"#),
+        ("a: &x {b: &x 1}\nc: *x\n", r#"{"a":{"b":1},"c":1}"#),
+        ("%YAML 1.1\n%TAG !y! tag:yaml.org,2002:\n--- # c\na: !y!str 1\n...\n", r#"{"a":"1"}"#),
+        ("a: &a {x: 1}\nb:\n  !!merge <<: *a\n  y: !!binary aGk=\n", r#"{"a":{"x":1},"b":{"x":1,"y":"hi"}}"#),
+        ("a:\tb\t# c\r\nd:\r\n  - e\r\n", r#"{"a":"b","d":["e"]}"#),
+    ]);
+}
+
+#[test]
+fn indentation_is_free_in_flow_collections_and_quotes() {
+    assert_documents(&[
+        ("a:\n  b: [\n\"x\",\n\ty\n  ]\n  c: {\nk: v }#c\n", r#"{"a":{"b":["x","y"],"c":{"k":"v"}}}"#),
+        ("a:\n  b: \"\n x\n\ny\\\n   z\n  \"#c\n", r#"{"a":{"b":" x\nyz "}}"#),
+        ("[-, a:b, c: d, \"e\":f, :g, h?i, 'j''k', ]", r#"["-","a:b",{"c":"d"},{"e":"f"},":g","h?i","j'k"]"#),
+        ("{a, b:, c:d, \"e\":[], f: !!str , ? g}", r#"{"a":null,"b":null,"c:d":null,"e":[],"f":"","g":null}"#),
+    ]);
+}
+
+#[test]
+fn folds_and_chomps_multi_line_scalars() {
+    assert_documents(&[
+        ("a: x\n  - y#z\n\n  \tw # c\nb: 1", r#"{"a":"x - y#z\nw","b":1}"#),
+        ("a: |\n\n  x\n   y\n\n# c\nb: |-\n  x\nc: |+\n  x\n\n", r#"{"a":"\nx\n y\n","b":"x","c":"x\n\n"}"#),
+        ("a: >\n  x\n  y\n\n  z\n   w\n  v\nb: >\nc: |1\n  x", r#"{"a":"x y\nz\n w\nv\n","b":"","c":" x"}"#),
+        (r#""\x41\u00e9\t\'\/\e\ ""#, r#""Aé\t'/\u001b ""#),
+    ]);
+}
+
+#[test]
+fn syntax_errors_name_the_position_and_cause() {
+    for (text, position, cause) in [
+        ("a:\n\tb: 1\n", "2:1", "a tab cannot indent"),
+        ("a:\n  b: 1\n\t\t\tc: 1\n", "3:1", "a tab cannot indent"),
+        ("a: b: c\n", "1:5", "mapping values are not allowed"),
+        ("a: 1\n  b: 2\n", "2:4", "mapping values are not allowed"),
+        ("a:\n    b: 1\n  c: 2\n", "3:3", "expected a key in column 1"),
+        ("a: 1\nb:2\n", "2:1", "a space after the colon"),
+        ("a: 'x\nb: 1\n", "1:4", "closing quote"),
+        ("a: \"\\d\"\n", "1:5", "unknown escape"),
+        ("a: [${B}]\n", "1:6", "expected , or the closing ]"),
+        ("a: @b\n", "1:4", "cannot start with '@'"),
+        ("a: - b\n", "1:4", "list item is not allowed"),
+        ("a: *b\n", "1:4", "unknown anchor"),
+        ("a: 1\nb: \x01\n", "2:1", "control characters"),
+    ] {
+        let error = parse_error(text);
+        assert!(error.starts_with(&format!("line {position}: ")) && error.contains(cause), "{text:?}: {error}");
+    }
+}
+
+#[test]
+fn decodes_utf16_with_byte_order_mark() {
+    let bytes: Vec<u8> = "\u{feff}a: é\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(parse(&bytes, SourceId::default()).unwrap(), [parse_one("a: é")]);
+}
+
+proptest::proptest! {
+    #[test]
+    fn arbitrary_syntax_never_panics(text in "[-?:,\\[\\]{}#&*!|>'\"%<\\\\ \t\r\na1é.]{0,40}") {
+        let _ = parse(text.as_bytes(), SourceId::default());
+    }
+}
