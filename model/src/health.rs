@@ -34,6 +34,21 @@ pub enum HealthTest {
     Shell(String),
 }
 
+impl HealthTest {
+    /// Parses Docker's form of a test: `[NONE]`, `[CMD, PROGRAM, ARGUMENT…]` or `[CMD-SHELL, COMMAND, ARGUMENT…]`. Returns
+    /// `None` for any other list.
+    pub fn from_words(words: &[String]) -> Option<Self> {
+        match words.split_first().map(|(form, rest)| (form.as_str(), rest))? {
+            ("NONE", _) => Some(Self::Disabled),
+            ("CMD", arguments) => Some(Self::Exec(arguments.to_vec())),
+            ("CMD-SHELL", [command]) => Some(Self::Shell(command.clone())),
+            // dockerd passes the words to the shell separately, so those after the command become `$0`, `$1` and so on.
+            ("CMD-SHELL", rest) => Some(Self::Exec([&["/bin/sh".to_owned(), "-c".to_owned()][..], rest].concat())),
+            _ => None,
+        }
+    }
+}
+
 /// The health status of a container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

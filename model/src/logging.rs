@@ -272,7 +272,7 @@ fn split_names(list: &str) -> Vec<String> {
 }
 
 /// Parses a boolean as Go's `strconv.ParseBool` does.
-fn parse_go_bool(text: &str) -> Option<bool> {
+pub(crate) fn parse_go_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),

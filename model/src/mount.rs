@@ -130,7 +130,13 @@ impl Relabel {
 
 /// Returns whether `option` is a supported tmpfs mount option other than `size` and `mode`.
 pub fn is_tmpfs_option(option: &str) -> bool {
-    const FLAGS: [&str; 18] = [
+    const FLAGS: [&str; 24] = [
+        "defaults",
+        "mand",
+        "nomand",
+        "nostrictatime",
+        "private",
+        "rprivate",
         "ro",
         "rw",
         "exec",

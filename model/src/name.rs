@@ -9,15 +9,15 @@ pub struct NameError {
     allowed: &'static str,
 }
 
-/// The maximum length of a DNS label in bytes (RFC 1035, 2.3.4), which also limits names.
-pub const LABEL_MAX: usize = 63;
+/// The maximum length of a project name in bytes. It leaves room for the rest of a generated container name.
+const PROJECT_NAME_MAX: usize = 200;
 
-/// Validates a name by Docker's rule for containers and volumes: `[a-zA-Z0-9][a-zA-Z0-9_.-]+`, at most 255 bytes. A
-/// network name may be a single character.
+/// Validates a name by Docker's rule for containers and volumes: `[a-zA-Z0-9][a-zA-Z0-9_.-]+`, at most 255 bytes. The
+/// names of other objects may be a single character.
 pub fn check_object_name(kind: &'static str, name: &str) -> Result<(), NameError> {
     let (min_len, allowed) = match kind {
-        "network" => (1, "a letter or digit, then any of a-z A-Z 0-9 _ . -"),
-        _ => (2, "a letter or digit, then one or more of a-z A-Z 0-9 _ . -"),
+        "container" | "volume" => (2, "a letter or digit, then one or more of a-z A-Z 0-9 _ . -"),
+        _ => (1, "a letter or digit, then any of a-z A-Z 0-9 _ . -"),
     };
     let rest_ok = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-');
     let ok = (min_len..=255).contains(&name.len())
@@ -30,7 +30,7 @@ pub fn check_object_name(kind: &'static str, name: &str) -> Result<(), NameError
 pub fn check_project_name(name: &str) -> Result<(), NameError> {
     let allowed = "lower-case letters, digits, _ and -, beginning with a letter or digit";
     let lower = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let ok = (1..=LABEL_MAX).contains(&name.len())
+    let ok = (1..=PROJECT_NAME_MAX).contains(&name.len())
         && lower(name.as_bytes()[0])
         && name.bytes().all(|b| lower(b) || matches!(b, b'_' | b'-'));
     if ok { Ok(()) } else { Err(NameError { kind: "project", name: shorten(name), allowed }) }
@@ -53,6 +53,7 @@ mod tests {
             assert!(check_object_name("container", bad).is_err(), "{bad}");
         }
         assert!(check_object_name("network", "n").is_ok() && check_object_name("network", "").is_err());
+        assert_eq!(check_object_name("service", "a"), Ok(()));
         assert!(check_project_name("Foo").is_err());
         assert!(check_project_name("").is_err());
         assert_eq!(check_project_name("foo-1_x"), Ok(()));

@@ -254,8 +254,10 @@ impl SecurityOptions {
         read: impl FnOnce(&str) -> Result<String, E>,
     ) -> Result<(), SecurityOptionError<E>> {
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
-            ("no-new-privileges", "" | "true") => self.no_new_privileges = true,
-            ("no-new-privileges", "false") => self.no_new_privileges = false,
+            ("no-new-privileges", "") => self.no_new_privileges = true,
+            ("no-new-privileges", value) => {
+                self.no_new_privileges = crate::logging::parse_go_bool(value).ok_or(SecurityOptionError::Unknown)?;
+            }
             ("seccomp", "unconfined") => self.seccomp = SeccompProfile::Unconfined,
             ("seccomp", "builtin" | "default") => self.seccomp = SeccompProfile::Default,
             ("seccomp", "") => return Err(SecurityOptionError::MissingProfile),

@@ -39,17 +39,13 @@ pub fn limits(block_io: &BlockIo, host: &HostInfo, numbers: &DeviceNumbers) -> R
     if *block_io == BlockIo::default() {
         return Ok((None, None));
     }
-    let controller = if host.unified_cgroups { "io" } else { "blkio" };
-    if !host.controllers.contains(controller) {
-        return Err(invalid_spec("block I/O limit", controller, "this kernel has no such cgroup controller"));
-    }
-    let weight = weight(block_io, host)?;
+    let weight = weight(block_io)?;
     let mut builder = LinuxBlockIoBuilder::default()
         .throttle_read_bps_device(throttles(&block_io.read_bps, numbers)?)
         .throttle_write_bps_device(throttles(&block_io.write_bps, numbers)?)
         .throttle_read_iops_device(throttles(&block_io.read_iops, numbers)?)
         .throttle_write_iops_device(throttles(&block_io.write_iops, numbers)?)
-        .weight_device(weights(&block_io.weight_devices, host, numbers)?);
+        .weight_device(weights(&block_io.weight_devices, numbers)?);
     let mut unified = None;
     match (weight, host.unified_cgroups, &host.io_weight) {
         (Some(weight), true, Some(file)) => {
@@ -64,13 +60,10 @@ pub fn limits(block_io: &BlockIo, host: &HostInfo, numbers: &DeviceNumbers) -> R
     Ok((Some(builder.build()?), unified))
 }
 
-fn weight(block_io: &BlockIo, host: &HostInfo) -> Result<Option<u16>> {
+fn weight(block_io: &BlockIo) -> Result<Option<u16>> {
     match block_io.weight.filter(|weight| *weight > 0) {
         Some(weight) if !(10..=1000).contains(&weight) => {
             Err(invalid_spec("blkio weight", weight, "expected a value from 10 to 1000"))
-        }
-        Some(weight) if host.io_weight.is_none() => {
-            Err(invalid_spec("blkio weight", weight, "this kernel has no I/O scheduler that supports weights (BFQ)"))
         }
         weight => Ok(weight),
     }
@@ -91,19 +84,12 @@ fn throttles(rates: &[DeviceRate], numbers: &DeviceNumbers) -> Result<Vec<LinuxT
     rates.iter().map(throttle).collect()
 }
 
-fn weights(weights: &[DeviceRate], host: &HostInfo, numbers: &DeviceNumbers) -> Result<Vec<LinuxWeightDevice>> {
+fn weights(weights: &[DeviceRate], numbers: &DeviceNumbers) -> Result<Vec<LinuxWeightDevice>> {
     let weight = |limit: &DeviceRate| {
         let (major, minor) = number(&limit.path, numbers)?;
         let weight = u16::try_from(limit.rate).ok().filter(|weight| (10..=1000).contains(weight));
         let weight = weight
             .ok_or_else(|| invalid_spec("per-device blkio weight", limit.rate, "expected a value from 10 to 1000"))?;
-        if host.io_weight.is_none() {
-            return Err(invalid_spec(
-                "per-device blkio weight",
-                weight,
-                "this kernel has no I/O scheduler that supports weights",
-            ));
-        }
         Ok(LinuxWeightDeviceBuilder::default().major(major).minor(minor).weight(weight).build()?)
     };
     weights.iter().map(weight).collect()

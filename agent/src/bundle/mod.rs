@@ -10,6 +10,7 @@
 //! - [`mounts`]: mounts and masked paths
 //! - [`userns`]: user namespace remapping
 //! - [`selinux`]: SELinux labels
+//! - `effective`: settings that have no effect on this host
 //! - [`validate`]: spec validation before a container is created
 
 mod block_io;
@@ -17,6 +18,7 @@ pub mod capabilities;
 pub mod cdi;
 mod commit_config;
 mod devices;
+mod effective;
 mod environment;
 pub mod logging;
 mod mounts;
@@ -46,6 +48,7 @@ use crate::{Error, Result};
 pub use block_io::{DeviceNumbers, devices as limited_devices};
 pub use commit_config::commit_run_config;
 pub use devices::HostDevice;
+pub use effective::{Discarded, EffectiveSpec};
 pub use environment::{args, environment};
 pub use mounts::MountPoint;
 pub use resources::parse_cpuset;
@@ -106,6 +109,14 @@ pub struct HostInfo {
     pub users: Option<IdMap>,
     /// Whether bind mounts are idmapped, so that files show the same owner IDs in the container as on the host.
     pub idmapped_binds: bool,
+}
+
+impl HostInfo {
+    /// Returns whether `name` selects the built-in runtime. Docker's names for its default runtime do, unless the daemon
+    /// has a runtime of that name.
+    pub fn is_built_in_runtime(&self, name: &str) -> bool {
+        name == BUILT_IN_RUNTIME || matches!(name, "runc" | "io.containerd.runc.v2") && !self.runtimes.contains(name)
+    }
 }
 
 /// The init processes of the other containers whose namespaces a container joins.
@@ -183,7 +194,7 @@ pub fn hostname(id: ContainerId, spec: &ContainerSpec, host_network: bool, host:
 /// # Errors
 /// Returns an error that names the invalid option and its value.
 pub fn resources(spec: &ContainerSpec, host: &HostInfo) -> Result<oci_spec::runtime::LinuxResources> {
-    let mut spec = spec.clone();
+    let mut spec = EffectiveSpec::new(spec, host).spec;
     let weight = spec.resources.limits.block_io.weight;
     spec.resources.limits.block_io = model::BlockIo { weight, ..model::BlockIo::default() };
     resources::resources(&spec, &[], host, &DeviceNumbers::new())
@@ -194,6 +205,8 @@ pub fn resources(spec: &ContainerSpec, host: &HostInfo) -> Result<oci_spec::runt
 /// # Errors
 /// Returns an error that names the option if the spec requests something invalid or unsupported.
 pub fn runtime_spec(input: &BundleInput<'_>) -> Result<Spec> {
+    let effective = EffectiveSpec::new(input.spec, input.host);
+    let input = &BundleInput { spec: &effective.spec, ..*input };
     let root = RootBuilder::default().path(input.rootfs).readonly(input.spec.read_only).build()?;
     let mut builder = SpecBuilder::default()
         // Debian's crun does not accept a later version.
@@ -284,7 +297,7 @@ pub fn apparmor_profile<'a>(spec: &'a ContainerSpec, host: &HostInfo) -> Option<
     match spec.security.apparmor.as_deref() {
         Some(UNCONFINED) => None,
         None => (host.default_profile && !spec.privileged).then_some(DEFAULT_PROFILE),
-        named => named,
+        named => named.filter(|_| host.apparmor),
     }
 }
 
@@ -341,7 +354,7 @@ fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
     if input.mounts.iter().any(mounts::needs_propagation) {
         // The built-in runtime applies the OCI mode `slave` recursively. Other runtimes need mount(8)'s name `rslave`
         // for the same effect.
-        let built_in = matches!(spec.runtime.as_deref(), None | Some(BUILT_IN_RUNTIME));
+        let built_in = spec.runtime.is_none();
         builder = builder.rootfs_propagation(if built_in { "slave" } else { "rslave" });
     }
     if !spec.sysctls.is_empty() {

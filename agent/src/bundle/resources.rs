@@ -30,14 +30,12 @@ pub fn resources(
     let limits = &spec.resources.limits;
     let mut builder = LinuxResourcesBuilder::default().devices(devices.to_vec());
     if let Some(memory) = memory(spec, host)? {
-        require_controller("memory", host)?;
         builder = builder.memory(memory);
     }
     if let Some(cpu) = cpu(spec, host)? {
         builder = builder.cpu(cpu);
     }
     if let Some(pids) = limits.pids.filter(|pids| *pids > 0) {
-        require_controller("pids", host)?;
         builder = builder.pids(LinuxPidsBuilder::default().limit(pids).build()?);
     }
     let (block_io, unified) = block_io::limits(&limits.block_io, host, numbers)?;
@@ -50,27 +48,19 @@ pub fn resources(
     Ok(builder.build()?)
 }
 
-/// Returns an error if the kernel does not have the cgroup controller.
-fn require_controller(controller: &'static str, host: &HostInfo) -> Result<()> {
-    if host.controllers.contains(controller) {
-        return Ok(());
-    }
-    Err(invalid_spec("limit", controller, "this kernel has no such cgroup controller"))
-}
-
 fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime::LinuxCpu>> {
     let limits = &spec.resources.limits;
     let mut cpu = LinuxCpuBuilder::default();
-    let (mut time, mut set) = (false, false);
+    let mut is_limited = false;
     if let Some((quota, period)) = quota(limits, host)? {
-        time = true;
+        is_limited = true;
         cpu = cpu.period(period);
         if let Some(quota) = quota {
             cpu = cpu.quota(quota);
         }
     }
     if let Some(shares) = limits.cpu_shares.filter(|shares| *shares > 0) {
-        time = true;
+        is_limited = true;
         cpu = cpu.shares(shares);
     }
     if limits.cpu_rt_period.is_some() || limits.cpu_rt_runtime.is_some() {
@@ -78,7 +68,7 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
             let value = limits.cpu_rt_runtime.unwrap_or_default();
             return Err(invalid_spec("cpu_rt", value, "this kernel does not support real-time CPU limits for cgroups"));
         }
-        time = true;
+        is_limited = true;
         if let Some(period) = limits.cpu_rt_period {
             cpu = cpu.realtime_period(period);
         }
@@ -87,32 +77,30 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
         }
     }
     if let Some(cpus) = limits.cpuset.as_ref().filter(|cpus| !cpus.is_empty()) {
-        set = true;
+        is_limited = true;
         cpu = cpu.cpus(checked_set("cpuset", cpus, &host.cpus)?);
     }
     if let Some(nodes) = limits.cpuset_mems.as_ref().filter(|nodes| !nodes.is_empty()) {
-        set = true;
+        is_limited = true;
         cpu = cpu.mems(checked_set("cpuset_mems", nodes, &host.memory_nodes)?);
     }
-    for (wanted, controller) in [(time, "cpu"), (set, "cpuset")] {
-        if wanted {
-            require_controller(controller, host)?;
-        }
-    }
-    Ok(if time || set { Some(cpu.build()?) } else { None })
+    Ok(if is_limited { Some(cpu.build()?) } else { None })
 }
 
 /// Returns the CPU quota and period in microseconds, or `None` if neither is set.
 fn quota(limits: &Limits, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>> {
     let period = limits.cpu_period.filter(|period| *period > 0);
-    let quota = limits.cpu_quota.filter(|quota| *quota != 0);
+    let quota = limits.cpu_quota.filter(|quota| *quota != 0).map(|quota| quota.max(-1));
     if let Some(nano_cpus) = limits.nano_cpus.filter(|nano_cpus| *nano_cpus > 0) {
+        if !host.controllers.contains("cpu") {
+            return Err(invalid_spec("cpus", format_cpus(nano_cpus), "this kernel has no cpu cgroup controller"));
+        }
         let online = u64::try_from(host.cpus.len()).unwrap_or(u64::MAX);
         if online > 0 && nano_cpus > online.saturating_mul(1_000_000_000) {
             let (value, reason) = (format_cpus(nano_cpus), format!("the node has {online} CPU(s)"));
             return Err(Error::Spec { key: "cpus", value, reason });
         }
-        if period.is_some() || quota.is_some() {
+        if period.is_some() || quota.is_some_and(|quota| quota > 0) {
             return Err(invalid_spec(
                 "cpus",
                 format_cpus(nano_cpus),
@@ -173,18 +161,12 @@ fn memory(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runt
     let limits = &spec.resources.limits;
     let mut memory = memory_limit(spec, host)?;
     if let Some(swappiness) = limits.memory_swappiness {
-        if host.unified_cgroups {
-            return Err(invalid_spec("memory_swappiness", swappiness, "not supported on cgroup v2"));
-        }
         if swappiness > 100 {
             return Err(invalid_spec("memory_swappiness", swappiness, "expected a value from 0 to 100"));
         }
         memory.get_or_insert_default().set_swappiness(Some(swappiness));
     }
     if limits.oom_kill_disable {
-        if host.unified_cgroups {
-            return Err(invalid_spec("oom_kill_disable", true, "not supported on cgroup v2"));
-        }
         memory.get_or_insert_default().set_disable_oom_killer(Some(true));
     }
     Ok(memory)
@@ -218,13 +200,6 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
                 "memory_swap",
                 swap,
                 "this limit includes both memory and swap, so it must be at least the memory limit",
-            ));
-        }
-        Some(swap) if !host.swap_accounting => {
-            return Err(invalid_spec(
-                "memory_swap",
-                swap,
-                "swap accounting is disabled in this kernel; boot it with swapaccount=1",
             ));
         }
         Some(swap) => memory = memory.swap(swap),

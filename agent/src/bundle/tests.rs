@@ -271,8 +271,6 @@ fn invalid_or_unsupported_options_report_the_reason() {
         let text = check(&spec, &model::NetworkMode::Host, &host(unified)).unwrap_err().to_string();
         assert!(expected.iter().all(|part| text.contains(part)), "{text} lacks {expected:?}");
     };
-    rejected(true, &["oom_kill_disable", "v2"], |spec| spec.resources.limits.oom_kill_disable = true);
-    rejected(true, &["memory_swappiness", "v2"], |spec| spec.resources.limits.memory_swappiness = Some(1));
     rejected(false, &["memory_swappiness", "100"], |spec| spec.resources.limits.memory_swappiness = Some(101));
     rejected(false, &["cpu_rt"], |spec| spec.resources.limits.cpu_rt_runtime = Some(1));
     rejected(false, &["cpuset", "0-7", "0,1"], |spec| spec.resources.limits.cpuset = Some("0-7".into()));
@@ -284,15 +282,7 @@ fn invalid_or_unsupported_options_report_the_reason() {
     rejected(false, &["cpus", "cpu_quota"], |spec| {
         (spec.resources.limits.nano_cpus, spec.resources.limits.cpu_quota) = (Some(1 << 30), Some(5000));
     });
-    rejected(false, &["blkio weight", "BFQ"], |spec| spec.resources.limits.block_io.weight = Some(300));
-    rejected(false, &["blkio weight", "10 to 1000"], |spec| spec.resources.limits.block_io.weight = Some(5));
-    rejected(false, &["apparmor", "mine", "not active"], |spec| spec.security.apparmor = Some("mine".into()));
     rejected(false, &["writable-cgroups", "v1"], |spec| spec.security.writable_cgroups = true);
-    rejected(false, &["label", "type:x", "not active"], |spec| spec.security.labels = vec!["type:x".into()]);
-    rejected(false, &["tmpfs option", "dirsync"], |spec| {
-        let source = model::MountSource::Tmpfs { size: None, mode: None, options: vec!["dirsync".into()] };
-        spec.mounts = vec![model::Mount { target: "/t".into(), read_only: false, source }];
-    });
     rejected(false, &["seccomp profile"], |spec| spec.security.seccomp = SeccompProfile::Custom("[]".into()));
     rejected(false, &["sysctl", "vm.swappiness", "whole host"], |spec| {
         spec.sysctls = [("vm.swappiness".to_owned(), "1".to_owned())].into();
@@ -303,23 +293,45 @@ fn invalid_or_unsupported_options_report_the_reason() {
     rejected(false, &["sysctl", "kernel.sem", "host"], |spec| {
         (spec.ipc, spec.sysctls) = (IpcMode::Host, [("kernel.sem".to_owned(), "1".to_owned())].into());
     });
-    rejected(false, &["shm_size", "ipc none"], |spec| (spec.ipc, spec.shm_size) = (IpcMode::None, Some(1)));
     rejected(false, &["hostname", "x"], |spec| (spec.uts, spec.hostname) = (NamespaceMode::Host, Some("x".into())));
     rejected(false, &["device cgroup rule", "c 1 rwm"], |spec| spec.device_cgroup_rules = vec!["c 1 rwm".into()]);
     rejected(false, &["cgroup_parent", "/a/../b"], |spec| spec.cgroup_parent = Some("/a/../b".into()));
     rejected(false, &["runtime", "kata", "crun, orca"], |spec| spec.runtime = Some("kata".into()));
     rejected(false, &["oom_score_adj", "1000"], |spec| spec.oom_score_adj = Some(1001));
+}
+
+#[test]
+fn settings_that_the_host_cannot_apply_are_discarded() {
     let bare = HostInfo { controllers: ["cpu".to_owned()].into(), ..host(true) };
-    for (change, controller) in [
-        ((|limits| limits.cpuset = Some("0".into())) as fn(&mut Limits), "cpuset"),
-        (|limits| limits.pids = Some(1), "pids"),
-        (|limits| limits.memory = Some(64 << 20), "memory"),
-    ] {
+    let discarded = |host: &HostInfo, expected: &str, change: fn(&mut ContainerSpec)| {
         let mut spec = ContainerSpec::default();
-        change(&mut spec.resources.limits);
-        let text = check(&spec, &model::NetworkMode::None, &bare).unwrap_err().to_string();
-        assert!(text.contains(controller) && text.contains("no such cgroup controller"), "{text}");
-    }
+        change(&mut spec);
+        check(&spec, &model::NetworkMode::None, host).unwrap();
+        let effective = EffectiveSpec::new(&spec, host);
+        let warnings: Vec<String> = effective.discarded.iter().map(ToString::to_string).collect();
+        assert!(matches!(&warnings[..], [warning] if warning.contains(expected)), "{expected}: {warnings:?}");
+        assert_eq!(EffectiveSpec::new(&effective.spec, host).discarded, []);
+    };
+    discarded(&bare, "no cpuset cgroup", |spec| spec.resources.limits.cpuset = Some("0".into()));
+    discarded(&bare, "no pids cgroup", |spec| spec.resources.limits.pids = Some(1));
+    discarded(&bare, "no memory cgroup", |spec| spec.resources.limits.memory = Some(64 << 20));
+    let (v1, v2) = (host(false), host(true));
+    discarded(&v2, "cgroup v2", |spec| spec.resources.limits.oom_kill_disable = true);
+    discarded(&v2, "cgroup v2", |spec| spec.resources.limits.memory_swappiness = Some(1));
+    discarded(&HostInfo { swap_accounting: false, ..host(true) }, "swap accounting", |spec| {
+        (spec.resources.limits.memory, spec.resources.limits.memory_swap) = (Some(64 << 20), Some(96 << 20));
+    });
+    discarded(&v1, "BFQ", |spec| spec.resources.limits.block_io.weight = Some(300));
+    discarded(&v1, "AppArmor is not active", |spec| spec.security.apparmor = Some("mine".into()));
+    discarded(&v1, "SELinux is not active", |spec| spec.security.labels = vec!["type:x".into()]);
+    discarded(&HostInfo { selinux: true, ..host(true) }, "privileged", |spec| {
+        (spec.privileged, spec.security.labels) = (true, vec!["type:x".into()]);
+    });
+    discarded(&v1, "ipc none", |spec| (spec.ipc, spec.shm_size) = (IpcMode::None, Some(1)));
+    discarded(&v1, "dirsync", |spec| {
+        let source = model::MountSource::Tmpfs { size: None, mode: None, options: vec!["dirsync".into()] };
+        spec.mounts = vec![model::Mount { target: "/t".into(), read_only: false, source }];
+    });
 }
 
 #[test]
@@ -333,8 +345,6 @@ fn selinux_labels_apply_when_selinux_is_enabled() {
     let labelled = config(&spec, &user, &active);
     assert_eq!(labelled["process"]["selinuxLabel"], "system_u:system_r:svirt_t:s0:c5");
     assert_eq!(labelled["linux"]["mountLabel"], "system_u:object_r:container_file_t:s0:c5");
-    let privileged = ContainerSpec { privileged: true, ..spec.clone() };
-    assert!(check(&privileged, &model::NetworkMode::None, &active).is_err());
     spec.security.labels = vec!["level:s0\",x".into()];
     assert!(check(&spec, &model::NetworkMode::None, &active).is_err());
 }
@@ -354,5 +364,4 @@ fn swap_limit_defaults_to_twice_memory_and_is_validated() {
     assert_eq!(resources(64 << 20, Some(-1), true).unwrap(), Some(-1));
     assert_eq!(resources(64 << 20, None, false).unwrap(), None);
     assert!(resources(64 << 20, Some(32 * mib), true).is_err());
-    assert!(resources(64 << 20, Some(96 * mib), false).is_err());
 }

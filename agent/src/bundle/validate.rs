@@ -1,15 +1,11 @@
-//! Validates a container spec before anything is created. Errors name the option and its value. Unlike Docker, Orca
-//! never silently ignores an unsupported option.
+//! Validates a container spec before anything is created. Errors name the option and its value.
 
 use std::collections::BTreeSet;
 
 use model::{CgroupnsMode, ContainerSpec, IpcMode, NamespaceMode, NetworkMode, PidMode, SeccompProfile};
 
-use super::{HostInfo, block_io, capabilities, devices, logging, resources, seccomp, userns};
+use super::{EffectiveSpec, HostInfo, block_io, capabilities, devices, logging, resources, seccomp, userns};
 use crate::{Error, Result};
-
-/// The tmpfs options that libcontainer parses but ignores.
-const IGNORED_TMPFS_OPTIONS: [&str; 4] = ["sync", "dirsync", "mand", "lazytime"];
 
 pub(super) fn invalid_spec(key: &'static str, value: impl ToString, reason: impl Into<String>) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
@@ -20,6 +16,7 @@ pub(super) fn invalid_spec(key: &'static str, value: impl ToString, reason: impl
 /// # Errors
 /// Returns an error that names the invalid option and its value.
 pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Result<()> {
+    let spec = &EffectiveSpec::new(spec, host).spec;
     capabilities::resolve(spec, &host.capabilities)?;
     resources::rlimits(spec)?;
     resources::resources(spec, &[], host, &block_io::placeholder_numbers(spec))?;
@@ -46,14 +43,6 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
         if !mount.target.starts_with('/') && !inherits {
             return Err(invalid_spec("mount target", &mount.target, "the target must be an absolute path"));
         }
-        if let model::MountSource::Tmpfs { options, .. } = &mount.source
-            && let Some(option) = options.iter().find(|option| IGNORED_TMPFS_OPTIONS.contains(&option.as_str()))
-            && matches!(spec.runtime.as_deref(), None | Some(super::BUILT_IN_RUNTIME))
-        {
-            let reason =
-                "the built-in runtime does not support this option: use a volume with type=tmpfs, or another runtime";
-            return Err(invalid_spec("tmpfs option", option, reason));
-        }
     }
     Ok(())
 }
@@ -79,17 +68,10 @@ fn namespaces(spec: &ContainerSpec) -> Result<()> {
             }
         }
     }
-    let own_shm = matches!(spec.ipc, IpcMode::Private | IpcMode::Shareable);
-    match spec.shm_size {
-        Some(size) if !own_shm => {
-            Err(invalid_spec("shm_size", size, format!("a container with ipc {} has no private /dev/shm", spec.ipc)))
-        }
-        _ => Ok(()),
-    }
+    Ok(())
 }
 
-/// The sysctls that belong to the IPC namespace, which a container may set without affecting the host. The UTS sysctl
-/// `kernel.domainname` is set with the `domainname` option instead.
+/// The sysctls that belong to the IPC namespace, which a container may set without affecting the host.
 const IPC_SYSCTLS: [&str; 8] = [
     "kernel.msgmax",
     "kernel.msgmnb",
@@ -120,9 +102,6 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
                 "with host networking this sysctl would change the host's setting",
             ));
         }
-        if dotted == "kernel.domainname" {
-            return Err(invalid_spec("sysctl", name, "use the domainname option instead"));
-        }
         if !is_ipc && !is_net {
             return Err(invalid_spec("sysctl", name, "this sysctl is not namespaced and would affect the whole host"));
         }
@@ -132,24 +111,10 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
 
 fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     let security = &spec.security;
-    if let Some(profile) = &security.apparmor
-        && profile != super::UNCONFINED
-        && !host.apparmor
-    {
-        return Err(invalid_spec("apparmor profile", profile, "AppArmor is not active on this node"));
-    }
     for label in security.labels.iter().filter(|label| *label != "disable") {
-        if !host.selinux {
-            return Err(invalid_spec("label", label, "SELinux is not active on this node"));
-        }
         // The label is embedded in mount options, so restrict its characters.
         if let Some(odd) = label.chars().find(|c| !c.is_ascii_alphanumeric() && !":._,-".contains(*c)) {
             return Err(invalid_spec("label", label, format!("{odd:?} is not allowed in an SELinux label")));
-        }
-        if spec.privileged {
-            let reason =
-                "a privileged container is not confined by SELinux: remove either the label or privileged mode";
-            return Err(invalid_spec("label", label, reason));
         }
     }
     if security.writable_cgroups {
@@ -192,7 +157,7 @@ fn cgroup_parent(parent: &str) -> Result<()> {
 }
 
 fn runtime(name: &str, host: &HostInfo) -> Result<()> {
-    if name == super::BUILT_IN_RUNTIME || host.runtimes.contains(name) {
+    if host.runtimes.contains(name) {
         return Ok(());
     }
     let known: BTreeSet<&str> = host.runtimes.iter().map(String::as_str).chain([super::BUILT_IN_RUNTIME]).collect();

@@ -37,6 +37,8 @@ impl ContainerManagerInner {
         self.executor.check(&spec, &network).await?;
         check_shared_network(&network, &spec)?;
         let mut warnings = check_ports(&network, &mut ports)?;
+        let effective = bundle::EffectiveSpec::new(&spec, self.executor.host());
+        warnings.extend(effective.discarded.iter().map(ToString::to_string));
         warnings.extend(crate::cgroup::reservation::warning(spec.resources.reservations.memory));
         if matches!(network, NetworkMode::Networks(_)) {
             warnings.extend(self.executor.networks().creation_warnings(publish_all || !ports.is_empty()).await);
@@ -350,14 +352,8 @@ fn healthcheck(image: &image::manifest::Healthcheck) -> Healthcheck {
     const MIN_DURATION: std::time::Duration = std::time::Duration::from_millis(1);
     let duration =
         |nanos: i64| (nanos > 0).then(|| std::time::Duration::from_nanos(nanos.unsigned_abs()).max(MIN_DURATION));
-    let test = match image.test.split_first() {
-        Some((form, _)) if form == "NONE" => Some(HealthTest::Disabled),
-        Some((form, args)) if form == "CMD" => Some(HealthTest::Exec(args.to_vec())),
-        Some((form, args)) if form == "CMD-SHELL" => Some(HealthTest::Shell(args.join(" "))),
-        _ => None,
-    };
     Healthcheck {
-        test,
+        test: HealthTest::from_words(&image.test),
         interval: duration(image.interval),
         timeout: duration(image.timeout),
         retries: u32::try_from(image.retries).ok().filter(|retries| *retries > 0),
@@ -387,7 +383,7 @@ const HOST_NAME_MAX: usize = 64;
 
 /// Validates the hostname, domain name and working directory. Otherwise they would fail only at start, with an obscure
 /// kernel error.
-fn check_hostname_and_workdir(spec: &ContainerSpec) -> Result<()> {
+pub fn check_hostname_and_workdir(spec: &ContainerSpec) -> Result<()> {
     let names = [("hostname", &spec.hostname), ("domainname", &spec.domainname)];
     let mut given = names.into_iter().filter_map(|(key, name)| Some((key, name.as_ref()?)));
     if let Some((key, name)) = given.find(|(_, name)| name.len() > HOST_NAME_MAX) {
@@ -428,7 +424,7 @@ fn publish_exposed(ports: &mut Vec<PortSpec>, all: &[String]) {
 }
 
 /// Rejects hostname, extra hosts and DNS settings on a container that shares another container's network namespace.
-fn check_shared_network(network: &NetworkMode, spec: &ContainerSpec) -> Result<()> {
+pub fn check_shared_network(network: &NetworkMode, spec: &ContainerSpec) -> Result<()> {
     if !network.is_shared() {
         return Ok(());
     }
@@ -465,7 +461,10 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
         NetworkMode::Networks(_) => Ok(Vec::new()),
         _ if ports.is_empty() => Ok(Vec::new()),
         NetworkMode::Container(_) | NetworkMode::Service(_) => Err(Error::PortsWithoutNetwork("container")),
-        NetworkMode::None => Err(Error::PortsWithoutNetwork("none")),
+        NetworkMode::None => {
+            ports.clear();
+            Ok(vec!["Published ports are discarded when using network mode none".into()])
+        }
         NetworkMode::Host => {
             ports.clear();
             Ok(vec!["Published ports are discarded when using host network mode".into()])

@@ -173,8 +173,8 @@ impl Executor {
 
     /// Returns the path of the container's OCI runtime, or `None` for the built-in runtime.
     fn runtime(&self, record: &ContainerRecord) -> Result<Option<PathBuf>> {
-        match record.spec.runtime.as_deref() {
-            None | Some(bundle::BUILT_IN_RUNTIME) => Ok(None),
+        match record.spec.runtime.as_deref().filter(|name| !self.host.is_built_in_runtime(name)) {
+            None => Ok(None),
             Some(name) => match self.runtimes.get(name) {
                 Some(program) => Ok(Some(program.clone())),
                 None => {

@@ -113,7 +113,9 @@ fn tmpfs(mount: &Mount, size: Option<u64>, mode: Option<u32>, options: &[String]
     }
     all.push(format!("mode={:o}", mode.unwrap_or(0o1777)));
     all.extend(size.map(|size| format!("size={size}")));
-    all.extend(options.iter().filter(|option| !matches!(option.as_str(), "ro" | "rw")).cloned());
+    // Every new mount is private, and `ro` or `rw` follows.
+    let is_implied = |option: &str| matches!(option, "ro" | "rw" | "defaults" | "private" | "rprivate");
+    all.extend(options.iter().filter(|option| !is_implied(option)).cloned());
     all.push(if mount.read_only { "ro".into() } else { "rw".into() });
     MountPoint { target: mount.target.clone(), kind: "tmpfs", source: "tmpfs".into(), options: all }
 }

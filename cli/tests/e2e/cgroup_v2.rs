@@ -57,10 +57,11 @@ fn containers_work_on_cgroup_v2_and_survive_clock_changes() {
     assert_eq!(lines("removed"), ["nothing-more"], "{all_output}");
     assert_has("out-of-memory", "code 137");
     assert!(section("pids").trim().parse::<u32>().unwrap() > 0, "{all_output}");
-    for reason in ["invalid limit \"cpuset\"", "oom_kill_disable", "memory_swappiness", "cpu_rt", "blkio weight"] {
-        assert_has("refused", reason);
+    for reason in ["cpuset", "oom_kill_disable", "memory_swappiness", "blkio weight"] {
+        assert_has("unavailable", &format!("{reason} has no effect"));
     }
-    assert_eq!(section("refused").matches("code 125").count(), 5, "{all_output}");
+    assert_has("unavailable", "invalid cpu_rt");
+    assert_eq!(section("unavailable").matches("code 0").count(), 4, "{all_output}");
     assert_eq!(lines("io"), ["98:0 rbps=1048576 wbps=max riops=max wiops=40"], "{all_output}");
 
     assert!(lines("apparmor-default").contains(&"docker-default (enforce)"), "{all_output}");

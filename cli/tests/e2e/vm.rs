@@ -66,7 +66,7 @@ fn selinux_labels_and_hybrid_cgroups_work() {
     assert_eq!(quiet("others"), ["shared", "x", "closed-to-it", "hosts-are-open"], "{guest}");
     assert_lines("plain", &["system_u:system_r:kernel_t:s0", "system_u:system_r:kernel_t:s0"]);
     guest.assert_contains("refused", &["absent_t", "label=odd:x", "/etc", "AppArmor is not active"]);
-    assert_eq!(guest.section("refused").matches("code 125").count(), 4, "{guest}");
+    assert_eq!(guest.section("refused").matches("code 125").count(), 3, "{guest}");
 
     let memory = (64 << 20).to_string();
     let limits = [&*memory, "512", "33", "1", "kmsg-denied", "nothing-more"];

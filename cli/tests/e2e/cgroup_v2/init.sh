@@ -62,7 +62,7 @@ run -m 16m --memory-swap 16m busybox sh -c 'x=$(yes | head -c 100000000); echo'
 echo "code $?"
 section pids
 run --pids-limit 5 busybox sh -c 'for i in 1 2 3 4 5 6 7 8; do sleep 5 & done; echo forked' | grep -c "can't fork"
-section refused
+section unavailable
 for flags in "--cpuset-cpus 0" "--oom-kill-disable" "--memory-swappiness 5" "--cpu-rt-runtime 5" "--blkio-weight 300"; do
   run $flags busybox true
   echo "code $?"

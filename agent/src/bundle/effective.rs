@@ -1,0 +1,145 @@
+//! Discards the settings that have no effect on this host. Like dockerd, Orca warns about them and runs the container, so
+//! that one Compose file works on hosts with different kernels.
+
+use model::{BlockIo, ContainerSpec, IpcMode, MountSource};
+
+use super::{HostInfo, UNCONFINED};
+
+/// The tmpfs options that libcontainer parses but does not apply.
+const UNAPPLIED_TMPFS_OPTIONS: [&str; 4] = ["sync", "dirsync", "mand", "lazytime"];
+
+/// A setting that has no effect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Discarded {
+    /// The name of the setting, as in [`crate::Error::Spec`].
+    pub key: &'static str,
+    /// Identifies the entry if the setting is a list. Otherwise empty.
+    pub value: String,
+    pub reason: String,
+}
+
+impl std::fmt::Display for Discarded {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} has no effect: {}", self.key, self.reason)
+    }
+}
+
+/// A spec as the host applies it.
+#[derive(Debug)]
+pub struct EffectiveSpec {
+    pub spec: ContainerSpec,
+    pub discarded: Vec<Discarded>,
+}
+
+impl EffectiveSpec {
+    /// Removes the settings of `spec` that `host` cannot apply.
+    pub fn new(spec: &ContainerSpec, host: &HostInfo) -> Self {
+        let (mut spec, mut log) = (spec.clone(), DiscardLog::default());
+        spec.runtime.take_if(|name| host.is_built_in_runtime(name));
+        log.memory(&mut spec, host);
+        log.other_limits(&mut spec, host);
+        log.security(&mut spec, host);
+        log.namespaces(&mut spec);
+        log.tmpfs_options(&mut spec);
+        Self { spec, discarded: log.0 }
+    }
+}
+
+#[derive(Default)]
+struct DiscardLog(Vec<Discarded>);
+
+impl DiscardLog {
+    fn add(&mut self, key: &'static str, value: impl Into<String>, reason: impl Into<String>) {
+        self.0.push(Discarded { key, value: value.into(), reason: reason.into() });
+    }
+
+    /// Resets `setting` to its default, and records that if it was set.
+    fn discard<T: Default + PartialEq>(&mut self, key: &'static str, setting: &mut T, reason: &str) {
+        if std::mem::take(setting) != T::default() {
+            self.add(key, "", reason);
+        }
+    }
+
+    fn memory(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
+        let limits = &mut spec.resources.limits;
+        let missing = missing_controller("memory", host);
+        if let Some(reason) = &missing {
+            self.discard("memory", &mut limits.memory, reason);
+            self.discard("memory reservation", &mut spec.resources.reservations.memory, reason);
+            self.discard("memory_swap", &mut limits.memory_swap, reason);
+        }
+        if !host.swap_accounting {
+            let reason = "swap accounting is disabled in this kernel; boot it with swapaccount=1";
+            self.discard("memory_swap", &mut limits.memory_swap, reason);
+        }
+        if let Some(reason) = missing.as_deref().or(host.unified_cgroups.then_some("cgroup v2 does not support it")) {
+            self.discard("memory_swappiness", &mut limits.memory_swappiness, reason);
+            self.discard("oom_kill_disable", &mut limits.oom_kill_disable, reason);
+        }
+    }
+
+    fn other_limits(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
+        let limits = &mut spec.resources.limits;
+        if let Some(reason) = missing_controller("pids", host) {
+            self.discard("pids limit", &mut limits.pids, &reason);
+        }
+        // As in dockerd, `cpus` is an error instead.
+        if let Some(reason) = missing_controller("cpu", host) {
+            self.discard("cpu_shares", &mut limits.cpu_shares, &reason);
+            self.discard("cpu_period", &mut limits.cpu_period, &reason);
+            self.discard("cpu_quota", &mut limits.cpu_quota, &reason);
+        }
+        if let Some(reason) = missing_controller("cpuset", host) {
+            self.discard("cpuset", &mut limits.cpuset, &reason);
+            self.discard("cpuset_mems", &mut limits.cpuset_mems, &reason);
+        }
+        if let Some(reason) = missing_controller(if host.unified_cgroups { "io" } else { "blkio" }, host) {
+            self.discard::<BlockIo>("block I/O limit", &mut limits.block_io, &reason);
+        }
+        if host.io_weight.is_none() {
+            let reason = "this kernel has no I/O scheduler that supports weights (BFQ)";
+            self.discard("blkio weight", &mut limits.block_io.weight, reason);
+            self.discard("per-device blkio weight", &mut limits.block_io.weight_devices, reason);
+        }
+    }
+
+    fn security(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
+        if let Some(profile) = spec.security.apparmor.take_if(|profile| !host.apparmor && *profile != UNCONFINED) {
+            self.add("apparmor profile", profile, "AppArmor is not active on this node");
+        }
+        let reason = match (host.selinux, spec.privileged) {
+            (false, _) => "SELinux is not active on this node",
+            (true, true) => "SELinux does not confine a privileged container",
+            (true, false) => return,
+        };
+        for label in spec.security.labels.extract_if(.., |label| label != "disable") {
+            self.add("label", label, reason);
+        }
+    }
+
+    fn namespaces(&mut self, spec: &mut ContainerSpec) {
+        if !matches!(spec.ipc, IpcMode::Private | IpcMode::Shareable) {
+            let reason = format!("a container with ipc {} has no private /dev/shm", spec.ipc);
+            self.discard("shm_size", &mut spec.shm_size, &reason);
+        }
+        if let Some(name) = spec.sysctls.remove("kernel.domainname") {
+            // The runtime sets this sysctl only through the `domainname` field.
+            spec.domainname = Some(name);
+        }
+    }
+
+    fn tmpfs_options(&mut self, spec: &mut ContainerSpec) {
+        let is_built_in = spec.runtime.is_none();
+        for mount in spec.mounts.iter_mut().filter(|_| is_built_in) {
+            let MountSource::Tmpfs { options, .. } = &mut mount.source else { continue };
+            for option in options.extract_if(.., |option| UNAPPLIED_TMPFS_OPTIONS.contains(&option.as_str())) {
+                self.add("tmpfs option", &mount.target, format!("the built-in runtime does not apply {option}"));
+            }
+        }
+    }
+}
+
+/// Returns the reason why the limits of a cgroup controller have no effect, if the kernel lacks it.
+fn missing_controller(name: &str, host: &HostInfo) -> Option<String> {
+    (!host.controllers.contains(name)).then(|| format!("this kernel has no {name} cgroup controller"))
+}
