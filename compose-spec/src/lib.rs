@@ -17,8 +17,9 @@
 //! | [`project`], [`uninterpolated`], [`config`] | hold the loaded project and its uninterpolated form, and print them |
 //! | [`publish`] | lists and rewrites the file references of a Compose file for publishing |
 //! | [`privileges`](mod@privileges) | lists the host access that a project requests, to confirm remote files |
+//! | `locate` | finds the position of a setting, for problems that the daemon reports |
 //! | [`watch`] | parses `develop.watch` |
-//! | [`translate`] | converts the project to a [`model::Stack`] and rejects unsupported attributes by name |
+//! | [`translate`] | converts the project to a [`model::Stack`] and reports each setting that has no effect |
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -32,6 +33,7 @@ mod files;
 mod interpolate;
 mod key_path;
 mod load;
+mod locate;
 mod merge;
 pub mod node;
 mod normalize;
@@ -65,7 +67,7 @@ pub use schema::attributes;
 pub use service::Service;
 pub use translate::{
     AiModel, BuildConfig, NON_CONTAINER_ATTRIBUTES, Provider, ReportRow, ServiceVariables, Support, TranslateOptions,
-    UnusedResources, all_dependents, build, dependents, model_variables, models, providers, report, stack_only_warning,
+    Translation, UnusedResources, all_dependents, build, dependents, model_variables, models, providers, report,
     translate, unused_resources,
 };
 pub use uninterpolated::UninterpolatedModel;

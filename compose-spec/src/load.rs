@@ -191,7 +191,8 @@ fn active_profiles(options: &LoadOptions, env: &Env) -> Vec<String> {
         return options.profiles.clone();
     }
     let named = env.setting("COMPOSE_PROFILES").map(String::as_str).unwrap_or_default();
-    named.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    // Without profiles this yields the empty name, so that `profiles: ["${PROFILE:-}"]` enables a service by default.
+    named.split(',').map(|name| name.trim().to_owned()).collect()
 }
 
 /// Determines the project name from `-p`, `COMPOSE_PROJECT_NAME`, the last `name:` or the directory name, in that

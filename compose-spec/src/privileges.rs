@@ -213,6 +213,7 @@ impl PrivilegeCollector<'_> {
             .iter()
             .filter_map(|range| text(range, "subnet"))
             .for_each(|subnet| self.add(format!("subnet: {subnet}")));
-        text(resource, "file").into_iter().for_each(|file| self.read("file", file));
+        // Under `up` this is a bind mount, which also gives access to a directory or a socket.
+        text(resource, "file").into_iter().for_each(|file| self.read("read-only bind mount", file));
     }
 }

@@ -1,21 +1,21 @@
 //! Checks that `docs/reference/compose.md` describes how the code handles every key of the Compose Specification.
 //!
 //! Each line of `attributes.tsv` has a key, a sample value that includes its nested keys, and an optional note for the
-//! page. A key is *supported* if removing it from the sample changes the stack, and *rejected* if translation reports
-//! it as unsupported. Any other key would be silently ignored, which fails the test unless [`NO_EFFECT`] explains why
+//! page. A key is *supported* if removing it from the sample changes the stack, *has no effect* if translation
+//! warns about it, and is *rejected* if translation reports it as unsupported. Any other key would be silently ignored, which fails the test unless [`NO_EFFECT`] explains why
 //! the key has no effect. `ORCA_BLESS=1 cargo test -p compose-spec` regenerates the tables in the page.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use compose_spec::{
-    Error, FileError, Files, LoadOptions, NON_CONTAINER_ATTRIBUTES, Support, TranslateOptions, attributes, load,
-    model_variables, models, report, translate,
+    Error, FileError, Files, LoadOptions, NON_CONTAINER_ATTRIBUTES, ReportRow, Support, TranslateOptions, Translation,
+    attributes, load, model_variables, models, report, translate,
 };
 use serde_json::{Value, json};
 
 /// Keys whose sample value has no effect by design, each with the reason.
-const NO_EFFECT: [(&str, &str); 7] = [
+const NO_EFFECT: [(&str, &str); 6] = [
     ("models.*.name", "the name is only descriptive"),
     ("services.*.gpus.capabilities", "gpu is always implied"),
     (
@@ -23,7 +23,6 @@ const NO_EFFECT: [(&str, &str); 7] = [
         "true is the default under `up`; as in Swarm, a stack's network is attachable only if this is set",
     ),
     ("services.*.ports.app_protocol", "it is a hint for other tools"),
-    ("services.*.volumes.consistency", "it is a hint for Docker for Mac"),
     ("networks.*.ipam.driver", "default is the only IPAM driver"),
     ("volumes.*.driver", "local is the only volume driver"),
 ];
@@ -72,9 +71,9 @@ fn project(section: &str, key: Option<&str>, sample: Option<&Value>) -> Value {
     top
 }
 
-/// Loads and translates a project. Returns a dump of the stack, or the rejected paths with their reasons. Returns
+/// Loads and translates a project. Returns a dump of the stack, or the paths that are rejected or have no effect. Returns
 /// `Err(None)` if the project is invalid.
-fn translate_project(project: &Value) -> Result<String, Option<Vec<(String, String)>>> {
+fn translate_project(project: &Value, is_stack: bool) -> Result<String, Option<Vec<(String, KeyStatus)>>> {
     let file = |name: &str, text: &str| (Path::new("/p").join(name), text.as_bytes().to_vec());
     let files = MemoryFiles(HashMap::from([
         file("compose.yaml", &project.to_string()),
@@ -88,9 +87,16 @@ fn translate_project(project: &Value) -> Result<String, Option<Vec<(String, Stri
     let reported = |errors: compose_spec::Errors| println!("{errors}");
     let loaded = load(&options, &files).map_err(reported).ok().ok_or(None)?.project;
     let variables = model_variables(&loaded, "http://models");
-    let options = TranslateOptions { variables, has_model_runner: true, ..TranslateOptions::default() };
+    let options = TranslateOptions { variables, has_model_runner: true, is_stack, ..TranslateOptions::default() };
     match translate(&loaded, &options, &files) {
-        Ok(stack) => {
+        Ok(Translation { warnings, .. }) if !warnings.is_empty() => {
+            let inert = |row: ReportRow| match row.support {
+                Support::NoEffect(reason) => Some((row.path, KeyStatus::NoEffect(reason))),
+                _ => None,
+            };
+            Err(Some(report(&loaded, &options, &files).into_iter().filter_map(inert).collect()))
+        }
+        Ok(Translation { stack, .. }) => {
             let models = models(&loaded);
             let secrets: Vec<_> = stack.secrets.iter().map(|secret| secret.data.reveal().to_vec()).collect();
             let service = loaded.service("a");
@@ -127,9 +133,11 @@ fn translate_project(project: &Value) -> Result<String, Option<Vec<(String, Stri
 }
 
 /// Returns the path and hint of an unsupported attribute, or `None` for any other error.
-fn unsupported_path(error: &Error) -> Option<(String, String)> {
+fn unsupported_path(error: &Error) -> Option<(String, KeyStatus)> {
     match error {
-        Error::Unsupported { path, hint, .. } => Some((path.clone(), hint.unwrap_or_default().to_owned())),
+        Error::Unsupported { path, hint, .. } => {
+            Some((path.clone(), KeyStatus::Rejected(hint.unwrap_or_default().to_owned())))
+        }
         _ => None,
     }
 }
@@ -189,7 +197,7 @@ fn has(value: &Value, path: &[&str]) -> bool {
 #[derive(Debug, Clone, PartialEq)]
 enum KeyStatus {
     Supported,
-    NoEffect(&'static str),
+    NoEffect(String),
     Rejected(String),
 }
 
@@ -203,11 +211,13 @@ fn classify_keys(
 ) {
     let (section, rest) = target.split_once('.').unwrap();
     let key = rest.strip_prefix("*.");
+    // Under `up`, many of these keys have no effect. The notes in `attributes.tsv` list them.
+    let is_stack = matches!(key.unwrap_or(section), "deploy" | "secrets" | "configs");
     let steps = target.split('.').count();
     let mut remaining = Some(sample.clone());
     let mut stack = None;
     for _ in 0..20 {
-        match translate_project(&project(section, key, remaining.as_ref())) {
+        match translate_project(&project(section, key, remaining.as_ref()), is_stack) {
             Ok(found) => {
                 stack = Some(found);
                 break;
@@ -215,11 +225,11 @@ fn classify_keys(
             Err(None) => panic!("{target}: invalid sample {}", remaining.unwrap_or_default()),
             Err(Some(rejected)) => {
                 let mut whole = false;
-                for (path, reason) in rejected {
+                for (path, status) in rejected {
                     let path = schema_path(&path, known);
                     let below = |key: &String| *key == path || key.starts_with(&format!("{path}."));
                     for key in known.iter().filter(|key| below(key)) {
-                        statuses.insert(key.clone(), KeyStatus::Rejected(reason.clone()));
+                        statuses.insert(key.clone(), status.clone());
                     }
                     whole |= path == target;
                     if let Some(remaining) = remaining.as_mut().filter(|_| path.starts_with(&format!("{target}."))) {
@@ -242,11 +252,12 @@ fn classify_keys(
         let mut without = remaining.clone();
         remove(&mut without, &below);
         let without = if below.is_empty() { None } else { Some(&without) };
-        let differs = match translate_project(&project(section, key, without)) {
+        let differs = match translate_project(&project(section, key, without), is_stack) {
             Ok(other) => other != stack,
             Err(_) => true,
         };
-        let inert = NO_EFFECT.iter().find(|(name, _)| name == path).map(|(_, why)| KeyStatus::NoEffect(why));
+        let inert =
+            NO_EFFECT.iter().find(|(name, _)| name == path).map(|(_, why)| KeyStatus::NoEffect((*why).to_owned()));
         match (differs, inert) {
             (true, _) => statuses.insert(path.clone(), KeyStatus::Supported),
             (false, Some(inert)) => statuses.insert(path.clone(), inert),
@@ -318,7 +329,7 @@ const BEGIN: &str = "<!-- keys: written by ORCA_BLESS=1 cargo test -p compose-sp
 const END: &str = "<!-- end of keys -->\n";
 
 #[test]
-fn every_key_is_supported_or_rejected_as_documented() {
+fn every_key_is_handled_as_documented() {
     let known = schema_keys();
     let (mut statuses, mut notes, mut ignored) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for line in include_str!("attributes.tsv").lines() {

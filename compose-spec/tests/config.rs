@@ -140,7 +140,7 @@ fn included_project_has_separate_environment() {
         |service: &str| project.service(service).unwrap().node.get_path(&["environment", "OWN"]).unwrap().clone();
     assert!(value("a").is_null());
     assert_eq!(value("b").as_str(), Some("inner"));
-    let stack = compose_spec::translate(&project, &TranslateOptions::default(), &files).unwrap();
+    let stack = compose_spec::translate(&project, &TranslateOptions::default(), &files).unwrap().stack;
     assert_eq!(stack.secrets[0].data.reveal(), b"inner");
     assert!(!project.config_yaml().contains("content"), "secret values must not be printed");
 }
@@ -155,7 +155,8 @@ fn report_lists_supported_and_rejected_attributes() {
     let outcome = |path: &str| rows.iter().find(|row| row.path == path).map(|row| &row.support);
     assert_eq!(outcome("services.a.tty"), Some(&Support::Supported));
     assert!(matches!(outcome("services.a.scale"), Some(Support::Indirect(_))));
-    for refused in ["services.a.credential_spec", "services.a.networks.n.link_local_ips", "networks.n.driver"] {
+    assert!(matches!(outcome("services.a.credential_spec"), Some(Support::NoEffect(_))));
+    for refused in ["services.a.networks.n.link_local_ips", "networks.n.driver"] {
         assert!(matches!(outcome(refused), Some(Support::Rejected(_))), "{refused}: {rows:?}");
     }
 }

@@ -185,7 +185,7 @@ secrets: {key: {file: ../home/ann/.netrc}}
         "volume root: driver_opts.o: (not shown)",
         "volume db: uses bank_data, which may exist outside the project",
         "network lan: uses lan, which may exist outside the project",
-        "secret key: file < /home/ann/.netrc",
+        "secret key: read-only bind mount < /home/ann/.netrc",
     ];
     assert_eq!(BTreeSet::from_iter(privileges(text)), expected.map(str::to_owned).into());
 }

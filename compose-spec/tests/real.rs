@@ -1,10 +1,10 @@
 //! Tests realistic Compose files. Each must load, match the canonical form stored next to it, and translate without
-//! errors except for `build`. `ORCA_BLESS=1 cargo test -p compose-spec real::` regenerates the canonical forms.
+//! errors. `ORCA_BLESS=1 cargo test -p compose-spec real::` regenerates the canonical forms.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
-use compose_spec::{Error, FileError, Files, LoadOptions, Project, TranslateOptions, load, translate};
+use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions, load, translate};
 
 struct MemoryFiles(HashMap<PathBuf, Vec<u8>>);
 
@@ -61,11 +61,8 @@ fn realistic_files_load_and_match_golden_output() {
         } else if std::fs::read_to_string(&golden).unwrap_or_default() != canonical {
             wrong.push(name.clone());
         }
-        let errors = translate(&project, &TranslateOptions::default(), &directory("")).err();
-        for error in errors.into_iter().flat_map(|errors| errors.0) {
-            let is_build = matches!(&error, Error::Unsupported { path, .. } if path.ends_with(".build"));
-            assert!(is_build, "{name}: {error}");
-        }
+        translate(&project, &TranslateOptions::default(), &directory(""))
+            .unwrap_or_else(|errors| panic!("{name}: {errors}"));
     }
     assert!(seen >= 15, "{seen} files");
     assert!(wrong.is_empty(), "the canonical forms of {wrong:?} have changed");

@@ -169,7 +169,10 @@ fn a_thousand_services_load_in_linear_time() {
         let run = || {
             let start = Instant::now();
             let project = read(&files).unwrap().project;
-            assert_eq!(translate(&project, &TranslateOptions::default(), &files).unwrap().services.len(), count + 1);
+            assert_eq!(
+                translate(&project, &TranslateOptions::default(), &files).unwrap().stack.services.len(),
+                count + 1
+            );
             start.elapsed()
         };
         (0..3).map(|_| run()).min().unwrap()

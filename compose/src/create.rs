@@ -102,7 +102,7 @@ pub async fn create<H: Hooks>(
         .remove(lifecycle, &view)
         .await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
-    local_node::preflight(session, &options.checkable(&stack)).await?;
+    local_node::preflight(session, app.project, &options.checkable(&stack)).await?;
     let is_recreated = volumes.apply(lifecycle, hooks, &stack, options.assume_yes).await?;
     let kept_replicas = options.kept_replicas(app.kept_replicas);
     let scaled =
@@ -163,7 +163,7 @@ pub async fn prepare<H: Hooks>(
     checkable
         .services
         .retain(|service| ![&pulled, &built].iter().any(|images| images.contains(&service.container.image)));
-    local_node::preflight(session, &checkable).await?;
+    local_node::preflight(session, app.project, &checkable).await?;
     let before = built.into_iter().map(|image| DryRunStep::new("Image", image, "Built"));
     let before = before.chain(pulled.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
     let before = before.chain(recreated.into_iter().filter(|_| options.assume_yes));

@@ -20,6 +20,7 @@ pub mod down;
 pub mod dry_run;
 mod error;
 mod failure_logs;
+mod findings;
 mod graph;
 mod hooks;
 pub mod lifecycle;

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use api::node::{GetNodeRequest, PreflightRequest};
+use compose_spec::Project;
 use model::{NetworkMode, NodeId, Stack};
 
 use crate::error::{Error, Result};
+use crate::findings;
 use crate::session::Session;
 
 /// Pins every service to the node where `up` runs, so that bind mounts and relative paths refer to that node's files.
@@ -42,10 +44,11 @@ pub async fn resolve_networks(session: &Session, stack: &mut Stack) -> Result<()
 }
 
 /// Runs the node's preflight checks, so that a deployment that would fail is not started.
-pub async fn preflight(session: &Session, stack: &Stack) -> Result<()> {
+pub async fn preflight(session: &Session, project: &Project, stack: &Stack) -> Result<()> {
     let services = stack.services.iter().cloned().map(Into::into).collect();
     let reply = session.node().preflight(PreflightRequest { services }).await?.into_inner();
     reply.warnings.iter().for_each(|warning| session.reporter().warn(warning));
-    let problems = reply.problems;
+    let mut problems = findings::report(session.reporter(), project, reply.findings);
+    problems.extend(reply.problems);
     if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
 }

@@ -4,6 +4,7 @@ services:
   web:
     image: orca/demo
     command: [whoami, --counter, "http://counter:8000/"]
+    # `orca stack deploy` expands these templates. `orca up` leaves them unchanged.
     environment:
       TASK: "{{.Task.Name}}"
       NODE: "{{.Node.Hostname}}"

@@ -146,6 +146,17 @@ pub enum SlotKey {
 }
 
 impl Task {
+    /// Returns whether the task belongs to a project that `up` started. Only such a task reuses its slot's volumes.
+    pub fn is_compose_container(&self) -> bool {
+        self.volumes_since.is_some()
+    }
+
+    /// Returns the resources that the scheduler reserves for the task. As in Docker, a container of a Compose project
+    /// reserves nothing: its memory reservation is only a soft limit.
+    pub fn reservations(&self) -> Option<&crate::Reservations> {
+        (!self.is_compose_container()).then_some(&self.spec.container.resources.reservations)
+    }
+
     /// Returns the slot or node that the task fills in its service.
     pub fn slot_key(&self) -> SlotKey {
         self.pinned_node.map_or(SlotKey::Slot(self.slot), SlotKey::Node)

@@ -48,7 +48,6 @@ use crate::{Error, Result, clock, signal};
 pub use create::check_labels;
 pub use files::{FileScope, FileTask};
 pub use update::LimitChange;
-pub use volumes_from::warnings as mount_warnings;
 pub use wait::{WaitCondition, WaitResult};
 
 use state::State;
@@ -150,6 +149,23 @@ impl ContainerManager {
             work: Mutex::default(),
         });
         Self { shared }
+    }
+
+    /// Returns what the node's kernel and configuration support.
+    pub fn host(&self) -> &crate::bundle::HostInfo {
+        self.shared.executor.host()
+    }
+
+    /// Validates a spec as creating a container does, without needing its image.
+    ///
+    /// # Errors
+    /// Returns an error that names the first invalid setting.
+    pub async fn check_spec(&self, spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
+        let executor = &self.shared.executor;
+        let spec = ContainerSpec { log: spec.log.clone().with_defaults(executor.default_log()), ..spec.clone() };
+        executor.check(&spec, network).await?;
+        create::check_shared_network(network, &spec)?;
+        create::check_hostname_and_workdir(&spec)
     }
 
     /// Stops accepting new containers, from both managers and users. Called when the node is reset.

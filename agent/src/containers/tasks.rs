@@ -146,13 +146,15 @@ impl ContainerManagerInner {
     }
 
     /// Returns a copy of the task with its templates expanded for this node and its fencing token added to the
-    /// environment.
+    /// environment. Docker Compose has no templates, so the values of a project that `up` started stay as they are.
     fn expand_task(&self, task: &Task, desired: &Assignments) -> Task {
         let service = desired.endpoints.get(&task.service);
         let names = TemplateContext::new(task, service, &self.executor.host().hostname);
-        let mut task = task.clone();
+        let (mut task, has_templates) = (task.clone(), !task.is_compose_container());
         let container = &mut Arc::make_mut(&mut task.spec).container;
-        names.expand_spec(container);
+        if has_templates {
+            names.expand_spec(container);
+        }
         container.env.extend(task.fencing_token.map(|fence| (FENCING_TOKEN.to_owned(), fence.to_string())));
         task
     }

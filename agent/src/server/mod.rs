@@ -14,6 +14,7 @@ mod disk_usage;
 mod events;
 mod exec;
 mod files;
+mod findings;
 mod images;
 mod logs;
 mod networks;

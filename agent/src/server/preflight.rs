@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use api::node as wire;
 use image::Store;
-use model::{ContainerSpec, MountSource, NetworkMode, PortSpec, Protocol, ServiceSpec};
+use model::{MountSource, NetworkMode, PortSpec, Protocol, ServiceSpec};
 use tonic::Status;
 
-use super::{NodeService, blocking};
-use crate::cgroup::reservation;
-use crate::containers::mount_warnings;
+use super::{NodeService, blocking, findings};
 use crate::network::plan::ports_conflict;
 
 /// The ports that one service or container publishes on this node.
@@ -39,12 +37,13 @@ pub async fn preflight(
         ))
     });
     let unpublishable: Vec<String> = unpublishable.collect();
+    let findings = findings::of_services(service, &specs).await?;
     let store = service.node().images.clone();
     let check = move || Ok((problems(&specs, &store, &published), missing_files(&specs)));
     let (mut problems, missing_files) = blocking("running preflight checks", check).await?;
     problems.extend(unpublishable);
     warnings.extend(missing_files);
-    Ok(wire::PreflightResponse { problems, warnings })
+    Ok(wire::PreflightResponse { problems, warnings, findings })
 }
 
 fn published(service: &NodeService) -> Vec<PublishedPorts> {
@@ -66,13 +65,6 @@ fn warnings(specs: &[ServiceSpec], network: Vec<String>) -> Vec<String> {
     if specs.iter().any(|spec| matches!(spec.network, NetworkMode::Networks(_))) {
         found.extend(network);
     }
-    let has_selinux = crate::mounts::has_selinux();
-    for warning in specs.iter().flat_map(|spec| mount_warnings(&spec.container.mounts, has_selinux)) {
-        if !found.contains(&warning) {
-            found.push(warning);
-        }
-    }
-    found.extend(specs.iter().find_map(|spec| reservation::warning(spec.container.resources.reservations.memory)));
     found
 }
 
@@ -89,7 +81,6 @@ fn problems(specs: &[ServiceSpec], store: &Store, published: &[PublishedPorts]) 
         });
         let images = std::iter::once(&spec.container.image).chain(mounted);
         let missing = images.filter_map(|image| image_problem(image, store));
-        let missing = missing.chain(bind_problems(&spec.container)).chain(device_problems(&spec.container));
         let ports = spec.ports.iter().filter_map(|port| port_problem(port, &own, &others));
         let new = missing.chain(ports).filter(|problem| seen.insert(problem.clone()));
         found.extend(new.map(|problem| format!("service {}: {problem}", spec.key())));
@@ -103,17 +94,6 @@ fn image_problem(image: &str, store: &Store) -> Option<String> {
         Err(image::Error::NoSuchImage(name)) => Some(format!("No such image: {name}; pull, import or load it")),
         Err(error) => Some(error.to_string()),
     }
-}
-
-fn bind_problems(spec: &ContainerSpec) -> impl Iterator<Item = String> {
-    spec.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Bind { path, create: false, .. } => path_problem("bind source", path),
-        MountSource::Bind { create: true, .. }
-        | MountSource::Volume { .. }
-        | MountSource::Tmpfs { .. }
-        | MountSource::Image { .. }
-        | MountSource::VolumesOf { .. } => None,
-    })
 }
 
 /// Warns about bind mount sources that look like files but do not exist. As in Docker, a directory is created in their
@@ -134,18 +114,6 @@ fn missing_files(specs: &[ServiceSpec]) -> Vec<String> {
         )
     });
     messages.collect()
-}
-
-fn device_problems(spec: &ContainerSpec) -> impl Iterator<Item = String> {
-    spec.devices.iter().filter_map(|device| path_problem("device", &device.source))
-}
-
-fn path_problem(what: &str, path: &str) -> Option<String> {
-    match Path::new(path).try_exists() {
-        Ok(true) => None,
-        Ok(false) => Some(format!("{what} path does not exist: {path}")),
-        Err(error) => Some(format!("cannot access {what} path {path}: {error}")),
-    }
 }
 
 /// Returns why `port` cannot be published, if there is a conflict. A port that one of the checked services already
@@ -199,32 +167,12 @@ fn try_bind(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use model::{Device, Mount, Propagation, PublishMode};
+    use model::{ContainerSpec, Mount, Propagation, PublishMode};
 
     use super::*;
 
     fn spec(name: &str, ports: Vec<PortSpec>) -> ServiceSpec {
-        let bind = |path: &str, create| Mount {
-            target: "/x".into(),
-            read_only: false,
-            source: MountSource::Bind {
-                path: path.into(),
-                create,
-                propagation: Propagation::default(),
-                recursive: Default::default(),
-                relabel: None,
-            },
-        };
-        let container = ContainerSpec {
-            image: "missing:1".into(),
-            mounts: vec![bind("/nonexistent/a", false), bind("/nonexistent/b", true), bind("/", false)],
-            devices: vec![Device {
-                source: "/dev/nonexistent".into(),
-                target: "/dev/x".into(),
-                permissions: "rwm".into(),
-            }],
-            ..ContainerSpec::default()
-        };
+        let container = ContainerSpec { image: "missing:1".into(), ..ContainerSpec::default() };
         ServiceSpec { name: name.into(), container, ports, ..ServiceSpec::default() }
     }
 
@@ -247,14 +195,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
         let found = problems(&[spec("web", Vec::new()), spec("other", Vec::new())], &store, &[]);
-        assert_eq!(
-            found,
-            [
-                "service web: No such image: missing:1; pull, import or load it",
-                "service web: bind source path does not exist: /nonexistent/a",
-                "service web: device path does not exist: /dev/nonexistent",
-            ]
-        );
+        assert_eq!(found, ["service web: No such image: missing:1; pull, import or load it"]);
     }
 
     #[test]

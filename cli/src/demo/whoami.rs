@@ -7,13 +7,11 @@ use super::http::{self, Request, Response};
 
 /// Returns the fields shown on the page, in order.
 fn page_fields(request: &Request, counter: Option<&str>) -> Vec<(&'static str, String)> {
-    let variable = |name: &str| std::env::var(name).unwrap_or_else(|_| "unknown".into());
-    let mut fields = vec![
-        ("task", variable("TASK")),
-        ("node", variable("NODE")),
-        ("container", variable("HOSTNAME")),
-        ("peer", request.peer.ip().to_string()),
-    ];
+    // Only a stack expands the templates in `TASK` and `NODE`.
+    let variable = |(field, name)| Some((field, std::env::var(name).ok().filter(|value| !value.contains("{{"))?));
+    let variables = [("task", "TASK"), ("node", "NODE"), ("container", "HOSTNAME")];
+    let mut fields: Vec<(&str, String)> = variables.into_iter().filter_map(variable).collect();
+    fields.push(("peer", request.peer.ip().to_string()));
     if let Some(url) = counter {
         let visits = match http::get(url) {
             Ok((200, body)) => body.trim().to_owned(),

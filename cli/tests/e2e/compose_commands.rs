@@ -173,7 +173,7 @@ fn created_containers_do_not_run_until_started() {
 #[test]
 fn one_off_container_gets_service_secrets_and_configs() {
     let node = Node::start().with_busybox();
-    node.file("token", "s3cret");
+    node.file(".env", "TOKEN=s3cret");
     let file = "
 name: job
 services:
@@ -183,7 +183,7 @@ services:
     secrets: [{source: token, target: key, uid: '7', mode: 0400}]
     configs: [{source: conf, target: /etc/conf}]
   old: {image: busybox, command: sleep 1000, stop_grace_period: 0s}
-secrets: {token: {file: ./token}}
+secrets: {token: {environment: TOKEN}}
 configs: {conf: {content: 'hello '}}
 ";
     let path = node.file("compose.yml", file);

@@ -153,10 +153,10 @@ networks:
   inside: { internal: true }
   link: { driver_opts: { com.docker.network.bridge.name: br-app } }
   six: { enable_ipv6: true, ipam: { config: [{ subnet: "fd00:77::/64" }] } }
-secrets: { word: { file: ./word } }
+secrets: { word: { environment: WORD } }
 "#;
     let file = node.file("compose.yml", &text.replace("IMAGE", image));
-    node.file("word", "secret");
+    node.file(".env", "WORD=secret");
     node.ok(&["run", "--rm", "-v", "app_data:/data", "busybox", "mkdir", "/data/part"]);
     node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
     node.ok(&["run", "-d", "-p", "8092:80/udp", "-v", "/anonymous", "busybox", "sleep", "1000"]);

@@ -212,15 +212,12 @@ fn userns_remap_rejects_incompatible_flags_and_allows_userns_host() {
     assert_eq!(owner(&dir.join("root")), (7, 0));
 
     // In Compose, secrets and configs get their configured owners, and a service can set `userns_mode: host`.
-    let secret = node.file("secret.txt", "hush");
-    let compose = format!(
-        "name: p\nservices:\n  a:\n    image: busybox\n    command: sleep 1000\n    healthcheck: {{test: ['CMD', 'test', '-r', \
-         '/run/secrets/s'], interval: 1s}}\n    secrets: [{{source: s, uid: '1000', gid: '2000', mode: 0400}}]\n    \
-         configs: [{{source: c, target: /c}}]\n  b:\n    image: busybox\n    command: sleep 1000\n    userns_mode: host\n\
-         secrets: {{s: {{file: {0}}}}}\nconfigs: {{c: {{file: {0}}}}}\n",
-        secret.display()
-    );
-    let file = node.file("compose.yml", &compose);
+    node.file(".env", "WORD=hush");
+    let compose = "name: p\nservices:\n  a:\n    image: busybox\n    command: sleep 1000\n    healthcheck: {test: ['CMD', 'test', '-r', \
+         '/run/secrets/s'], interval: 1s}\n    secrets: [{source: s, uid: '1000', gid: '2000', mode: 0400}]\n    \
+         configs: [{source: c, target: /c}]\n  b:\n    image: busybox\n    command: sleep 1000\n    userns_mode: host\n\
+         secrets: {s: {environment: WORD}}\nconfigs: {c: {content: hush}}\n";
+    let file = node.file("compose.yml", compose);
     node.ok(&["compose", "-f", file.to_str().unwrap(), "up", "-d", "--wait"]);
     let exec = |service: &str, args: &[&str]| {
         node.ok(&[&["compose", "-f", file.to_str().unwrap(), "exec", "-T", service], args].concat())

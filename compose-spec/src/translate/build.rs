@@ -7,7 +7,8 @@ use model::{ContainerSpec, SecretData};
 use super::container::{extra_hosts, ulimits};
 use super::fields::Fields;
 use super::file_objects;
-use crate::error::{Error, Errors};
+use super::isolation::WINDOWS_ONLY;
+use crate::error::{Error, Errors, Warning};
 use crate::files::Files;
 use crate::node::Node;
 use crate::project::Project;
@@ -64,6 +65,8 @@ pub struct BuildConfig {
     pub host_network: bool,
     /// Allow `RUN --device`.
     pub devices: bool,
+    /// One warning for each setting that has no effect.
+    pub warnings: Vec<Warning>,
 }
 
 /// Returns the build settings of a service, or `None` if it has no `build` section.
@@ -73,28 +76,26 @@ pub struct BuildConfig {
 pub fn build(project: &Project, service: Service, files: &dyn Files) -> Result<Option<BuildConfig>, Errors> {
     let mut errors = Vec::new();
     let fields = Fields::new(service.node, format!("services.{}", service.name));
-    let found = spec(project, service, &fields, files, &mut errors);
-    Errors(errors).into_result().map_err(|errors| errors.with_file_names(&project.sources))?;
-    Ok(found)
+    let Some(config) = spec(project, service, &fields, &mut errors) else { return Ok(None) };
+    let secrets = fields.nested("build").map(|build| secrets(project, &build, files, &mut errors)).unwrap_or_default();
+    Ok(Some(BuildConfig { secrets, warnings: Errors(errors).into_warnings(&project.sources)?, ..config }))
 }
 
-/// Like [`build`], but for callers that translate the whole service and track which keys were read.
+/// Like [`build`], but does not read the secrets, which need not exist unless the image is built.
 pub(super) fn spec(
     project: &Project,
     service: Service,
     service_fields: &Fields,
-    files: &dyn Files,
     errors: &mut Vec<Error>,
 ) -> Option<BuildConfig> {
     let fields = service_fields.nested("build")?;
-    reject_unsupported(&fields, errors);
+    warn_unused(&fields, errors);
     let entitlements = fields.texts("entitlements");
-    if entitlements.iter().any(|item| !["device", "network.host", "security.insecure"].contains(&item.as_str())) {
-        fields.unsupported(
-            "entitlements",
-            Some("only device, network.host and security.insecure are supported"),
-            errors,
-        );
+    for item in
+        entitlements.iter().filter(|item| !["device", "network.host", "security.insecure"].contains(&item.as_str()))
+    {
+        let reason = format!("{item:?} is none of device, network.host and security.insecure");
+        fields.no_effect("entitlements", reason, errors);
     }
     let (contexts, depends_on) = contexts(project, &fields);
     let container = ContainerSpec {
@@ -124,36 +125,33 @@ pub(super) fn spec(
         platforms: fields.texts("platforms"),
         contexts,
         depends_on,
-        secrets: secrets(project, &fields, files, errors),
+        secrets: BTreeMap::new(),
         ssh: fields.texts("ssh"),
         cache_from: fields.texts("cache_from"),
         cache_to: fields.texts("cache_to"),
         container,
-        insecure: entitlements.iter().any(|item| item == "security.insecure"),
+        insecure: fields.flag("privileged") || entitlements.iter().any(|item| item == "security.insecure"),
         host_network: entitlements.iter().any(|item| item == "network.host"),
         devices: entitlements.iter().any(|item| item == "device"),
+        warnings: Vec::new(),
     };
     fields.finish(errors);
     Some(found)
 }
 
-/// Rejects the build attributes that the builder does not support.
-fn reject_unsupported(fields: &Fields, errors: &mut Vec<Error>) {
-    if fields.flag("privileged") {
-        fields.unsupported(
-            "privileged",
-            Some("use entitlements: [security.insecure] and RUN --security=insecure"),
-            errors,
-        );
-    }
+/// Warns about the build attributes that the builder does not use.
+fn warn_unused(fields: &Fields, errors: &mut Vec<Error>) {
     for key in ["provenance", "sbom"] {
-        let value = fields.take(key);
-        if value.is_some_and(|value| value.as_bool() != Some(false) && value.as_str() != Some("false")) {
-            fields.unsupported(key, Some("the builder does not generate attestations"), errors);
+        if fields.text(key).is_some_and(|value| value != "false") {
+            fields.no_effect(key, "the builder does not generate attestations", errors);
         }
     }
     if fields.text("isolation").is_some_and(|isolation| isolation != "default") {
-        fields.unsupported("isolation", Some("it applies only to Windows containers"), errors);
+        fields.no_effect("isolation", WINDOWS_ONLY, errors);
+    }
+    for (index, node) in fields.list("secrets").iter().enumerate() {
+        let item = Fields::new(node, format!("{}[{index}]", fields.path("secrets")));
+        item.ignore(&["uid", "gid", "mode"], "set it on --mount=type=secret in the Dockerfile", errors);
     }
 }
 
@@ -184,13 +182,8 @@ fn secrets(
         let item = Fields::new(node, format!("{}[{index}]", fields.path("secrets")));
         let source = item.text("source").unwrap_or_default();
         let id = item.text("target").unwrap_or_else(|| source.clone());
-        for key in ["uid", "gid", "mode"] {
-            if item.take(key).is_some() {
-                item.unsupported(key, Some("set uid, gid and mode on --mount=type=secret in the Dockerfile"), errors);
-            }
-        }
         let object = project.secrets.get(&source);
-        let data = object.and_then(|object| file_objects::secret_content(project, &source, object, files, errors));
+        let data = object.and_then(|object| file_objects::build_secret(project, &source, object, files, errors));
         match data {
             Some(data) => drop(found.insert(id, SecretData::new(data))),
             None if object.is_some_and(|object| object.get("external").and_then(Node::as_bool) == Some(true)) => {
@@ -204,7 +197,6 @@ fn secrets(
             }
             None => {}
         }
-        item.finish(errors);
     }
     found
 }

@@ -2,35 +2,39 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use model::{ContainerSpec, Device, DeviceRequest, HostAddress, HostEntry, Ulimit};
 
 use super::fields::Fields;
-use super::{build, file_objects, hooks, isolation, mounts, policies, resources};
+use super::{TranslateOptions, build, hooks, isolation, mounts, policies, resources};
 use crate::error::Error;
 use crate::files::Files;
 use crate::node::{Map, Node};
 use crate::project::Project;
 use crate::service::Service;
 
-/// Builds the spec shared by all containers of the service.
+/// Builds the spec shared by all containers of the service, without its secrets and configs.
 pub fn spec(
     project: &Project,
     service: Service,
     fields: &Fields,
+    options: &TranslateOptions,
     files: &dyn Files,
     errors: &mut Vec<Error>,
 ) -> ContainerSpec {
     let image = fields.text("image");
-    let mut build_errors = Vec::new();
-    let is_built = build::spec(project, service, fields, files, &mut build_errors).is_some();
-    // Report an unreadable secret only once.
-    let reported: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    errors.extend(build_errors.into_iter().filter(|error| !reported.contains(&error.to_string())));
+    let is_built = build::spec(project, service, fields, errors).is_some();
     if image.is_none() && !is_built {
         fields.invalid("image", format!("service {:?} has no image", service.name), errors);
     }
-    let (resources, reserved) = resources::translate_resources(fields, errors);
+    if fields.take("environment").is_some_and(|variables| variables.get("").is_some()) {
+        fields.invalid("environment", "a variable has no name", errors);
+    }
+    if fields.text("shm_size").is_some_and(|size| size.starts_with('-')) {
+        fields.invalid("shm_size", "must not be negative", errors);
+    }
+    let (resources, reserved) = resources::translate_resources(fields, options.is_stack, errors);
     let (devices, mut device_requests) = devices(fields, errors);
     device_requests.extend(resources::device_requests(fields, "gpus", errors).into_iter().map(with_gpu_capability));
     device_requests.extend(reserved);
@@ -52,15 +56,15 @@ pub fn spec(
         init: fields.flag("init"),
         open_stdin: fields.flag("stdin_open"),
         stop_signal: fields.text("stop_signal"),
-        stop_grace_period: fields.duration("stop_grace_period", errors),
+        stop_grace_period: stop_grace_period(fields, errors),
         read_only: fields.flag("read_only"),
         privileged: fields.flag("privileged"),
         cap_add: fields.texts("cap_add"),
         cap_drop: fields.texts("cap_drop"),
         security: isolation::security(project, fields, files, errors),
         mounts: mounts::translate_mounts(project, fields, errors),
-        secrets: file_objects::secret_files(project, fields),
-        configs: file_objects::config_files(project, fields),
+        secrets: Vec::new(),
+        configs: Vec::new(),
         healthcheck: policies::healthcheck(fields, errors),
         extra_hosts: extra_hosts(fields, errors),
         dns: dns(fields, errors),
@@ -76,15 +80,23 @@ pub fn spec(
         pid: isolation::namespace_mode(project, fields, "pid", errors),
         ipc: isolation::namespace_mode(project, fields, "ipc", errors),
         uts: isolation::namespace_mode(project, fields, "uts", errors),
-        userns: isolation::namespace_mode(project, fields, "userns_mode", errors),
+        userns: isolation::userns_mode(fields, errors),
         cgroupns: isolation::namespace_mode(project, fields, "cgroup", errors),
         cgroup_parent: fields.text("cgroup_parent"),
         runtime: fields.text("runtime"),
         oom_score_adj: oom_score_adj(fields, errors),
-        restart: policies::restart(fields, errors),
+        restart: policies::restart(fields, options.is_stack, errors),
         log: policies::log(fields, errors),
         post_start: hooks::translate_hooks(fields, "post_start", errors),
         pre_stop: hooks::translate_hooks(fields, "pre_stop", errors),
+    }
+}
+
+/// Translates `stop_grace_period`. With a negative period, dockerd never kills the container.
+fn stop_grace_period(fields: &Fields, errors: &mut Vec<Error>) -> Option<Duration> {
+    match fields.text("stop_grace_period")?.starts_with('-') {
+        true => Some(Duration::from_secs(u32::MAX.into())),
+        false => fields.duration("stop_grace_period", errors),
     }
 }
 
@@ -131,7 +143,7 @@ pub(super) fn ulimits(fields: &Fields) -> BTreeMap<String, Ulimit> {
         let part = |key: &str| both.or_else(|| node.get(key).and_then(Node::as_int)).unwrap_or(0);
         Ulimit { soft: part("soft"), hard: part("hard") }
     };
-    map.into_iter().flat_map(Map::iter).map(|(name, node)| (name.clone(), limit(node))).collect()
+    map.into_iter().flat_map(Map::iter).map(|(name, node)| (name.to_lowercase(), limit(node))).collect()
 }
 
 /// Adds the `gpu` capability, which every request under `gpus` implies.
@@ -175,12 +187,17 @@ fn exposed(fields: &Fields, errors: &mut Vec<Error>) -> Vec<String> {
     // Ranges may overlap, so deduplicate the ports.
     let mut seen = std::collections::BTreeSet::new();
     for text in fields.texts("expose") {
-        let (range, protocol) = text.split_once('/').unwrap_or((&text, "tcp"));
+        let lower = text.to_lowercase();
+        let (range, protocol) = lower.split_once('/').unwrap_or((&lower, ""));
+        let protocol = if protocol.is_empty() { "tcp" } else { protocol };
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         match (first.parse::<u16>(), last.parse::<u16>(), protocol) {
             (Ok(first @ 1..), Ok(last), "tcp" | "udp" | "sctp") if first <= last => {
                 let new = (first..=last).filter(|port| seen.insert((*port, protocol.to_owned())));
                 exposed.extend(new.map(|port| format!("{port}/{protocol}")));
+            }
+            (Ok(first), Ok(last), _) if first <= last => {
+                fields.no_effect("expose", format!("{text:?} is not a TCP, UDP or SCTP port"), errors);
             }
             _ => fields.invalid("expose", format!("invalid port {text:?}: expected PORT[-PORT][/PROTOCOL]"), errors),
         }

@@ -1,4 +1,4 @@
-//! Tracks which keys of a mapping are read, so that every unread key is rejected instead of silently ignored.
+//! Tracks which keys of a mapping are read, so that no key is silently ignored.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
@@ -98,31 +98,51 @@ impl<'a> Fields<'a> {
         }
     }
 
+    /// Returns the entry `key`, or the option `NAME` if `key` has the form `MAPPING.NAME`.
+    fn entry(&self, key: &str) -> Option<&'a Node> {
+        self.node.get(key).or_else(|| key.split_once('.').and_then(|(map, name)| self.node.get(map)?.get(name)))
+    }
+
     /// Reports `key`, or its value, as unsupported.
     pub fn unsupported(&self, key: &str, hint: Option<&'static str>, errors: &mut Vec<Error>) {
-        let at = self.node.get(key).map_or(self.node.key_span, |node| node.key_span);
+        let at = self.entry(key).unwrap_or(self.node).key_span;
         errors.push(Error::Unsupported { at: at.into(), path: self.path(key), hint });
+    }
+
+    /// Warns that `key` has no effect.
+    pub fn no_effect(&self, key: &str, reason: impl Into<String>, errors: &mut Vec<Error>) {
+        let at = self.entry(key).unwrap_or(self.node).key_span;
+        errors.push(Error::NoEffect { at: at.into(), path: self.path(key), reason: reason.into() });
+    }
+
+    /// Marks `keys` as read, and warns about each one that is set.
+    pub fn ignore(&self, keys: &[&'static str], reason: &str, errors: &mut Vec<Error>) {
+        for &key in keys {
+            if self.take(key).is_some_and(|node| node.as_map().is_none_or(|map| !map.is_empty())) {
+                self.no_effect(key, reason, errors);
+            }
+        }
     }
 
     /// Reports the value of `key` as invalid.
     pub fn invalid(&self, key: &str, reason: impl Into<String>, errors: &mut Vec<Error>) {
-        let at = self.node.get(key).map_or(self.node.key_span, |node| node.span);
+        let at = self.entry(key).map_or(self.node.key_span, |node| node.span);
         errors.push(Error::invalid(at, self.path(key), reason));
     }
 
-    /// Reports every key that was not read as unsupported.
-    pub fn finish(self, errors: &mut Vec<Error>) {
-        self.finish_with(None, errors);
+    /// Returns the keys that are set and were not read. Skips third-party extensions.
+    pub fn unread(&self) -> Vec<&'a str> {
+        let taken = self.taken.borrow();
+        let set = self.node.as_map().into_iter().flat_map(Map::iter).filter(|(_, node)| !node.is_null());
+        let keys = set.map(|(key, _)| key.as_str()).filter(|key| !taken.contains(*key));
+        keys.filter(|key| !key.starts_with("x-") || key.starts_with("x-orca-")).collect()
     }
 
-    /// Like [`finish`](Self::finish), but adds `hint` to each error.
-    pub fn finish_with(self, hint: Option<&'static str>, errors: &mut Vec<Error>) {
-        let taken = self.taken.borrow();
-        for key in self.node.as_map().into_iter().flat_map(Map::keys) {
-            // Skip third-party extensions, but reject unknown `x-orca-` keys, which are probably typos.
-            if !taken.contains(key.as_str()) && (!key.starts_with("x-") || key.starts_with("x-orca-")) {
-                self.unsupported(key, hint, errors);
-            }
+    /// Rejects every key that was not read. An unknown `x-orca-` key is probably a typo, and ignoring a misspelled
+    /// `x-orca-singleton` would risk data.
+    pub fn finish(self, errors: &mut Vec<Error>) {
+        for key in self.unread() {
+            self.unsupported(key, None, errors);
         }
     }
 }

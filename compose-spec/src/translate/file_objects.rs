@@ -1,72 +1,115 @@
-//! Translates secrets and configs: their contents, and the files that mount them into containers.
+//! Translates secrets and configs.
+//!
+//! Under `up`, one that comes from a file is a read-only bind mount, as in Docker Compose. All others are stored with the
+//! managers, and the agent writes them to files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use model::{ConfigFile, ConfigSpec, FileTarget, SecretData, SecretFile, SecretSpec, Stack};
+use model::{
+    ConfigFile, ConfigSpec, ContainerSpec, FileTarget, Mount, MountSource, SecretData, SecretFile, SecretSpec, Stack,
+};
 
+use super::TranslateOptions;
 use super::fields::Fields;
 use crate::error::Error;
 use crate::files::Files;
-use crate::node::Node;
+use crate::node::{Map, Node};
 use crate::project::Project;
 
-/// Maximum size of a secret or config, in bytes. Docker's limits are 500 KiB and 1000 KiB respectively.
-const CONTENT_LIMIT: usize = 1000 * 1024;
-
-/// Adds the secrets and configs in use to the stack. External ones must already exist in the store.
-pub fn declare(project: &Project, files: &dyn Files, stack: &mut Stack, errors: &mut Vec<Error>) {
-    for (key, node) in &project.secrets {
-        if let Some((name, labels, data, template)) = object(project, "secrets", key, node, files, errors) {
-            let (stack_name, data) = (Some(project.name.clone()), SecretData::new(data));
-            stack.secrets.push(SecretSpec { name, labels, stack: stack_name, data, template });
-        }
+/// Adds the secrets and configs that the managers must store to the stack. External ones must already exist there.
+pub fn declare(
+    project: &Project,
+    options: &TranslateOptions,
+    files: &dyn Files,
+    stack: &mut Stack,
+    errors: &mut Vec<Error>,
+) {
+    let reader = |section, max_size| ObjectReader { project, options, files, section, max_size };
+    let owner = Some(project.name.clone());
+    for StoredObject { name, labels, data, template } in
+        reader("secrets", SecretSpec::MAX_SIZE).read_all(&project.secrets, errors)
+    {
+        stack.secrets.push(SecretSpec { name, labels, stack: owner.clone(), data: SecretData::new(data), template });
     }
-    for (key, node) in &project.configs {
-        if let Some((name, labels, data, template)) = object(project, "configs", key, node, files, errors) {
-            stack.configs.push(ConfigSpec { name, labels, stack: Some(project.name.clone()), data, template });
-        }
+    for StoredObject { name, labels, data, template } in
+        reader("configs", ConfigSpec::MAX_SIZE).read_all(&project.configs, errors)
+    {
+        stack.configs.push(ConfigSpec { name, labels, stack: owner.clone(), data, template });
     }
 }
 
-/// The name, labels and content of a secret or config, and whether the content is a template.
-type FileObject = (String, BTreeMap<String, String>, Vec<u8>, bool);
+/// A secret or config that the managers store.
+struct StoredObject {
+    name: String,
+    labels: BTreeMap<String, String>,
+    data: Vec<u8>,
+    template: bool,
+}
 
-/// Translates one secret or config. Returns `None` if it is external or its content is rejected.
-fn object(
-    project: &Project,
-    section: &str,
-    key: &str,
-    node: &Node,
-    files: &dyn Files,
-    errors: &mut Vec<Error>,
-) -> Option<FileObject> {
-    let fields = Fields::new(node, format!("{section}.{key}"));
-    let name = fields.text("name").unwrap_or_else(|| key.to_owned());
-    let mut labels = fields.strings("labels");
-    labels.insert("com.docker.compose.project".into(), project.name.clone());
-    let external = fields.flag("external");
-    let data = if external { None } else { content(project, &format!("{section}.{key}"), &fields, files, errors) };
-    for key in ["driver", "driver_opts"] {
-        if fields.take(key).is_some() {
-            fields.unsupported(key, Some("Orca uses its built-in secret store and has no driver plugins"), errors);
+/// Reads the top-level `secrets` or `configs`.
+struct ObjectReader<'a> {
+    project: &'a Project,
+    options: &'a TranslateOptions,
+    files: &'a dyn Files,
+    section: &'static str,
+    /// The size limit of a stored object, in bytes.
+    max_size: usize,
+}
+
+impl ObjectReader<'_> {
+    /// Returns the objects to store. A secret that only a build uses is not one of them.
+    fn read_all(&self, objects: &Map, errors: &mut Vec<Error>) -> Vec<StoredObject> {
+        let mounts = self.project.services.values().filter_map(|service| service.get(self.section)?.as_list());
+        let mounted: BTreeSet<&str> = mounts.flatten().filter_map(|mount| mount.get("source")?.as_str()).collect();
+        let used = objects.iter().filter(|(key, _)| mounted.contains(key.as_str()));
+        used.filter_map(|(key, node)| self.read(key, node, errors)).collect()
+    }
+
+    fn read(&self, key: &str, node: &Node, errors: &mut Vec<Error>) -> Option<StoredObject> {
+        let path = format!("{}.{key}", self.section);
+        let fields = Fields::new(node, path.clone());
+        if fields.take("driver").is_some() {
+            fields.unsupported("driver", Some("Orca uses its built-in secret store and has no driver plugins"), errors);
+            return None;
         }
+        fields.ignore(&["driver_opts"], "Orca uses its built-in secret store, which has no options", errors);
+        let template = fields.text("template_driver");
+        if template.as_ref().is_some_and(|driver| driver != "golang") {
+            fields.invalid("template_driver", "only golang is supported", errors);
+        }
+        if fields.flag("external") {
+            return None;
+        }
+        if template.is_none() && fields.text("file").is_some_and(|file| self.is_bind_mounted(&file)) {
+            fields.ignore(&["labels"], "up bind-mounts the file and stores no object", errors);
+            return None;
+        }
+        let name = fields.text("name").unwrap_or_else(|| key.to_owned());
+        let mut labels = fields.strings("labels");
+        labels.insert("com.docker.compose.project".into(), self.project.name.clone());
+        let data = content(self.project, &path, &fields, self.files, errors)?;
+        fields.finish(errors);
+        if data.len() > self.max_size {
+            errors.push(Error::invalid(node.key_span, path, format!("larger than {} bytes", self.max_size)));
+            return None;
+        }
+        // Docker Compose creates no file for empty content.
+        (self.options.is_stack || !data.is_empty()).then_some(StoredObject {
+            name,
+            labels,
+            data,
+            template: template.is_some(),
+        })
     }
-    let template = fields.text("template_driver");
-    if template.as_ref().is_some_and(|driver| driver != "golang") {
-        fields.invalid("template_driver", "only golang is supported".to_owned(), errors);
+
+    /// Returns whether `file` is mounted from the daemon's host. A remote daemon gets a copy if there is a local file
+    /// that fits into the store.
+    fn is_bind_mounted(&self, file: &str) -> bool {
+        let fits = |data: Vec<u8>| (1..=self.max_size).contains(&data.len());
+        let can_copy = || self.files.read(Path::new(file)).ok().flatten().is_some_and(fits);
+        !(self.options.is_stack || self.options.is_daemon_remote && can_copy())
     }
-    fields.finish(errors);
-    let data = data?;
-    if data.len() > CONTENT_LIMIT {
-        errors.push(Error::invalid(
-            node.key_span,
-            format!("{section}.{key}"),
-            format!("larger than {CONTENT_LIMIT} bytes"),
-        ));
-        return None;
-    }
-    Some((name, labels, data, template.is_some()))
 }
 
 fn content(
@@ -76,18 +119,15 @@ fn content(
     files: &dyn Files,
     errors: &mut Vec<Error>,
 ) -> Option<Vec<u8>> {
-    if let Some(text) = fields.text("content") {
-        return Some(text.into_bytes());
-    }
     if let Some(variable) = fields.text("environment") {
-        let content_key = (path.to_owned(), variable.clone());
-        let value = project.env_contents.get(&content_key).or_else(|| project.environment.get(&variable)).cloned();
+        let value = variable_value(project, path, &variable);
         if value.is_none() {
             fields.invalid("environment", format!("environment variable {variable:?} is not set"), errors);
         }
         return value.map(String::into_bytes);
     }
-    let node = fields.take("file")?;
+    // The canonical form omits an empty `content`.
+    let Some(node) = fields.take("file") else { return Some(fields.text("content").unwrap_or_default().into_bytes()) };
     let path = node.as_str().unwrap_or_default();
     let reason = match files.read(Path::new(path)) {
         Ok(Some(bytes)) => return Some(bytes),
@@ -98,8 +138,15 @@ fn content(
     None
 }
 
-/// Returns the content of a secret, or `None` if it is external or cannot be read.
-pub fn secret_content(
+/// Returns the value of `variable` in the environment of the file that declares the object at `path`.
+fn variable_value(project: &Project, path: &str, variable: &str) -> Option<String> {
+    let key = (path.to_owned(), variable.to_owned());
+    project.env_contents.get(&key).or_else(|| project.environment.get(variable)).cloned()
+}
+
+/// Returns the content of a secret for a build, or `None` if it is external or cannot be read. As in BuildKit, an unset
+/// variable is an empty secret.
+pub fn build_secret(
     project: &Project,
     key: &str,
     node: &Node,
@@ -108,42 +155,66 @@ pub fn secret_content(
 ) -> Option<Vec<u8>> {
     let path = format!("secrets.{key}");
     let fields = Fields::new(node, path.clone());
-    if fields.flag("external") { None } else { content(project, &path, &fields, files, errors) }
+    match fields.text("environment") {
+        _ if fields.flag("external") => None,
+        Some(variable) => Some(variable_value(project, &path, &variable).unwrap_or_default().into_bytes()),
+        None => content(project, &path, &fields, files, errors),
+    }
 }
 
-/// Returns the secret files that a service mounts.
-pub fn secret_files(project: &Project, fields: &Fields) -> Vec<SecretFile> {
-    mounts(&project.secrets, fields, "secrets", "/run/secrets/")
-        .map(|(secret, file, template)| SecretFile { secret, id: None, template, file })
-        .collect()
+/// Adds a service's secrets and configs to its container. `stack` holds those that [`declare`] has stored.
+pub fn mount(
+    project: &Project,
+    fields: &Fields,
+    stack: &Stack,
+    container: &mut ContainerSpec,
+    errors: &mut Vec<Error>,
+) {
+    for (section, objects, directory) in
+        [("secrets", &project.secrets, "/run/secrets/"), ("configs", &project.configs, "/")]
+    {
+        let is_secret = section == "secrets";
+        for (index, node) in fields.list(section).iter().enumerate() {
+            let item = Fields::new(node, format!("{}[{index}]", fields.path(section)));
+            let source = item.text("source").unwrap_or_default();
+            let Some(object) = objects.get(&source) else { continue };
+            let object = Fields::new(object, format!("{section}.{source}"));
+            let name = object.text("name").unwrap_or_else(|| source.clone());
+            let is_stored = match is_secret {
+                true => stack.secrets.iter().any(|secret| secret.name == name),
+                false => stack.configs.iter().any(|config| config.name == name),
+            };
+            let (file, template) = (target(&item, directory), object.take("template_driver").is_some());
+            match (is_stored || object.flag("external"), object.text("file")) {
+                (true, _) if is_secret => container.secrets.push(SecretFile { secret: name, id: None, template, file }),
+                (true, _) => container.configs.push(ConfigFile { config: name, id: None, template, file }),
+                (false, Some(path)) => bind(&item, path, file.path, &mut container.mounts, errors),
+                (false, None) => errors.push(Error::NoEffect {
+                    at: node.span.into(),
+                    path: format!("{}[{index}]", fields.path(section)),
+                    reason: "its content is empty, so no file is created".into(),
+                }),
+            }
+        }
+    }
 }
 
-/// Returns the config files that a service mounts.
-pub fn config_files(project: &Project, fields: &Fields) -> Vec<ConfigFile> {
-    mounts(&project.configs, fields, "configs", "/")
-        .map(|(config, file, template)| ConfigFile { config, id: None, template, file })
-        .collect()
+/// Returns the path, owner and mode of a mounted secret or config. A relative target is resolved against `directory`.
+fn target(item: &Fields, directory: &str) -> FileTarget {
+    let target = item.text("target").or_else(|| item.text("source")).unwrap_or_default();
+    let path = if target.starts_with('/') { target } else { format!("{directory}{target}") };
+    // The canonical form of a mode is an octal string.
+    let mode = item.text("mode").and_then(|mode| u32::from_str_radix(mode.as_str(), 8).ok()).unwrap_or(0o444);
+    let owner = |key| item.text(key).unwrap_or_else(|| "0".to_owned());
+    FileTarget { path, uid: owner("uid"), gid: owner("gid"), mode: mode & 0o7777 }
 }
 
-/// Returns, for each mounted secret or config, its name in the store, its target in the container, and whether it is a
-/// template. A relative target is resolved against `directory`.
-fn mounts<'a>(
-    objects: &'a crate::node::Map,
-    fields: &Fields<'a>,
-    key: &'static str,
-    directory: &'a str,
-) -> impl Iterator<Item = (String, FileTarget, bool)> + 'a {
-    fields.list(key).iter().map(move |node| {
-        let text = |field: &str| node.get(field).and_then(Node::as_str);
-        let source = text("source").unwrap_or_default();
-        let object = objects.get(source);
-        let template = object.is_some_and(|object| object.get("template_driver").is_some());
-        let name = object.and_then(|object| object.get("name")).and_then(Node::as_str).unwrap_or(source);
-        let target = text("target").unwrap_or(source);
-        let path = if target.starts_with('/') { target.to_owned() } else { format!("{directory}{target}") };
-        // The canonical form of a mode is an octal string of at most four digits.
-        let mode = text("mode").and_then(|mode| u32::from_str_radix(mode, 8).ok()).unwrap_or(0o444);
-        let owner = |field: &str| text(field).unwrap_or("0").to_owned();
-        (name.to_owned(), FileTarget { path, uid: owner("uid"), gid: owner("gid"), mode }, template)
-    })
+fn bind(item: &Fields, path: String, target: String, mounts: &mut Vec<Mount>, errors: &mut Vec<Error>) {
+    if mounts.iter().any(|mount| mount.target == target) {
+        return item.no_effect("source", format!("another mount has the target {target}"), errors);
+    }
+    item.ignore(&["uid", "gid", "mode"], "up bind-mounts the file, which keeps its owner and mode", errors);
+    let (propagation, recursive) = Default::default();
+    let source = MountSource::Bind { path, create: false, propagation, recursive, relabel: None };
+    mounts.push(Mount { target, read_only: true, source });
 }

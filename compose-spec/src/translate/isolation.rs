@@ -1,14 +1,15 @@
-//! Translates namespace modes and security options, and rejects isolation attributes that Linux containers do not
-//! support.
+//! Translates namespace modes and security options, and checks the attributes that Linux containers do not support.
 
 use std::str::FromStr;
 
-use model::{SecurityOptions, UnknownMode};
+use model::{NamespaceMode, SecurityOptions, UnknownMode};
 
 use super::fields::Fields;
 use crate::error::Error;
 use crate::files::{Files, join};
 use crate::project::Project;
+
+pub const WINDOWS_ONLY: &str = "it applies only to Windows containers";
 
 /// Parses the namespace mode under `key`. As in Compose, `service:NAME` refers to the first container of that service.
 pub fn namespace_mode<T>(project: &Project, fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> T
@@ -49,20 +50,22 @@ pub fn security(project: &Project, fields: &Fields, files: &dyn Files, errors: &
     security
 }
 
-/// Rejects attributes that require Windows containers or storage driver plugins, and explains why.
-pub fn reject_unsupported(fields: &Fields, errors: &mut Vec<Error>) {
-    if fields.text("isolation").is_some_and(|mode| mode != "default") {
-        fields.unsupported(
-            "isolation",
-            Some("isolation modes other than default apply only to Windows containers"),
-            errors,
-        );
+/// Translates `userns_mode`. dockerd treats every value but `host` as the default, including Podman's `keep-id`.
+pub fn userns_mode(fields: &Fields, errors: &mut Vec<Error>) -> NamespaceMode {
+    fields.text("userns_mode").unwrap_or_default().parse().unwrap_or_else(|_| {
+        fields.no_effect("userns_mode", "the only mode is host", errors);
+        NamespaceMode::default()
+    })
+}
+
+/// Checks the attributes that require Windows containers or storage quotas.
+pub fn check_platform(fields: &Fields, errors: &mut Vec<Error>) {
+    // Ignoring this would run the container with less isolation than the file asks for.
+    if fields.text("isolation").is_some_and(|mode| !mode.eq_ignore_ascii_case("default")) {
+        let hint = "isolation modes other than default apply only to Windows containers";
+        fields.unsupported("isolation", Some(hint), errors);
     }
-    for key in ["cpu_count", "cpu_percent", "credential_spec"] {
-        if fields.take(key).is_some() {
-            fields.unsupported(key, Some("it applies only to Windows containers"), errors);
-        }
-    }
+    fields.ignore(&["cpu_count", "cpu_percent", "credential_spec"], WINDOWS_ONLY, errors);
     if fields.take("storage_opt").is_some() {
         let reason = "the size of the writable layer cannot be limited; use read_only and a tmpfs with a size";
         fields.unsupported("storage_opt", Some(reason), errors);

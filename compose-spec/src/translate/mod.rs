@@ -1,10 +1,11 @@
 //! Translates a project into a [`model::Stack`].
 //!
-//! No attribute is silently ignored. Each one is translated, has no effect by definition, or is rejected with its file,
-//! line and key. [`fields`] enforces this by rejecting every key that the translation does not read.
+//! No attribute is silently ignored. Each one is translated, gets a warning that it has no effect, or is rejected,
+//! with its file, line and key. [`fields`] enforces this by rejecting every key that the translation does not read.
 
 mod build;
 mod container;
+mod deploy;
 mod fields;
 mod file_objects;
 mod hooks;
@@ -13,6 +14,7 @@ mod labels;
 mod mounts;
 mod networks;
 mod policies;
+mod ports;
 mod pre_start;
 mod providers;
 mod report;
@@ -22,9 +24,9 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use model::{ServiceMode, ServiceSpec, Stack, StackMember, VolumeSpec};
+use model::{ServiceSpec, Stack, StackMember, VolumeSpec};
 
-use crate::error::{Error, Errors};
+use crate::error::{Error, Errors, Warning};
 use crate::files::Files;
 use crate::node::Node;
 use crate::profiles;
@@ -37,7 +39,7 @@ pub use build::{BuildConfig, build};
 pub use providers::{
     AiModel, Provider, ServiceVariables, all_dependents, dependents, model_variables, models, providers,
 };
-pub use report::{NON_CONTAINER_ATTRIBUTES, ReportRow, Support, report, stack_only_warning};
+pub use report::{NON_CONTAINER_ATTRIBUTES, ReportRow, Support, report};
 
 /// Orca's extension attribute that marks a service as a singleton.
 const SINGLETON: &str = "x-orca-singleton";
@@ -59,17 +61,28 @@ pub struct TranslateOptions {
     pub is_stack: bool,
     /// The absolute paths given with `--env-file`, which are recorded in a label.
     pub env_files: Vec<String>,
+    /// Whether the daemon runs on another machine, where the project's files cannot be bind-mounted.
+    pub is_daemon_remote: bool,
+}
+
+/// A translated project.
+#[derive(Debug, Clone)]
+pub struct Translation {
+    pub stack: Stack,
+    /// One warning for each setting that has no effect.
+    pub warnings: Vec<Warning>,
 }
 
 /// Translates a project into a stack. The contents of secrets and configs are read through `files`.
 ///
 /// # Errors
-/// Returns [`Error::Unsupported`] for each unsupported attribute. Also reports invalid values, unreadable files and
-/// unknown services.
-pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Stack, Errors> {
-    let mut project = project.clone();
-    let stack = build_stack(&mut project, options, files);
-    stack.map_err(|errors| errors.with_file_names(&project.sources))
+/// Reports invalid values, unreadable files and unknown services. Returns [`Error::Unsupported`] for a setting that Orca
+/// does not implement and that cannot be ignored safely.
+pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Translation, Errors> {
+    let (mut project, mut errors) = (project.clone(), Vec::new());
+    let stack = build_stack(&mut project, options, files, &mut errors);
+    let stack = stack.map_err(|error| Errors::from(error).with_file_names(&project.sources))?;
+    Ok(Translation { stack, warnings: Errors(errors).into_warnings(&project.sources)? })
 }
 
 /// The networks and volumes of a project that no service uses.
@@ -103,36 +116,42 @@ pub fn unused_resources(project: &Project) -> Result<UnusedResources, Errors> {
         spec.labels.extend(labels::of_resource(crate::config::hash::volume_hash(node)));
         unused.volumes.push((name(key, node), spec));
     }
-    Errors(errors).into_result().map_err(|errors| errors.with_file_names(&project.sources))?;
+    Errors(errors).into_warnings(&project.sources)?;
     Ok(unused)
 }
 
-fn build_stack(project: &mut Project, options: &TranslateOptions, files: &dyn Files) -> Result<Stack, Errors> {
+/// Translates the selected services. Fails only if they cannot be selected or ordered, and adds all other problems to
+/// `errors`.
+fn build_stack(
+    project: &mut Project,
+    options: &TranslateOptions,
+    files: &dyn Files,
+    errors: &mut Vec<Error>,
+) -> Result<Stack, Error> {
     profiles::select(project, &options.services, !options.no_deps)?;
     profiles::prune(project);
     if let Some(name) = options.scale.keys().find(|name| !project.services.contains_key(*name)) {
-        return Err(Error::NoSuchService { name: name.clone() }.into());
+        return Err(Error::NoSuchService { name: name.clone() });
     }
-    let mut errors = Vec::new();
     let mut stack = Stack { name: project.name.clone(), ..Stack::default() };
-    networks::declare(project, options.is_stack, &mut stack, &mut errors);
-    file_objects::declare(project, files, &mut stack, &mut errors);
-    providers::check_models(project, options.has_model_runner, &mut errors);
+    networks::declare(project, options.is_stack, &mut stack, errors);
+    file_objects::declare(project, options, files, &mut stack, errors);
+    providers::check_models(project, options.has_model_runner, errors);
     for name in dependency_order(project)? {
         let Some(service) = project.service(name) else { continue };
         if providers::has_provider(project, name) {
             let fields = Fields::new(service.node, format!("services.{name}"));
-            providers::check_provider(service, fields, &mut errors);
+            providers::check_provider(service, fields, errors);
         } else {
-            let mut spec = self::service_spec(project, service, options, files, &stack, &mut errors);
-            stack.services.extend(pre_start::hook_services(project, service, &mut spec, &mut errors));
+            let mut spec = self::service_spec(project, service, options, files, &stack, errors);
+            stack.services.extend(pre_start::hook_services(project, service, &mut spec, errors));
+            networks::declare_external(&spec.network, &mut stack);
             stack.services.push(spec);
         }
     }
     if !options.is_stack {
         labels::add_to_resources(project, &mut stack);
     }
-    Errors(errors).into_result()?;
     Ok(stack)
 }
 
@@ -146,7 +165,8 @@ fn service_spec(
 ) -> ServiceSpec {
     let fields = Fields::new(service.node, format!("services.{}", service.name));
     check_untranslated(&fields, errors);
-    let container_name = fields.text("container_name");
+    // dockerd prints container names with a leading slash, and accepts them in that form.
+    let container_name = fields.text("container_name").map(|name| name.strip_prefix('/').unwrap_or(&name).to_owned());
     if let Some(reason) = container_name.as_ref().and_then(|name| model::check_object_name("container", name).err()) {
         fields.invalid("container_name", reason.to_string(), errors);
     }
@@ -158,19 +178,18 @@ fn service_spec(
         // A provider service is set up before the containers that depend on it.
         depends_on: providers::dependencies(project, service),
         network: networks::network_mode(project, &fields, errors),
-        ports: networks::ports(&fields, errors),
-        container: container::spec(project, service, &fields, files, errors),
+        container: container::spec(project, service, &fields, options, files, errors),
         ..ServiceSpec::default()
     };
     spec.container.env.extend(options.variables.get(service.name).cloned().unwrap_or_default());
-    networks::check_ports_reachable(&spec, stack, &fields, errors);
-    policies::deploy(&fields, options.is_stack, &mut spec, errors);
+    file_objects::mount(project, &fields, stack, &mut spec.container, errors);
+    spec.ports = ports::published(&fields, &spec.network, stack, options.is_stack, errors);
     if !options.is_stack {
         networks::use_container_endpoints(&mut spec);
     }
     let replicas = options.scale.get(service.name).copied().or_else(|| u32::try_from(service.replicas()).ok());
     match replicas {
-        Some(replicas) => spec.mode = mode(service, replicas),
+        Some(replicas) => deploy::apply(&fields, options.is_stack, replicas, &mut spec, errors),
         None => fields.invalid("scale", "too many replicas", errors),
     }
     if replicas.is_some_and(|replicas| replicas > 1) && spec.container_name.is_some() {
@@ -202,53 +221,28 @@ fn container_prefix(project: &Project, key: &str) -> Option<String> {
     (project.separator != '-').then(|| project.scoped_name(&[key, ""]))
 }
 
-/// Returns the service mode for `deploy.mode` with the given replica count.
-fn mode(service: Service, replicas: u32) -> ServiceMode {
-    match service.node.get_path(&["deploy", "mode"]).and_then(Node::as_str) {
-        Some("global") => ServiceMode::Global,
-        Some("global-job") => ServiceMode::GlobalJob,
-        Some("replicated-job") => ServiceMode::ReplicatedJob { max_concurrent: replicas, total_completions: replicas },
-        _ => ServiceMode::Replicated { replicas },
-    }
-}
-
 /// Validates the attributes that need no translation, and marks them as read. Normalization has already applied them,
 /// or other commands read them.
 fn check_untranslated(fields: &Fields, errors: &mut Vec<Error>) {
     for (key, _) in report::NON_CONTAINER_ATTRIBUTES {
         fields.take(key);
     }
-    match fields.text("pull_policy").as_deref() {
-        Some("build") if fields.take("build").is_some() => {}
-        Some("build") => fields.unsupported("pull_policy", Some("the service has no build section"), errors),
-        Some("refresh") if fields.take("pull_refresh_after").is_none() => fields.unsupported(
-            "pull_policy",
-            Some("refresh needs an interval: set pull_refresh_after, or use daily, weekly or every_<duration>"),
-            errors,
-        ),
-        Some("refresh") if !fields.text("pull_refresh_after").is_some_and(|text| is_period(&text)) => {
-            fields.invalid(
-                "pull_refresh_after",
-                "expected a duration such as 1d12h, with units w, d, h, m or s",
-                errors,
-            );
+    match (fields.text("pull_policy").as_deref(), fields.text("pull_refresh_after")) {
+        (Some("refresh"), None) => {
+            let reason = "refresh needs an interval: set pull_refresh_after, or use daily, weekly or every_<duration>";
+            fields.no_effect("pull_policy", reason, errors);
         }
-        Some("refresh") => {}
-        _ if fields.take("pull_refresh_after").is_some() => {
-            fields.unsupported("pull_refresh_after", Some("it requires pull_policy: refresh"), errors);
+        (Some("refresh"), Some(period)) if !is_period(&period) => {
+            let reason = "expected a duration such as 1d12h, with units w, d, h, m or s";
+            fields.no_effect("pull_refresh_after", reason, errors);
         }
-        _ => {}
+        (Some("refresh"), Some(_)) | (_, None) => {}
+        (_, Some(_)) => fields.no_effect("pull_refresh_after", "it requires pull_policy: refresh", errors),
     }
     // `pre_start` hooks are translated into separate services.
     fields.take("pre_start");
-    if fields.flag("use_api_socket") {
-        fields.unsupported(
-            "use_api_socket",
-            Some("access to Orca's API is equivalent to root on the node; bind-mount the socket explicitly if you need it"),
-            errors,
-        );
-    }
-    isolation::reject_unsupported(fields, errors);
+    fields.ignore(&["use_api_socket"], "Orca does not serve the Docker Engine API", errors);
+    isolation::check_platform(fields, errors);
 }
 
 /// Returns whether `text` is a duration such as `1w2d12h30m10s`, in which any unit may be omitted.

@@ -39,14 +39,21 @@ fn translate_mount(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -
     if !target.starts_with('/') {
         mount.invalid("target", format!("{target:?} is not an absolute path in the container"), errors);
     }
+    if clean(&target) == "/" {
+        mount.invalid("target", "a mount cannot replace the root directory", errors);
+    }
     let read_only = mount.flag("read_only");
-    // `consistency` is a hint for Docker for Mac and has no effect on Linux.
-    mount.take("consistency");
+    mount.ignore(&["consistency"], "it applies only to Docker Desktop", errors);
     let source = mount.text("source");
     let kind = mount.text("type").unwrap_or_default();
+    ignore_other_options(mount, &kind, errors);
     let source = match kind.as_str() {
         "volume" => volume(project, mount, source, errors),
         "bind" => bind(mount, source.unwrap_or_default(), errors),
+        "tmpfs" if source.is_some() => {
+            mount.invalid("source", "a tmpfs mount has no source", errors);
+            return None;
+        }
         "tmpfs" => tmpfs(mount, errors),
         "image" => image(mount, source.unwrap_or_default(), errors),
         _ => {
@@ -55,6 +62,17 @@ fn translate_mount(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -
         }
     };
     Some(Mount { target, read_only, source })
+}
+
+/// Warns about the options that belong to another type of mount than `kind`, such as `:z` on a named volume.
+fn ignore_other_options(mount: &Fields, kind: &str, errors: &mut Vec<Error>) {
+    for other in ["bind", "volume", "tmpfs", "image"].into_iter().filter(|other| *other != kind) {
+        let Some(options) = mount.nested(other) else { continue };
+        // The short syntax adds this key to the options that the user wrote.
+        options.take("create_host_path");
+        let reason = format!("it applies only to mounts of type {other}");
+        options.unread().into_iter().for_each(|key| options.no_effect(key, &reason, errors));
+    }
 }
 
 fn volume(project: &Project, mount: &Fields, key: Option<String>, errors: &mut Vec<Error>) -> MountSource {
@@ -68,6 +86,13 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, errors: &mut V
     if let Some(options) = mount.nested("volume") {
         no_copy = options.flag("nocopy");
         subpath = options.text("subpath");
+        if subpath.is_some() && key.is_none() {
+            options.invalid(
+                "subpath",
+                "an anonymous volume has no subdirectories yet: name a volume in source",
+                errors,
+            );
+        }
         spec.labels.extend(options.strings("labels"));
         options.finish(errors);
     }
@@ -166,6 +191,9 @@ fn parse_tmpfs_entry(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Op
     for option in options.split(',').filter(|option| !option.is_empty()) {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         match name {
+            "size" if value.strip_suffix('%').is_some_and(|share| share.parse::<u32>().is_ok()) => {
+                extra_options.push(option.to_owned());
+            }
             "size" => match model::size::parse(value).ok() {
                 Some(bytes) => size = Some(bytes),
                 None => fields.invalid("tmpfs", format!("invalid size {value:?}"), errors),

@@ -1,12 +1,12 @@
-//! Translates `networks`, `network_mode` and `ports`.
+//! Translates `networks` and `network_mode`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::{
-    AttachmentSpec, DriverOptions, EndpointMode, EndpointOptions, IpSubnet, Ipam, NetworkMode, NetworkSpec, PortRange,
-    PortSpec, Protocol, PublishMode, ServiceSpec, Stack,
+    AttachmentSpec, DriverOptions, EndpointMode, EndpointOptions, IpSubnet, Ipam, NetworkMode, NetworkSpec,
+    ServiceSpec, Stack,
 };
 
 use super::fields::Fields;
@@ -86,9 +86,7 @@ fn subnets(fields: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpS
     if config.text("driver").is_some_and(|driver| driver != "default") {
         config.unsupported("driver", Some("only the default IPAM driver is available"), errors);
     }
-    if config.take("options").is_some() {
-        config.unsupported("options", Some("the default IPAM driver has no options"), errors);
-    }
+    config.ignore(&["options"], "the default IPAM driver has no options", errors);
     for (index, node) in config.list("config").iter().enumerate() {
         let pool = Fields::new(node, format!("{}[{index}]", config.path("config")));
         if let Some(subnet) = self::pool(&pool, ipam, errors) {
@@ -172,36 +170,13 @@ pub fn network_mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>)
     let networks = fields.take("networks").and_then(Node::as_map);
     let links = links(project, fields);
     let mac = mac_address(fields, errors);
-    if mac.is_some() && fields.text("network_mode").is_some_and(|mode| mode != "bridge") {
-        fields.invalid("mac_address", "cannot be combined with a network_mode other than bridge", errors);
-    }
-    if !links.is_empty() && fields.text("network_mode").is_some_and(|mode| mode != "bridge") {
-        fields.invalid("links", "cannot be combined with a network_mode other than bridge", errors);
-    }
-    match fields.text("network_mode").as_deref() {
-        None => {}
-        Some("none") => return NetworkMode::None,
-        Some("host") => return NetworkMode::Host,
-        Some("bridge") => {
-            let node = AttachmentSpec {
-                network: "bridge".into(),
-                local: true,
-                links,
-                mac_address: mac,
-                ..AttachmentSpec::default()
-            };
-            return NetworkMode::Networks(vec![node]);
-        }
-        Some(text) => match text.split_once(':') {
-            Some(("service", key)) => return NetworkMode::Service(key.to_owned()),
-            Some(("container", name)) => return NetworkMode::Container(name.to_owned()),
-            _ => {
-                let hint =
-                    "use none, host, bridge, service:NAME or container:NAME, or list other networks under networks";
-                fields.unsupported("network_mode", Some(hint), errors);
-                return NetworkMode::None;
-            }
-        },
+    if let Some(text) = fields.text("network_mode") {
+        return explicit_mode(
+            fields,
+            &text,
+            AttachmentSpec { links, mac_address: mac, ..AttachmentSpec::default() },
+            errors,
+        );
     }
     let mut attachments: Vec<_> = networks
         .into_iter()
@@ -226,11 +201,42 @@ pub fn network_mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>)
     NetworkMode::Networks(attachments.into_iter().map(linked).collect())
 }
 
-/// Gives each container of the service its own names and ports, as Compose does. The service name becomes an alias,
-/// and Swarm's `endpoint_mode` and port `mode` have no effect.
+/// Translates `network_mode`. Any value but the predefined ones names an existing network, which the container joins
+/// with the settings in `attachment`.
+fn explicit_mode(fields: &Fields, text: &str, attachment: AttachmentSpec, errors: &mut Vec<Error>) -> NetworkMode {
+    let joined = |network: &str, local| {
+        NetworkMode::Networks(vec![AttachmentSpec { network: network.into(), local, ..attachment.clone() }])
+    };
+    let mode = match (text, text.split_once(':')) {
+        ("none", _) => NetworkMode::None,
+        ("host", _) => NetworkMode::Host,
+        ("bridge" | "default", _) => return joined("bridge", true),
+        (_, Some(("service", key))) => NetworkMode::Service(key.to_owned()),
+        (_, Some(("container", name))) => NetworkMode::Container(name.to_owned()),
+        (network, _) => return joined(network, false),
+    };
+    let reason = format!("with network_mode: {text}, the container has no network interface of its own");
+    fields.ignore(&["mac_address"], &reason, errors);
+    match mode {
+        _ if attachment.links.is_empty() => {}
+        NetworkMode::None => fields.no_effect("links", reason, errors),
+        _ => fields.invalid("links", format!("cannot be combined with network_mode: {text}"), errors),
+    }
+    mode
+}
+
+/// Adds the network that `network_mode` names to the external networks, unless the stack already has it.
+pub fn declare_external(mode: &NetworkMode, stack: &mut Stack) {
+    for AttachmentSpec { network, .. } in mode.attachments().iter().filter(|attachment| !attachment.local) {
+        if !stack.external_networks.contains(network) && stack.networks.iter().all(|own| own.name != *network) {
+            stack.external_networks.push(network.clone());
+        }
+    }
+}
+
+/// Gives each container of the service its own names and ports, as Compose does. The service name becomes an alias.
 pub fn use_container_endpoints(spec: &mut ServiceSpec) {
     spec.endpoint_mode = EndpointMode::Container;
-    spec.ports.iter_mut().for_each(|port| port.mode = PublishMode::default());
     let key = spec.key().to_owned();
     let NetworkMode::Networks(attachments) = &mut spec.network else { return };
     for attachment in attachments.iter_mut().filter(|attachment| attachment.network != "bridge") {
@@ -245,7 +251,7 @@ fn links(project: &Project, fields: &Fields) -> BTreeMap<String, String> {
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
         (alias.to_owned(), name.to_owned())
     };
-    let is_on_bridge = fields.text("network_mode").as_deref() == Some("bridge");
+    let is_on_bridge = matches!(fields.text("network_mode").as_deref(), Some("bridge" | "default"));
     let mut links = BTreeMap::new();
     for (alias, service) in fields.texts("links").iter().map(split) {
         links.insert(format!("{service}{}1", project.separator), service.clone());
@@ -303,14 +309,15 @@ fn endpoint_options(fields: &Fields, errors: &mut Vec<Error>) -> EndpointOptions
     for (key, value) in fields.strings("driver_opts") {
         if !EndpointOptions::supports(&key) {
             let hint = "the options are com.docker.network.endpoint.ifname and com.docker.network.endpoint.sysctls";
-            fields.unsupported(&format!("driver_opts.{key}"), Some(hint), errors);
+            fields.no_effect(&format!("driver_opts.{key}"), hint, errors);
         } else if let Err(error) = options.set(&key, &value) {
             fields.invalid("driver_opts", error.to_string(), errors);
         }
     }
     if let Some(name) = fields.text("interface_name") {
         if options.interface_name.as_ref().is_some_and(|other| *other != name) {
-            fields.invalid("interface_name", "conflicts with the interface name set in driver_opts", errors);
+            let key = "driver_opts.com.docker.network.endpoint.ifname";
+            fields.no_effect(key, "interface_name takes precedence", errors);
         }
         options.interface_name = Some(name);
     }
@@ -319,7 +326,7 @@ fn endpoint_options(fields: &Fields, errors: &mut Vec<Error>) -> EndpointOptions
 
 fn link_local(fields: &Fields, errors: &mut Vec<Error>) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
-    for text in fields.texts("link_local_ips") {
+    for text in fields.texts("link_local_ips").into_iter().filter(|text| !text.is_empty()) {
         let address = text.parse::<IpAddr>().map_err(|_| format!("{text:?} is not an IP address"));
         match address
             .and_then(|address| model::check_link_local(address).map(|()| address).map_err(|error| error.to_string()))
@@ -334,80 +341,4 @@ fn link_local(fields: &Fields, errors: &mut Vec<Error>) -> Vec<IpAddr> {
 fn mac_address(fields: &Fields, errors: &mut Vec<Error>) -> Option<model::MacAddress> {
     let text = fields.text("mac_address")?;
     text.parse().map_err(|error| fields.invalid("mac_address", format!("{error}"), errors)).ok()
-}
-
-/// Rejects published ports on a service that is attached only to macvlan or ipvlan networks. Published ports are
-/// forwarded by the host, and traffic on those networks bypasses the host.
-pub fn check_ports_reachable(spec: &ServiceSpec, stack: &Stack, fields: &Fields, errors: &mut Vec<Error>) {
-    let attachments = spec.network.attachments();
-    let network = |name: &str| stack.networks.iter().find(|network| network.name == name);
-    let bypasses_host =
-        |attachment: &AttachmentSpec| network(&attachment.network).is_some_and(NetworkSpec::bypasses_host);
-    if !spec.ports.is_empty() && !attachments.is_empty() && attachments.iter().all(bypasses_host) {
-        let reason = "cannot publish ports of a service that has only macvlan or ipvlan networks: remove ports and connect to the container's address directly";
-        fields.invalid("ports", reason, errors);
-    }
-}
-
-/// Translates the service's published ports.
-pub fn ports(fields: &Fields, errors: &mut Vec<Error>) -> Vec<PortSpec> {
-    let mut ports = Vec::new();
-    for (index, node) in fields.list("ports").iter().enumerate() {
-        let port = Fields::new(node, format!("{}[{index}]", fields.path("ports")));
-        ports.extend(self::port(&port, errors));
-        port.finish(errors);
-    }
-    if !ports.is_empty() && fields.text("network_mode").is_some_and(|mode| mode != "bridge") {
-        fields.invalid("ports", "ports can't be published with network_mode none, host, service or container", errors);
-    }
-    ports
-}
-
-/// Parses a host port range such as `8000-8010`, from which one port is chosen.
-fn range(text: &str) -> Option<PortRange> {
-    let (first, last) = text.split_once('-')?;
-    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
-    (0 < first && first <= last).then_some(PortRange { first, last })
-}
-
-fn port(fields: &Fields, errors: &mut Vec<Error>) -> Option<PortSpec> {
-    // `app_protocol` is only a hint for other tools.
-    fields.take("app_protocol");
-    let name = fields.text("name");
-    let snat = fields.is_alternative("x-orca-source", "client", "snat", errors);
-    let target = fields.integer("target").and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
-    let Some(target) = target else {
-        fields.invalid("target", "expected a port from 1 to 65535", errors);
-        return None;
-    };
-    let (published, choose_from) = match fields.text("published").as_deref() {
-        None | Some("" | "0") => (None, None),
-        Some(text) => match (text.parse(), range(text)) {
-            (Ok(port), _) => (Some(port), None),
-            (Err(_), Some(range)) => (None, Some(range)),
-            (Err(_), None) => {
-                fields.invalid("published", format!("{text:?} is neither a port nor a range of ports"), errors);
-                (None, None)
-            }
-        },
-    };
-    let protocol = match fields.text("protocol").as_deref() {
-        None | Some("tcp") => Protocol::Tcp,
-        Some("udp") => Protocol::Udp,
-        Some("sctp") => Protocol::Sctp,
-        Some(_) => {
-            fields.unsupported("protocol", Some("use tcp, udp or sctp"), errors);
-            return None;
-        }
-    };
-    let mode = match fields.text("mode").as_deref() {
-        None | Some("ingress") => PublishMode::Ingress,
-        Some("host") => PublishMode::Host,
-        Some(other) => {
-            fields.invalid("mode", format!("{other:?} is neither ingress nor host"), errors);
-            return None;
-        }
-    };
-    let host_ip = fields.text("host_ip").and_then(|ip| ip.parse().ok());
-    Some(PortSpec { host_ip, published, target, protocol, mode, choose_from, name, snat })
 }

@@ -1,92 +1,119 @@
-//! Translates the restart policy, health check, logging and `deploy` settings.
+//! Translates the restart policy, health check and logging.
 
-use model::{
-    EndpointMode, FailureAction, HealthTest, Healthcheck, LoadBalancingPolicy, LogConfig, LogDriver, LogError,
-    RestartCondition, RestartPolicy, ServiceSpec, UpdateConfig,
-};
+use std::time::Duration;
 
+use model::{HealthTest, Healthcheck, LogConfig, LogDriver, LogError, RestartCondition, RestartPolicy};
+
+use super::deploy::STACK_ONLY;
 use super::fields::Fields;
 use crate::error::Error;
-use crate::node::Node;
 
 /// Returns the restart policy from `deploy.restart_policy`, or from `restart` if that is not set.
-pub fn restart(fields: &Fields, errors: &mut Vec<Error>) -> RestartPolicy {
-    let mut policy = RestartPolicy::default();
-    if let Some(text) = fields.text("restart") {
-        let (word, attempts) =
-            text.split_once(':').map_or((text.as_str(), None), |(word, attempts)| (word, Some(attempts)));
-        policy.condition = match word {
-            "no" => RestartCondition::No,
-            "always" => RestartCondition::Always,
-            "unless-stopped" => RestartCondition::UnlessStopped,
-            "on-failure" => RestartCondition::OnFailure,
-            _ => {
-                fields.invalid(
-                    "restart",
-                    format!("{text:?} must be one of no, always, on-failure[:n], unless-stopped"),
-                    errors,
-                );
-                return policy;
-            }
-        };
-        match attempts.map(str::parse::<u64>) {
-            None => {}
-            Some(Ok(count)) if policy.condition == RestartCondition::OnFailure => {
-                policy.max_attempts = (count > 0).then_some(count)
-            }
-            Some(_) => {
-                fields.invalid("restart", format!("{text:?}: only on-failure takes a number of attempts"), errors)
-            }
-        }
+pub fn restart(fields: &Fields, is_stack: bool, errors: &mut Vec<Error>) -> RestartPolicy {
+    let Some(section) = fields.nested("deploy").and_then(|deploy| deploy.nested("restart_policy")) else {
+        let text = fields.text("restart").unwrap_or_default();
+        let (name, attempts) = text.split_once(':').unwrap_or((&text, "0"));
+        let attempts = attempts.parse().unwrap_or_else(|_| {
+            fields.no_effect("restart", format!("the limit {attempts:?} is not a number, so there is none"), errors);
+            0
+        });
+        return container_restart(fields, ("restart", name), ("restart", attempts), errors);
+    };
+    let (name, attempts) = (section.text("condition"), section.integer("max_attempts").unwrap_or(0));
+    let policy = if is_stack {
+        task_restart(&section, name.as_deref(), attempts, errors)
+    } else if let Some(name) = name {
+        section.ignore(&["delay", "window"], STACK_ONLY, errors);
+        container_restart(&section, ("condition", &name), ("max_attempts", attempts), errors)
+    } else {
+        let reason = "up does not restart a container unless restart_policy has a condition";
+        section.ignore(&["max_attempts", "delay", "window"], reason, errors);
+        RestartPolicy::default()
+    };
+    section.finish(errors);
+    let agrees = |text: &str| parse_condition(text) == Some(policy.condition);
+    if fields.text("restart").is_some_and(|text| !agrees(&text)) {
+        fields.no_effect("restart", "deploy.restart_policy takes precedence", errors);
     }
-    let Some(deploy) = fields.nested("deploy").and_then(|deploy| deploy.nested("restart_policy")) else {
-        return policy;
-    };
-    policy = RestartPolicy {
-        condition: match deploy.text("condition").as_deref() {
-            None | Some("any") => RestartCondition::Always,
-            Some("on-failure") => RestartCondition::OnFailure,
-            Some("none") => RestartCondition::No,
-            Some(other) => {
-                deploy.invalid("condition", format!("{other:?} must be one of none, on-failure, any"), errors);
-                RestartCondition::No
-            }
-        },
-        max_attempts: deploy
-            .integer("max_attempts")
-            .and_then(|count| u64::try_from(count).ok())
-            .filter(|count| *count > 0),
-        delay: deploy.duration("delay", errors),
-        window: deploy.duration("window", errors),
-        ends_unhealthy: false,
-    };
-    deploy.finish(errors);
     policy
+}
+
+/// Parses a restart condition. Docker Compose accepts the names of the engine and of Swarm in both attributes.
+fn parse_condition(name: &str) -> Option<RestartCondition> {
+    match name {
+        "" | "no" | "none" => Some(RestartCondition::No),
+        "always" | "any" => Some(RestartCondition::Always),
+        "unless-stopped" => Some(RestartCondition::UnlessStopped),
+        "on-failure" => Some(RestartCondition::OnFailure),
+        _ => None,
+    }
+}
+
+/// Validates a container's restart policy as dockerd does. Each value comes with the key that holds it.
+fn container_restart(
+    fields: &Fields,
+    (name_key, name): (&str, &str),
+    (attempts_key, attempts): (&str, i64),
+    errors: &mut Vec<Error>,
+) -> RestartPolicy {
+    let Some(condition) = parse_condition(name) else {
+        fields.invalid(name_key, format!("{name:?} must be one of no, always, on-failure, unless-stopped"), errors);
+        return RestartPolicy::default();
+    };
+    if attempts < 0 {
+        fields.invalid(attempts_key, "the number of attempts must not be negative", errors);
+    } else if attempts > 0 && condition != RestartCondition::OnFailure {
+        fields.invalid(attempts_key, "only on-failure takes a number of attempts", errors);
+    }
+    let max_attempts = u64::try_from(attempts).ok().filter(|count| *count > 0);
+    RestartPolicy { condition, max_attempts, ..RestartPolicy::default() }
+}
+
+/// Translates the restart policy of a stack's tasks.
+fn task_restart(section: &Fields, name: Option<&str>, attempts: i64, errors: &mut Vec<Error>) -> RestartPolicy {
+    let condition = match name {
+        None | Some("any") => RestartCondition::Always,
+        Some("on-failure") => RestartCondition::OnFailure,
+        Some("none") => RestartCondition::No,
+        Some(other) => {
+            section.invalid("condition", format!("{other:?} must be one of none, on-failure, any"), errors);
+            RestartCondition::No
+        }
+    };
+    RestartPolicy {
+        condition,
+        max_attempts: u64::try_from(attempts).ok().filter(|count| *count > 0),
+        delay: section.duration("delay", errors),
+        window: section.duration("window", errors),
+        ..RestartPolicy::default()
+    }
 }
 
 /// Translates `healthcheck`. `disable: true` and `test: [NONE]` disable the image's health check.
 pub fn healthcheck(fields: &Fields, errors: &mut Vec<Error>) -> Option<Healthcheck> {
     let check = fields.nested("healthcheck")?;
-    let disabled = check.flag("disable");
-    let words = check.texts("test");
-    let test = match words.split_first().map(|(kind, rest)| (kind.as_str(), rest)) {
-        _ if disabled => Some(HealthTest::Disabled),
-        None => None,
-        Some(("NONE", _)) => Some(HealthTest::Disabled),
-        Some(("CMD", rest)) if !rest.is_empty() => Some(HealthTest::Exec(rest.to_vec())),
-        Some(("CMD-SHELL", [line])) => Some(HealthTest::Shell(line.clone())),
-        Some(_) => {
-            check.invalid("test", "expected [CMD, PROGRAM, ARGUMENT…], [CMD-SHELL, COMMAND] or [NONE]", errors);
-            None
+    let test = HealthTest::from_words(&check.texts("test"));
+    if matches!(&test, Some(HealthTest::Exec(words)) if words.is_empty()) {
+        check.no_effect("test", "CMD is not followed by a program", errors);
+    }
+    let retries = check.integer("retries").unwrap_or(0);
+    if retries < 0 {
+        check.invalid("retries", "must not be negative", errors);
+    }
+    let mut duration = |key| {
+        let duration = check.duration(key, errors).filter(|duration| !duration.is_zero())?;
+        if duration < Duration::from_millis(1) {
+            check.invalid(key, "must be at least 1ms", errors);
         }
+        Some(duration)
     };
     let spec = Healthcheck {
-        test,
-        interval: check.duration("interval", errors),
-        timeout: check.duration("timeout", errors),
-        retries: check.integer("retries").and_then(|count| u32::try_from(count).ok()).filter(|count| *count > 0),
-        start_period: check.duration("start_period", errors),
-        start_interval: check.duration("start_interval", errors),
+        test: if check.flag("disable") { Some(HealthTest::Disabled) } else { test },
+        interval: duration("interval"),
+        timeout: duration("timeout"),
+        retries: u32::try_from(retries).ok().filter(|count| *count > 0),
+        start_period: duration("start_period"),
+        start_interval: duration("start_interval"),
     };
     check.finish(errors);
     Some(spec)
@@ -103,7 +130,15 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
             LogDriver::Default
         }
     };
-    let options = logging.strings("options");
+    let mut options = logging.strings("options");
+    if driver == LogDriver::None {
+        logging.ignore(&["options"], "the none driver discards all logs", errors);
+        options.clear();
+    }
+    let is_rotated = options.contains_key("max-size");
+    if driver == LogDriver::JsonFile && !is_rotated && options.get("max-file").is_some_and(|count| count != "1") {
+        logging.no_effect("options.max-file", "the log is never rotated without max-size", errors);
+    }
     let log = LogConfig { driver, options };
     match log.check() {
         Err(LogError::Option { option, .. }) => {
@@ -116,111 +151,4 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
     }
     logging.finish(errors);
     log
-}
-
-/// Applies the service-level settings of `deploy` to `spec`.
-pub fn deploy(fields: &Fields, is_stack: bool, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
-    if is_stack {
-        (spec.update, spec.rollback) = (Some(UpdateConfig::default()), Some(UpdateConfig::default()));
-    }
-    let Some(deploy) = fields.nested("deploy") else { return };
-    // These keys are translated elsewhere, so only mark them as read.
-    for key in ["replicas", "restart_policy", "resources"] {
-        deploy.take(key);
-    }
-    spec.labels = deploy.strings("labels");
-    let mode = deploy.text("mode").unwrap_or_else(|| "replicated".into());
-    if !["replicated", "global", "replicated-job", "global-job"].contains(&mode.as_str()) {
-        let reason = format!("{mode:?} must be one of replicated, global, replicated-job, global-job");
-        deploy.invalid("mode", reason, errors);
-    }
-    let can_complete = matches!(spec.container.restart.condition, RestartCondition::No | RestartCondition::OnFailure);
-    if mode.ends_with("-job") && !can_complete {
-        deploy.invalid("mode", "the restart condition of a job must be on-failure or none", errors);
-    }
-    spec.endpoint_mode = match deploy.text("endpoint_mode").as_deref() {
-        None | Some("vip") => EndpointMode::Vip,
-        Some("dnsrr") => EndpointMode::Dnsrr,
-        Some(other) => {
-            deploy.invalid("endpoint_mode", format!("{other:?} is neither vip nor dnsrr"), errors);
-            EndpointMode::Vip
-        }
-    };
-    spec.balancing = LoadBalancingPolicy {
-        affinity: deploy.is_alternative("x-orca-affinity", "none", "client", errors),
-        local_first: deploy.is_alternative("x-orca-prefer", "any", "local", errors),
-    };
-    let is_balanced = spec.endpoint_mode == EndpointMode::Vip || !spec.ports.is_empty();
-    if spec.balancing != LoadBalancingPolicy::default() && !is_balanced {
-        let reason = "x-orca-affinity and x-orca-prefer have no effect with dnsrr and no published ports, because clients choose the backend: remove them";
-        deploy.invalid("endpoint_mode", reason, errors);
-    }
-    if let Some(section) = deploy.nested("placement") {
-        placement(&section, spec, errors);
-        section.finish(errors);
-    }
-    for (key, slot) in [("update_config", &mut spec.update), ("rollback_config", &mut spec.rollback)] {
-        let Some(section) = deploy.nested(key) else { continue };
-        let config = update_config(&section, errors);
-        if key == "rollback_config" && config.failure_action == FailureAction::Rollback {
-            section.invalid("failure_action", "the failure action of a rollback must be pause or continue", errors);
-        }
-        section.finish(errors);
-        // Outside a stack the section has no effect, and `stack_only_warning` warns the user.
-        if is_stack {
-            *slot = Some(config);
-        }
-    }
-    deploy.finish(errors);
-}
-
-fn placement(section: &Fields, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
-    for text in section.texts("constraints") {
-        match text.parse() {
-            Ok(constraint) => spec.placement.constraints.push(constraint),
-            Err(error) => section.invalid("constraints", error.to_string(), errors),
-        }
-    }
-    for (index, node) in section.list("preferences").iter().enumerate() {
-        let preference = Fields::new(node, format!("{}[{index}]", section.path("preferences")));
-        match preference.text("spread").map(|text| text.parse()) {
-            Some(Ok(attribute)) => spec.placement.preferences.push(attribute),
-            Some(Err(error)) => preference.invalid("spread", error.to_string(), errors),
-            None => preference.invalid("spread", "a label to spread tasks over is required", errors),
-        }
-        preference.finish(errors);
-    }
-    match section.integer("max_replicas_per_node").map(u32::try_from) {
-        None => {}
-        Some(Ok(max)) => spec.placement.max_replicas = max,
-        Some(Err(_)) => section.invalid("max_replicas_per_node", "must be from 0 to 4294967295", errors),
-    }
-}
-
-fn update_config(section: &Fields, errors: &mut Vec<Error>) -> UpdateConfig {
-    let mut config = UpdateConfig::default();
-    match section.integer("parallelism").map(u32::try_from) {
-        None => {}
-        Some(Ok(parallelism)) => config.parallelism = parallelism,
-        Some(Err(_)) => section.invalid("parallelism", "must be from 0 to 4294967295", errors),
-    }
-    config.delay = section.duration("delay", errors).unwrap_or(config.delay);
-    config.monitor = section.duration("monitor", errors).unwrap_or(config.monitor);
-    for key in ["failure_action", "order"] {
-        let Some(text) = section.text(key) else { continue };
-        let read = match key {
-            "order" => text.parse().map(|order| config.order = order),
-            _ => text.parse().map(|action| config.failure_action = action),
-        };
-        if let Err(error) = read {
-            section.invalid(key, error.to_string(), errors);
-        }
-    }
-    if let Some(ratio) = section.take("max_failure_ratio").and_then(Node::as_float) {
-        match (0.0..=1.0).contains(&ratio) {
-            true => config.max_failure_ratio = (ratio * 1e6).round() as u32,
-            false => section.invalid("max_failure_ratio", "expected a number from 0 to 1", errors),
-        }
-    }
-    config
 }

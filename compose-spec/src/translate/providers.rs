@@ -78,24 +78,21 @@ fn texts(node: &Node) -> Vec<String> {
     items.iter().filter_map(Node::as_str).map(str::to_owned).collect()
 }
 
-/// Rejects the attributes that a provider service cannot have, because it has no containers.
+/// Warns about the attributes that have no effect on a provider service, because it has no containers.
 pub fn check_provider(service: Service, fields: Fields, errors: &mut Vec<Error>) {
-    for key in ["provider", "depends_on", "profiles", "develop", "networks"] {
+    for key in ["provider", "depends_on", "profiles", "develop"] {
         fields.take(key);
     }
-    // The canonical form adds these keys to every service, so accept them if they are null.
-    for key in ["entrypoint", "command"] {
-        if service.node.get(key).is_some_and(Node::is_null) {
-            fields.take(key);
-        }
+    // The canonical form attaches every service to the default network.
+    if service.networks().all(|(name, _)| name == "default") {
+        fields.take("networks");
     }
     if service.node.get_path(&["provider", "type"]).and_then(Node::as_str).is_none() {
         fields.invalid("provider", "type is required", errors);
     }
-    if service.networks().any(|(name, _)| name != "default") {
-        fields.unsupported("networks", Some("a provider service has no containers"), errors);
+    for key in fields.unread() {
+        fields.no_effect(key, "a provider service has no containers", errors);
     }
-    fields.finish_with(Some("a provider service has no containers"), errors);
 }
 
 /// Returns the container services that `service` depends on. A dependency on a provider service is replaced by the

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::{TranslateOptions, build_stack};
-use crate::error::{Error, Errors, Warning};
+use crate::error::{Error, Errors};
 use crate::files::Files;
-use crate::node::{Map, Node, Span};
+use crate::node::{Map, Node};
 use crate::project::Project;
 
 /// Service attributes that are not part of the container spec, each with a description of its effect.
@@ -36,6 +36,8 @@ pub enum Support {
     Supported,
     /// The attribute is supported, but is not part of the container spec. Contains a description of its effect.
     Indirect(&'static str),
+    /// The attribute is accepted with a warning. Contains the reason why it has no effect.
+    NoEffect(String),
     /// The attribute is rejected. Contains the error message.
     Rejected(String),
 }
@@ -45,6 +47,7 @@ impl fmt::Display for Support {
         match self {
             Self::Supported => f.write_str("supported"),
             Self::Indirect(effect) => write!(f, "supported: {effect}"),
+            Self::NoEffect(reason) => write!(f, "no effect: {reason}"),
             Self::Rejected(reason) => write!(f, "rejected: {reason}"),
         }
     }
@@ -58,40 +61,23 @@ pub struct ReportRow {
     pub support: Support,
 }
 
-/// Returns the key paths and positions of a service's `update_config` and `rollback_config`. They apply only to stacks,
-/// which have rolling updates.
-fn stack_only_attributes<'a>(name: &'a str, service: &'a Node) -> impl Iterator<Item = (String, Span)> + use<'a> {
-    ["update_config", "rollback_config"].into_iter().filter_map(move |key| {
-        let node = service.get_path(&["deploy", key]).filter(|node| !node.is_null())?;
-        Some((format!("services.{name}.deploy.{key}"), node.key_span))
-    })
-}
-
-/// Returns a warning if the project sets attributes that apply only to stacks.
-pub fn stack_only_warning(project: &Project) -> Option<Warning> {
-    let found = project.services().flat_map(|service| stack_only_attributes(service.name, service.node));
-    let (paths, spans): (Vec<String>, Vec<Span>) = found.unzip();
-    let message = format!(
-        "{}: applies only to stacks and services; up recreates changed containers without a rolling update",
-        paths.join(", ")
-    );
-    spans.first().map(|at| Warning::new(*at, message).with_file_name(&project.sources))
-}
-
 /// Reports how [`super::translate`] handles every attribute of every service and resource in use, in canonical order.
-/// Each rejected nested key gets a separate row.
+/// Each nested key that is rejected or has no effect gets a separate row.
 pub fn report(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Vec<ReportRow> {
     let mut selected = project.clone();
-    let errors = match build_stack(&mut selected, options, files) {
-        Ok(_) => Errors::default(),
-        Err(errors) => errors,
-    };
-    let mut rejected: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut errors = Vec::new();
+    let failure = build_stack(&mut selected, options, files, &mut errors).err();
+    errors.extend(failure);
+    let mut problems: BTreeMap<String, Vec<Support>> = BTreeMap::new();
     let mut rows = Vec::new();
-    for error in errors.with_file_names(&project.sources).0 {
+    for error in Errors(errors).with_file_names(&project.sources).0 {
+        let support = match &error {
+            Error::NoEffect { reason, .. } => Support::NoEffect(reason.clone()),
+            error => Support::Rejected(error.to_string()),
+        };
         match error_path(&error) {
-            Some(path) => rejected.entry(path).or_default().push(error.to_string()),
-            None => rows.push(ReportRow { path: project.name.clone(), support: Support::Rejected(error.to_string()) }),
+            Some(path) => problems.entry(path).or_default().push(support),
+            None => rows.push(ReportRow { path: project.name.clone(), support }),
         }
     }
     let sections = [
@@ -104,12 +90,12 @@ pub fn report(project: &Project, options: &TranslateOptions, files: &dyn Files) 
     ];
     for (section, resources) in sections {
         for (name, resource) in resources {
-            rows.extend(resource_rows(section, name, resource, &mut rejected));
+            rows.extend(resource_rows(section, name, resource, &mut problems));
         }
     }
-    let left =
-        rejected.into_iter().flat_map(|(path, reasons)| reasons.into_iter().map(move |reason| (path.clone(), reason)));
-    rows.extend(left.map(|(path, reason)| ReportRow { path, support: Support::Rejected(reason) }));
+    for (path, found) in problems {
+        rows.extend(found.into_iter().map(|support| ReportRow { path: path.clone(), support }));
+    }
     rows
 }
 
@@ -117,7 +103,7 @@ fn resource_rows(
     section: &str,
     name: &str,
     node: &Node,
-    rejected: &mut BTreeMap<String, Vec<String>>,
+    problems: &mut BTreeMap<String, Vec<Support>>,
 ) -> Vec<ReportRow> {
     let resource_path = format!("{section}.{name}");
     let mut rows = Vec::new();
@@ -125,10 +111,10 @@ fn resource_rows(
         let hit = |key: &str| {
             key == path || (below && key.strip_prefix(path).is_some_and(|rest| rest.starts_with(['.', '['])))
         };
-        let keys: Vec<String> = rejected.keys().filter(|key| hit(key)).cloned().collect();
+        let keys: Vec<String> = problems.keys().filter(|key| hit(key)).cloned().collect();
         let taken = keys.into_iter().flat_map(|key| {
-            let reasons = rejected.remove(&key).unwrap_or_default();
-            reasons.into_iter().map(move |reason| ReportRow { path: key.clone(), support: Support::Rejected(reason) })
+            let found = problems.remove(&key).unwrap_or_default();
+            found.into_iter().map(move |support| ReportRow { path: key.clone(), support })
         });
         taken.collect()
     };
@@ -145,13 +131,6 @@ fn resource_rows(
             rows.push(ReportRow { path, support });
         }
         rows.extend(found);
-        if section == "services" && key == "deploy" {
-            let support =
-                Support::Indirect("by stack deploy only; up recreates changed containers without a rolling update");
-            rows.extend(
-                stack_only_attributes(name, node).map(|(path, _)| ReportRow { path, support: support.clone() }),
-            );
-        }
     }
     rows
 }
@@ -159,7 +138,10 @@ fn resource_rows(
 /// Returns the key path that an error refers to.
 fn error_path(error: &Error) -> Option<String> {
     match error {
-        Error::Unsupported { path, .. } | Error::Invalid { path, .. } | Error::Type { path, .. } => Some(path.clone()),
+        Error::Unsupported { path, .. }
+        | Error::Invalid { path, .. }
+        | Error::Type { path, .. }
+        | Error::NoEffect { path, .. } => Some(path.clone()),
         _ => None,
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{BlockIo, DeviceRate, DeviceRequest, Limits, Reservations, Resources};
 
+use super::deploy::STACK_ONLY;
 use super::fields::Fields;
 use crate::error::Error;
 use crate::node::Node;
@@ -12,7 +13,11 @@ const NANO: f64 = 1e9;
 
 /// Returns the service's limits and reservations, and its reserved devices. If a value is set both on the service and
 /// under `deploy.resources`, validation has already checked that the two are equal.
-pub fn translate_resources(fields: &Fields, errors: &mut Vec<Error>) -> (Resources, Vec<DeviceRequest>) {
+pub fn translate_resources(
+    fields: &Fields,
+    is_stack: bool,
+    errors: &mut Vec<Error>,
+) -> (Resources, Vec<DeviceRequest>) {
     let mut limits = Limits {
         nano_cpus: nano_cpus(fields, "cpus", errors).filter(|cpus| *cpus > 0),
         cpu_shares: unsigned(fields, "cpu_shares", errors),
@@ -41,16 +46,21 @@ pub fn translate_resources(fields: &Fields, errors: &mut Vec<Error>) -> (Resourc
             section.finish(errors);
         }
         if let Some(section) = resources.nested("reservations") {
-            reservations.nano_cpus = nano_cpus(&section, "cpus", errors).unwrap_or(0);
             reservations.memory = section.bytes("memory").unwrap_or(reservations.memory);
             requests = device_requests(&section, "devices", errors);
-            reservations.generic = generic_resources(&section, errors);
+            if is_stack {
+                reservations.nano_cpus = nano_cpus(&section, "cpus", errors).unwrap_or(0);
+                reservations.generic = generic_resources(&section, errors);
+            } else {
+                section.ignore(&["cpus", "generic_resources"], STACK_ONLY, errors);
+            }
             section.finish(errors);
         }
         resources.finish(errors);
     }
     if limits.memory.is_some_and(|limit| reservations.memory > limit) {
-        fields.invalid("deploy", "the memory reservation is larger than the limit", errors);
+        let key = if fields.take("mem_reservation").is_some() { "mem_reservation" } else { "deploy" };
+        fields.invalid(key, "the memory reservation is larger than the limit", errors);
     }
     (Resources { limits, reservations }, requests)
 }

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use model::*;
 
-use super::{TranslateOptions, stack_only_warning, translate};
+use super::{TranslateOptions, translate};
 use crate::{Errors, FileError, Files, LoadOptions, Project, load};
+
+mod compose;
 
 struct SingleFile(&'static str);
 
@@ -26,11 +28,24 @@ fn project(text: &'static str) -> Result<Project, Errors> {
 }
 
 fn stack_of(text: &'static str, options: &TranslateOptions) -> Result<Stack, Errors> {
-    translate(&project(text)?, options, &SingleFile(text))
+    Ok(translate(&project(text)?, options, &SingleFile(text))?.stack)
 }
 
 fn stack(text: &'static str) -> Stack {
     stack_of(text, &TranslateOptions::default()).unwrap()
+}
+
+fn warnings(text: &'static str) -> Vec<String> {
+    let translation = translate(&project(text).unwrap(), &TranslateOptions::default(), &SingleFile(text)).unwrap();
+    translation.warnings.iter().map(ToString::to_string).collect()
+}
+
+fn as_stack() -> TranslateOptions {
+    TranslateOptions { is_stack: true, ..TranslateOptions::default() }
+}
+
+fn stack_errors(text: &'static str) -> Vec<String> {
+    stack_of(text, &as_stack()).unwrap_err().0.iter().map(ToString::to_string).collect()
 }
 
 fn translation_errors(text: &'static str) -> Vec<String> {
@@ -74,7 +89,7 @@ fn translates_complete_project() {
     assert_eq!(db.network, NetworkMode::None);
     let web = &stack.services[1];
     assert_eq!(web.mode, ServiceMode::Replicated { replicas: 3 });
-    assert_eq!(web.labels["tier"], "web");
+    assert_eq!(stack_of(APP, &as_stack()).unwrap().services[1].labels["tier"], "web");
     assert_eq!(web.container.command, Some(vec!["nginx".into(), "-g".into(), "daemon off;".into()]));
     assert_eq!(web.container.env, BTreeMap::from([("A".into(), "1".into())]));
     assert_eq!(web.container.unset_env, ["B"]);
@@ -115,7 +130,7 @@ fn translates_complete_project() {
 
 #[test]
 fn translates_mounts_secrets_and_configs() {
-    let stack = stack(APP);
+    let stack = stack_of(APP, &as_stack()).unwrap();
     let web = &stack.services[1].container;
     let [data, conf, anonymous, long_tmpfs, short_tmpfs] = &web.mounts[..] else { panic!("{:?}", web.mounts) };
     assert!(data.read_only);
@@ -149,12 +164,11 @@ fn translates_mounts_secrets_and_configs() {
 
 #[test]
 fn unsupported_attributes_are_reported_with_key_and_position() {
-    let found = translation_errors(
-        "services:\n  a:\n    image: x\n    storage_opt: {size: 1G}\n    volumes: [{type: npipe, source: /a, target: /b}]\n    deploy: {mode: sometimes}\n    network_mode: weave\n",
+    let found = stack_errors(
+        "services:\n  a:\n    image: x\n    storage_opt: {size: 1G}\n    volumes: [{type: npipe, source: /a, target: /b}]\n    deploy: {mode: sometimes}\n",
     );
     let expected = [
         "/p/compose.yaml:4:5: services.a.storage_opt: not supported by orca: the size of the writable layer cannot be limited; use read_only and a tmpfs with a size",
-        "/p/compose.yaml:7:5: services.a.network_mode: not supported by orca: use none, host, bridge, service:NAME or container:NAME, or list other networks under networks",
         "/p/compose.yaml:5:16: services.a.volumes[0].type: not supported by orca: use volume, bind, tmpfs or image",
         "/p/compose.yaml:6:20: services.a.deploy.mode: \"sometimes\" must be one of replicated, global, replicated-job, global-job",
     ];
@@ -186,11 +200,6 @@ services:
     assert_eq!((update.failure_action.as_str(), update.delay.as_secs()), ("rollback", 2));
     assert_eq!(a.rollback, Some(model::UpdateConfig::default()));
     assert_eq!(a.container.resources.reservations.generic["gpu"], 2);
-    // Outside a stack, the update settings have no effect and produce a warning.
-    assert_eq!(self::stack(text).services[0].update, None);
-    let rendered = stack_only_warning(&project(text).unwrap()).unwrap().to_string();
-    let paths = "services.a.deploy.update_config, services.other.deploy.rollback_config: applies only to stacks";
-    assert!(rendered.starts_with("/p/compose.yaml:") && rendered.contains(paths), "{rendered}");
     let job = ServiceMode::ReplicatedJob { max_concurrent: 4, total_completions: 4 };
     assert_eq!(stack.services[1].mode, job);
     let (update, rollback) = (stack.services[2].update, stack.services[2].rollback.unwrap());
@@ -200,9 +209,9 @@ services:
     let error = stack_of(bad, &TranslateOptions { is_stack: true, ..TranslateOptions::default() }).unwrap_err();
     assert!(error.to_string().contains("must be pause or continue"), "{error}");
     let bad = "services: {a: {image: x, deploy: {mode: global-job, restart_policy: {condition: any}}}}";
-    assert!(translation_errors(bad)[0].contains("the restart condition of a job must be on-failure or none"));
+    assert!(stack_errors(bad)[0].contains("the restart condition of a job must be on-failure or none"));
     let bad = "services: {a: {image: x, deploy: {placement: {constraints: [node.colour==red]}}}}";
-    assert!(translation_errors(bad)[0].contains("node.colour"));
+    assert!(stack_errors(bad)[0].contains("node.colour"));
 }
 
 #[test]
@@ -290,35 +299,11 @@ networks: {{front: {{}}, back: {{}}}}
             "        mac_address: 02:42:00:00:00:08",
             "mac_address: conflicts with the mac_address set for network shop_back",
         ),
-        (
-            "  b: {image: a, network_mode: host, mac_address: '02:42:00:00:00:08'}",
-            "mac_address: cannot be combined with a network_mode",
-        ),
-        (
-            "  b: {image: a, networks: {front: {driver_opts: {a.b: c}}}}",
-            "driver_opts.a.b: not supported by orca: the options are",
-        ),
         ("  b: {image: a, networks: {front: {link_local_ips: [10.0.0.1]}}}", "10.0.0.1 is not link-local"),
-        (
-            "  b: {image: a, networks: {front: {interface_name: x, driver_opts: {com.docker.network.endpoint.ifname: y}}}}",
-            "conflicts with the interface name set in driver_opts",
-        ),
     ] {
         let found = translation_errors(text(more).leak());
         assert!(found.iter().any(|line| line.contains(expected)), "{expected} is not in {found:#?}");
     }
-}
-
-#[test]
-fn publishing_ports_is_rejected_with_only_ipvlan_networks() {
-    let text = "name: p\nservices:\n  a: {image: a, ports: ['80:80'], networks: [lan]}\n  b: {image: a, ports: ['81:80'], networks: [lan, default]}\nnetworks: {lan: {driver: ipvlan, driver_opts: {parent: eth0, ipvlan_mode: l3}}}\n";
-    let found = translation_errors(text);
-    assert_eq!(found.len(), 1, "{found:#?}");
-    assert!(
-        found[0]
-            .contains("services.a.ports: cannot publish ports of a service that has only macvlan or ipvlan networks"),
-        "{found:#?}"
-    );
 }
 
 #[test]
@@ -382,11 +367,11 @@ fn x_orca_keys_configure_load_balancing() {
         &*text.leak()
     };
     for (on, text) in [(true, text("snat", "client", "local")), (false, text("client", "none", "any"))] {
-        let service = stack(text).services.remove(0);
+        let service = stack_of(text, &as_stack()).unwrap().services.remove(0);
         assert_eq!(service.ports[0].snat, on);
         assert_eq!(service.balancing, model::LoadBalancingPolicy { affinity: on, local_first: on });
     }
-    let found = translation_errors(text("hidden", "1", "local-first"));
+    let found = stack_errors(text("hidden", "1", "local-first"));
     for expected in [
         "services.a.ports[0].x-orca-source: expected client or snat",
         "services.a.deploy.x-orca-affinity: expected none or client",
@@ -395,7 +380,7 @@ fn x_orca_keys_configure_load_balancing() {
         assert!(found.iter().any(|line| line.contains(expected)), "{expected}: {found:?}");
     }
     let unbalanced = "services:\n  a:\n    image: x\n    deploy: {endpoint_mode: dnsrr, x-orca-affinity: client}\n";
-    assert!(translation_errors(unbalanced)[0].contains("clients choose"), "{:?}", translation_errors(unbalanced));
+    assert!(stack_errors(unbalanced)[0].contains("clients choose"), "{:?}", stack_errors(unbalanced));
 }
 
 #[test]
@@ -409,7 +394,7 @@ fn invalid_or_misspelled_orca_extensions_are_rejected() {
 #[test]
 fn unknown_namespace_modes_and_security_options_are_rejected() {
     let found = translation_errors(
-        "services:\n  a:\n    image: x\n    pid: sharable\n    ipc: sharable\n    uts: private-ish\n    security_opt: [seccomp=none.json, proc=unmask]\n    cpu_count: 2\n    isolation: hyperv\n",
+        "services:\n  a:\n    image: x\n    pid: sharable\n    ipc: sharable\n    uts: private-ish\n    security_opt: [seccomp=none.json, proc=unmask]\n    isolation: hyperv\n",
     );
     for expected in [
         "services.a.pid: \"sharable\": expected host or container:NAME",
@@ -417,7 +402,6 @@ fn unknown_namespace_modes_and_security_options_are_rejected() {
         "services.a.uts: \"private-ish\"",
         "/p/none.json does not exist",
         "services.a.security_opt: \"proc=unmask\": expected apparmor=PROFILE",
-        "services.a.cpu_count: not supported by orca: it applies only to Windows",
         "services.a.isolation: not supported by orca",
     ] {
         assert!(found.iter().any(|line| line.contains(expected)), "{expected}: {found:#?}");

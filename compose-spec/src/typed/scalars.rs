@@ -110,7 +110,7 @@ fn mode(node: &Node, path: &KeyPath) -> Result<Value, Error> {
         Value::Float(_) => return Err(Error::wrong_type(node, path, "an octal mode")),
         _ => integer(node, path)?,
     };
-    if !(0..=0o7777).contains(&bits) {
+    if u32::try_from(bits).is_err() {
         return Err(Error::invalid(node.span, path, format!("0{bits:o} is not a valid file mode")));
     }
     Ok(Value::String(format!("0{bits:o}")))

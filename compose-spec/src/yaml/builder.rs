@@ -34,7 +34,11 @@ impl Properties<'_> {
 enum Anchor {
     /// The collection at this depth, which is still being parsed.
     Open(usize),
-    Closed { node: Node, size: usize, depth: usize },
+    Closed {
+        node: Node,
+        size: usize,
+        depth: usize,
+    },
 }
 
 /// A mapping or sequence that is still being parsed.
@@ -181,7 +185,8 @@ impl<'a> TreeBuilder<'a> {
             }
         }
         // A node inside the collection may have taken over the anchor's name.
-        let is_own = |name: &&str| matches!(self.anchors.get(*name), Some(Anchor::Open(depth)) if *depth == self.stack.len());
+        let is_own =
+            |name: &&str| matches!(self.anchors.get(*name), Some(Anchor::Open(depth)) if *depth == self.stack.len());
         let anchor = frame.anchor.filter(is_own);
         self.define(anchor, &frame.node);
         self.push_value(frame.node)

@@ -88,7 +88,8 @@ impl<'a> Cursor<'a> {
 
     /// Returns whether the line starts here with `marker`, which is `---` or `...`.
     pub fn at_marker(&self, marker: &str) -> bool {
-        self.span.column == 1 && self.rest.strip_prefix(marker).is_some_and(|rest| Self { rest, ..*self }.at_separator())
+        self.span.column == 1
+            && self.rest.strip_prefix(marker).is_some_and(|rest| Self { rest, ..*self }.at_separator())
     }
 
     /// Returns whether the file ends or a document marker comes next.

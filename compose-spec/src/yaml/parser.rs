@@ -240,7 +240,9 @@ impl<'a> Parser<'a> {
             }
         }
         if !self.is_outdented(column) {
-            return Err(self.unexpected(&format!("expected a key in column {column}; check the indentation and quotes")));
+            return Err(
+                self.unexpected(&format!("expected a key in column {column}; check the indentation and quotes"))
+            );
         }
         self.tree.close()
     }

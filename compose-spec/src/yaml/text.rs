@@ -60,7 +60,8 @@ pub fn plain(cursor: &mut Cursor, context: Context) -> String {
     loop {
         let mut ahead = *cursor;
         let space = white_space(&mut ahead);
-        let is_outside = matches!(context, Context::Block(column) if space.1 > 0 && !is_indented(*cursor, ahead, column));
+        let is_outside =
+            matches!(context, Context::Block(column) if space.1 > 0 && !is_indented(*cursor, ahead, column));
         if is_outside || ahead.at_document_end() || ahead.peek() == Some('#') {
             return text;
         }

@@ -36,7 +36,7 @@ impl<'a> AvailableResources<'a> {
 
     /// Returns the name of the first resource that is insufficient for the task's reservations.
     pub fn insufficient_resource(&self, task: &Task) -> Option<String> {
-        let wanted = &task.spec.container.resources.reservations;
+        let wanted = task.reservations()?;
         let described = &self.node.description;
         if u128::from(wanted.nano_cpus) > u128::from(described.nano_cpus).saturating_sub(self.load.nano_cpus) {
             return Some("CPU".into());
@@ -45,8 +45,7 @@ impl<'a> AvailableResources<'a> {
             return Some("memory".into());
         }
         let has_too_few = |(kind, count): &(&String, &u64)| {
-            let taken =
-                self.active_tasks().filter_map(|task| task.spec.container.resources.reservations.generic.get(*kind));
+            let taken = self.active_tasks().filter_map(|task| task.reservations()?.generic.get(*kind));
             let taken = taken.fold(0u64, |sum, count| sum.saturating_add(*count));
             described.generic.get(*kind).copied().unwrap_or_default().saturating_sub(taken) < **count
         };

@@ -70,8 +70,8 @@ impl Load {
         if task.status.state.is_terminal() {
             return Self::default();
         }
-        let reserved = &task.spec.container.resources.reservations;
-        Self { tasks: 1, nano_cpus: reserved.nano_cpus.into(), memory: reserved.memory.into() }
+        let (nano_cpus, memory) = task.reservations().map_or((0, 0), |reserved| (reserved.nano_cpus, reserved.memory));
+        Self { tasks: 1, nano_cpus: nano_cpus.into(), memory: memory.into() }
     }
 
     /// Returns the sum of both loads.

@@ -91,7 +91,12 @@ impl BuildOverrides {
 /// Runs `orca compose build`.
 pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) -> Result<()> {
     let no_deps = !args.with_dependencies;
-    let loaded = project.load_with(LoadMode { services: args.services.clone(), no_deps, ..LoadMode::default() })?;
+    let loaded = project.load_with(LoadMode {
+        services: args.services.clone(),
+        no_deps,
+        no_env_resolution: true,
+        ..LoadMode::default()
+    })?;
     let keys: BTreeSet<&str> = loaded.project.services().map(|service| service.name).collect();
     let overrides = BuildOverrides {
         args: flags::environment(&args.build_arg, |name| std::env::var(name).ok())

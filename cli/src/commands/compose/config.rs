@@ -79,12 +79,13 @@ pub struct ConfigArgs {
 
 impl ConfigArgs {
     fn load_mode(&self) -> LoadMode {
+        let lists_names = self.services || self.volumes || self.networks || self.models || self.profiles;
         LoadMode {
             services: self.only.clone(),
             no_consistency: self.no_consistency,
             no_normalize: self.no_normalize,
             no_path_resolution: self.no_path_resolution,
-            no_env_resolution: self.no_env_resolution,
+            no_env_resolution: self.no_env_resolution || lists_names,
             // Resolving digests is more than inspection: it sends image names to registries, including the values of
             // any variables in those names.
             inspect_only: !self.resolve_image_digests && !self.lock_image_digests,

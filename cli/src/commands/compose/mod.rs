@@ -166,7 +166,7 @@ impl Command {
 
 /// Runs an `orca compose` subcommand.
 pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
-    let ComposeArgs { mut project, verb: command } = args;
+    let (mut project, command) = (args.project.for_daemon(host), args.verb);
     project.read_only = command.is_read_only();
     project.configure_output()?;
     let host = &project.host(host);
@@ -211,7 +211,7 @@ pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
 /// Runs `orca up`.
 pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Result<()> {
     project.configure_output()?;
-    up::up(&project.host(host), project, args).await
+    up::up(&project.host(host), &project.for_daemon(host), args).await
 }
 
 /// Runs `orca down`.

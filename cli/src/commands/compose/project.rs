@@ -53,6 +53,9 @@ pub struct ProjectArgs {
     /// Whether the command neither changes nor enters containers, and so may use an unconfirmed project name.
     #[arg(skip)]
     pub(super) read_only: bool,
+    /// Whether the daemon runs on another machine.
+    #[arg(skip)]
+    is_daemon_remote: bool,
 }
 
 /// Gives the Compose loader access to the local filesystem.
@@ -105,6 +108,7 @@ pub struct LoadedProject {
     pub all_resources: bool,
     /// The absolute paths given with `--env-file`.
     env_files: Vec<String>,
+    is_daemon_remote: bool,
     inputs: Inputs,
 }
 
@@ -134,6 +138,11 @@ impl ProjectArgs {
     /// Returns `host` with this command's `--dry-run` flag applied.
     pub fn host(&self, host: &DaemonTarget) -> DaemonTarget {
         DaemonTarget { dry_run: host.dry_run || self.dry_run, ..host.clone() }
+    }
+
+    /// Returns a copy that prepares the project for the daemon at `host`.
+    pub fn for_daemon(&self, host: &DaemonTarget) -> Self {
+        Self { is_daemon_remote: !host.address.starts_with("unix://"), ..self.clone() }
     }
 
     /// Configures output for this process from the output flags and the project's environment.
@@ -190,6 +199,7 @@ impl ProjectArgs {
             compatibility,
             manner,
             read_only: false,
+            is_daemon_remote: false,
         }
     }
 
@@ -198,9 +208,15 @@ impl ProjectArgs {
         self.load_with(LoadMode { services: services.to_vec(), ..LoadMode::default() })
     }
 
-    /// Loads the project with every profile enabled, to find all of its services.
+    /// Loads the project with every profile enabled, to find all of its services. Does not read their env files.
     pub fn load_all_profiles(&self) -> Result<LoadedProject> {
-        self.load_with(LoadMode { all_profiles: true, no_consistency: true, inspect_only: true, ..LoadMode::default() })
+        self.load_with(LoadMode {
+            all_profiles: true,
+            no_consistency: true,
+            no_env_resolution: true,
+            inspect_only: true,
+            ..LoadMode::default()
+        })
     }
 
     /// Loads the project. Unless `mode.inspect_only` is set, also asks the user to confirm any remote files.
@@ -213,7 +229,13 @@ impl ProjectArgs {
         let inputs = Inputs { variables: loaded.variables, files: loaded.files_read };
         let absolute = self.env_file.iter().filter_map(|path| std::path::absolute(path).ok());
         let env_files = absolute.map(|path| path.display().to_string()).collect();
-        let loaded = LoadedProject { project: loaded.project, all_resources: self.all_resources, env_files, inputs };
+        let loaded = LoadedProject {
+            project: loaded.project,
+            all_resources: self.all_resources,
+            env_files,
+            is_daemon_remote: self.is_daemon_remote,
+            inputs,
+        };
         if !inspect_only {
             loaded.confirm()?;
         }
@@ -428,7 +450,10 @@ impl LoadedProject {
     /// Returns the build definition of a service, or `None` if it has no `build` section.
     pub fn build(&self, service: &str) -> Result<Option<compose_spec::BuildConfig>> {
         let Some(service) = self.project.any_service(service) else { return Ok(None) };
-        compose_spec::build(&self.project, service, &LocalFiles).map_err(|errors| Error::Compose(errors.to_string()))
+        let build = compose_spec::build(&self.project, service, &LocalFiles);
+        let build = build.map_err(|errors| Error::Compose(errors.to_string()))?;
+        warn_once(build.iter().flat_map(|build| &build.warnings));
+        Ok(build)
     }
 
     /// Returns the names and specs of the volumes that no service uses. The result is empty without `--all-resources`.
@@ -511,13 +536,15 @@ impl LoadedProject {
     }
 
     fn translate(&self, options: &TranslateOptions) -> Result<Stack> {
-        let options = &TranslateOptions { env_files: self.env_files.clone(), ..options.clone() };
-        let stack = compose_spec::translate(&self.project, options, &LocalFiles);
-        let stack = stack.map_err(|errors| Error::Compose(errors.to_string()))?;
-        if !options.is_stack {
-            warn_once(compose_spec::stack_only_warning(&self.project).iter());
-        }
-        Ok(stack)
+        let options = TranslateOptions {
+            env_files: self.env_files.clone(),
+            is_daemon_remote: self.is_daemon_remote,
+            ..options.clone()
+        };
+        let translation = compose_spec::translate(&self.project, &options, &LocalFiles);
+        let translation = translation.map_err(|errors| Error::Compose(errors.to_string()))?;
+        warn_once(translation.warnings.iter());
+        Ok(translation.stack)
     }
 }
 
@@ -528,8 +555,7 @@ fn translate_options(services: &[String], no_deps: bool, scale: &[(String, u32)]
         scale: scale.iter().cloned().collect(),
         variables: Default::default(),
         has_model_runner: models::runner().is_some(),
-        is_stack: false,
-        env_files: Vec::new(),
+        ..TranslateOptions::default()
     }
 }
 

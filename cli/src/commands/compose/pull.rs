@@ -246,7 +246,12 @@ pub async fn images_to_pull(
 
 /// Runs `orca compose pull`.
 pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) -> Result<()> {
-    let mode = LoadMode { services: args.services.clone(), no_deps: !args.include_deps, ..LoadMode::default() };
+    let mode = LoadMode {
+        services: args.services.clone(),
+        no_deps: !args.include_deps,
+        no_env_resolution: true,
+        ..LoadMode::default()
+    };
     let loaded = project.load_with(mode)?;
     let wanted = |service: &Service<'_>| !args.ignore_buildable || service.node.get("build").is_none();
     let keys: BTreeSet<&str> = loaded.project.services().filter(wanted).map(|service| service.name).collect();

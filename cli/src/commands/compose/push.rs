@@ -29,7 +29,12 @@ pub struct PushArgs {
 /// Pushes the images of services that have a `build` section. As in Docker, the images of other services are skipped,
 /// because those images came from a registry.
 pub async fn push(host: &DaemonTarget, project: &ProjectArgs, args: PushArgs) -> Result<()> {
-    let mode = LoadMode { services: args.services.clone(), no_deps: !args.include_deps, ..LoadMode::default() };
+    let mode = LoadMode {
+        services: args.services.clone(),
+        no_deps: !args.include_deps,
+        no_env_resolution: true,
+        ..LoadMode::default()
+    };
     let loaded = project.load_with(mode)?;
     let failures = push_all(host, &loaded, args.quiet).await?;
     if args.ignore_push_failures {

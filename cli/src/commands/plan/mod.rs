@@ -61,7 +61,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
                 Vec::new(),
             )
         }
-        None => prepare_request(&mut client, &args.project).await?,
+        None => prepare_request(&mut client, &args.project.for_daemon(&host)).await?,
     };
     if let (true, Some(step)) = (saves, pre_steps.first()) {
         return Err(Error::Unsupported {

@@ -1,0 +1,74 @@
+//! The part of the `Preflight` RPC that checks each setting of a service against this node, as creating its container
+//! would.
+
+use std::path::Path;
+
+use api::node::SettingFinding;
+use model::{ContainerSpec, LogError, MountSource, ServiceSpec};
+use tonic::Status;
+
+use super::{NodeService, blocking};
+use crate::Error;
+use crate::bundle::{Discarded, EffectiveSpec};
+use crate::cgroup::reservation;
+
+/// Returns the settings that are invalid or have no effect.
+pub async fn of_services(node: &NodeService, specs: &[ServiceSpec]) -> Result<Vec<SettingFinding>, Status> {
+    let mut findings = Vec::new();
+    for spec in specs {
+        let container = spec.container.clone();
+        let error = match node.containers().check_spec(&spec.container, &spec.network).await {
+            Ok(()) => blocking("checking bind mounts", move || Ok(missing_bind_source(&container))).await?,
+            Err(error) => Some(invalid_setting(&error)),
+        };
+        let warnings = discarded(&spec.container, node.containers().host()).into_iter().map(|discarded| {
+            let Discarded { key, value, reason } = discarded;
+            SettingFinding { setting: key.into(), value, reason, ..SettingFinding::default() }
+        });
+        let service = |finding| SettingFinding { service: spec.owner().to_owned(), ..finding };
+        findings.extend(warnings.chain(error).map(service));
+    }
+    Ok(findings)
+}
+
+fn discarded(spec: &ContainerSpec, host: &crate::bundle::HostInfo) -> Vec<Discarded> {
+    let EffectiveSpec { spec, mut discarded } = EffectiveSpec::new(spec, host);
+    let ignored = reservation::warning(spec.resources.reservations.memory);
+    discarded.extend(ignored.map(|reason| Discarded { key: "memory reservation", value: String::new(), reason }));
+    for mount in spec.mounts.iter().filter(|_| !crate::mounts::has_selinux()) {
+        if matches!(mount.source, MountSource::Bind { relabel: Some(_), .. }) {
+            let reason = "SELinux is not active on this node".into();
+            discarded.push(Discarded { key: "relabel", value: mount.target.clone(), reason });
+        }
+    }
+    discarded
+}
+
+fn error_finding(setting: &str, value: &str, reason: String) -> SettingFinding {
+    SettingFinding { setting: setting.into(), value: value.into(), reason, is_error: true, service: String::new() }
+}
+
+fn invalid_setting(error: &Error) -> SettingFinding {
+    let (setting, value) = match error {
+        Error::Spec { key, value, .. } => (*key, value.as_str()),
+        Error::Signal { text } => ("stop signal", text.as_str()),
+        Error::Capability { name, .. } => ("capability", name.as_str()),
+        Error::OomScore { .. } => ("oom_score_adj", ""),
+        Error::Log(LogError::Option { option, .. } | LogError::Value { option, .. }) => ("log option", option.as_str()),
+        _ => ("", ""),
+    };
+    error_finding(setting, value, error.to_string())
+}
+
+/// Returns the first bind source that must exist and does not. Blocks.
+fn missing_bind_source(spec: &ContainerSpec) -> Option<SettingFinding> {
+    spec.mounts.iter().find_map(|mount| {
+        let MountSource::Bind { path, create: false, .. } = &mount.source else { return None };
+        let reason = match Path::new(path).try_exists() {
+            Ok(true) => return None,
+            Ok(false) => format!("bind source path does not exist: {path}"),
+            Err(error) => format!("cannot access bind source path {path}: {error}"),
+        };
+        Some(error_finding("bind source", path, reason))
+    })
+}

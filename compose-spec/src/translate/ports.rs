@@ -1,0 +1,101 @@
+//! Translates `ports`.
+
+use model::{AttachmentSpec, NetworkMode, NetworkSpec, PortRange, PortSpec, Protocol, PublishMode, Stack};
+
+use super::fields::Fields;
+use crate::error::Error;
+
+/// Returns the ports that a service publishes in the given network mode. Like dockerd, discards those that the host
+/// cannot forward.
+pub fn published(
+    fields: &Fields,
+    network: &NetworkMode,
+    stack: &Stack,
+    is_stack: bool,
+    errors: &mut Vec<Error>,
+) -> Vec<PortSpec> {
+    let mut ports = Vec::new();
+    for (index, node) in fields.list("ports").iter().enumerate() {
+        let entry = Fields::new(node, format!("{}[{index}]", fields.path("ports")));
+        if let Some(port) = port(&entry, is_stack, errors) {
+            ports.push(port);
+            entry.finish(errors);
+        }
+    }
+    let bypasses_host = |attachment: &AttachmentSpec| {
+        stack.networks.iter().find(|network| network.name == attachment.network).is_some_and(NetworkSpec::bypasses_host)
+    };
+    let reason = match network {
+        _ if ports.is_empty() => return ports,
+        NetworkMode::Host => "with network_mode: host, the container listens on the host's ports directly",
+        NetworkMode::None => "with network_mode: none, the container has no address",
+        NetworkMode::Networks(attachments) if !attachments.is_empty() && attachments.iter().all(bypasses_host) => {
+            "on macvlan and ipvlan networks, clients connect to the container's own address"
+        }
+        NetworkMode::Networks(_) => return ports,
+        NetworkMode::Container(_) | NetworkMode::Service(_) => {
+            let reason =
+                "cannot be combined with the network of another container: publish the ports on that container";
+            fields.invalid("ports", reason, errors);
+            return Vec::new();
+        }
+    };
+    fields.no_effect("ports", reason, errors);
+    Vec::new()
+}
+
+/// Parses a host port range such as `8000-8010`, from which one port is chosen.
+fn range(text: &str) -> Option<PortRange> {
+    let (first, last) = text.split_once('-')?;
+    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    (0 < first && first <= last).then_some(PortRange { first, last })
+}
+
+fn port(fields: &Fields, is_stack: bool, errors: &mut Vec<Error>) -> Option<PortSpec> {
+    // `app_protocol` is only a hint for other tools.
+    fields.take("app_protocol");
+    let name = fields.text("name");
+    let snat = fields.is_alternative("x-orca-source", "client", "snat", errors);
+    let target = fields.integer("target").and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
+    let Some(target) = target else {
+        fields.invalid("target", "expected a port from 1 to 65535", errors);
+        return None;
+    };
+    let (published, choose_from) = match fields.text("published").as_deref() {
+        None | Some("" | "0") => (None, None),
+        Some(text) => match (text.parse(), range(text)) {
+            (Ok(port), _) => (Some(port), None),
+            (Err(_), Some(range)) => (None, Some(range)),
+            (Err(_), None) => {
+                fields.invalid("published", format!("{text:?} is neither a port nor a range of ports"), errors);
+                (None, None)
+            }
+        },
+    };
+    let protocol = match fields.text("protocol").map(|protocol| protocol.to_lowercase()).as_deref() {
+        None | Some("tcp") => Protocol::Tcp,
+        Some("udp") => Protocol::Udp,
+        Some("sctp") => Protocol::Sctp,
+        Some(_) => {
+            fields.unsupported("protocol", Some("use tcp, udp or sctp"), errors);
+            return None;
+        }
+    };
+    let mode = match fields.text("mode").as_deref() {
+        None | Some("ingress") => PublishMode::Ingress,
+        // Each container of `up` publishes its own ports, which is what `host` asks for.
+        Some(mode) if !is_stack => {
+            if mode != "host" {
+                fields.no_effect("mode", "it is neither ingress nor host", errors);
+            }
+            PublishMode::default()
+        }
+        Some("host") => PublishMode::Host,
+        Some(other) => {
+            fields.invalid("mode", format!("{other:?} is neither ingress nor host"), errors);
+            return None;
+        }
+    };
+    let host_ip = fields.text("host_ip").and_then(|ip| ip.parse().ok());
+    Some(PortSpec { host_ip, published, target, protocol, mode, choose_from, name, snat })
+}
