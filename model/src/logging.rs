@@ -5,9 +5,15 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+mod fluentd;
+mod gelf;
+mod server;
 mod syslog;
 
-pub use syslog::{SyslogAddress, SyslogFormat, SyslogOptions, SyslogServer, SyslogTlsOptions, SyslogTransport};
+pub use fluentd::{FluentdDelivery, FluentdOptions};
+pub use gelf::{GelfCompression, GelfDelivery, GelfOptions};
+pub use server::{LogAddress, LogServer, LogTransport};
+pub use syslog::{SyslogFormat, SyslogOptions, SyslogTlsOptions};
 
 /// Docker's defaults for the `local` driver, also used for the local cache of a remote driver.
 const LOCAL_DEFAULTS: FileOptions = FileOptions { max_size: 20 << 20, max_files: 5, compress: true };
@@ -38,6 +44,10 @@ pub enum LogDriver {
     Journald,
     /// A syslog server, with a local cache for `orca logs`.
     Syslog,
+    /// A Fluentd server, with a local cache for `orca logs`.
+    Fluentd,
+    /// A server for the Graylog Extended Log Format, with a local cache for `orca logs`.
+    Gelf,
     /// Logs are discarded.
     None,
 }
@@ -46,7 +56,7 @@ pub enum LogDriver {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum LogError {
     /// The driver is not supported.
-    #[error("logging driver {0:?} is not supported: use json-file, local, journald, syslog or none")]
+    #[error("logging driver {0:?} is not supported: use json-file, local, journald, syslog, fluentd, gelf or none")]
     Driver(String),
     /// The driver does not support the option.
     #[error("unknown logging option {option:?} for driver {driver}")]
@@ -54,6 +64,13 @@ pub enum LogError {
     /// The option's value is invalid.
     #[error("logging option {option}={value}: {reason}")]
     Value { option: String, value: String, reason: String },
+}
+
+impl LogError {
+    /// Creates a [`LogError::Value`].
+    pub fn value(option: &str, value: &str, reason: impl Into<String>) -> Self {
+        Self::Value { option: option.into(), value: value.into(), reason: reason.into() }
+    }
 }
 
 impl LogDriver {
@@ -67,6 +84,8 @@ impl LogDriver {
             "local" => Self::Local,
             "journald" => Self::Journald,
             "syslog" => Self::Syslog,
+            "fluentd" => Self::Fluentd,
+            "gelf" => Self::Gelf,
             "none" => Self::None,
             other => return Err(LogError::Driver(other.into())),
         })
@@ -80,31 +99,28 @@ impl LogDriver {
             Self::Local => "local",
             Self::Journald => "journald",
             Self::Syslog => "syslog",
+            Self::Fluentd => "fluentd",
+            Self::Gelf => "gelf",
             Self::None => "none",
         }
     }
 
     /// Returns whether the driver sends logs to an external service and keeps only a local cache for `orca logs`.
     pub const fn is_remote(self) -> bool {
-        matches!(self, Self::Journald | Self::Syslog)
+        matches!(self, Self::Journald | Self::Syslog | Self::Fluentd | Self::Gelf)
     }
 
     fn has_option(self, option: &str) -> bool {
-        let is_file_option = ["max-size", "max-file", "compress"].contains(&option);
-        let is_attr_option = ["labels", "labels-regex", "env", "env-regex", "tag"].contains(&option);
-        let is_delivery_option = ["mode", "max-buffer-size"].contains(&option);
-        let is_cache_option =
-            ["cache-disabled", "cache-max-size", "cache-max-file", "cache-compress"].contains(&option);
-        let is_syslog_option = option.starts_with("syslog-");
-        match self {
-            Self::Default => {
-                is_file_option || is_attr_option || is_delivery_option || is_cache_option || is_syslog_option
+        let is_for = |driver: Self| self == driver || self == Self::Default;
+        match option {
+            "mode" | "max-buffer-size" | "cache-disabled" | "cache-max-size" | "cache-max-file" | "cache-compress" => {
+                true
             }
-            Self::JsonFile => is_file_option || is_attr_option || is_delivery_option,
-            Self::Local => is_file_option || is_delivery_option,
-            Self::Journald => is_attr_option || is_delivery_option || is_cache_option,
-            Self::Syslog => is_attr_option || is_delivery_option || is_cache_option || is_syslog_option,
-            Self::None => false,
+            "max-size" | "max-file" | "compress" => !self.is_remote(),
+            "labels" | "labels-regex" | "env" | "env-regex" | "tag" => self != Self::Local,
+            _ => [Self::Syslog, Self::Fluentd, Self::Gelf]
+                .into_iter()
+                .any(|driver| is_for(driver) && option.split_once('-').is_some_and(|(name, _)| name == driver.name())),
         }
     }
 }
@@ -166,6 +182,10 @@ pub struct LogOptions {
     pub env_regex: Option<String>,
     /// The options of the `syslog` driver.
     pub syslog: SyslogOptions,
+    /// The options of the `fluentd` driver.
+    pub fluentd: FluentdOptions,
+    /// The options of the `gelf` driver.
+    pub gelf: GelfOptions,
 }
 
 impl LogOptions {
@@ -182,10 +202,6 @@ impl LogOptions {
         if let (Some(size), None) = (set("max-buffer-size"), options.buffer) {
             return reject(size, "requires mode=non-blocking");
         }
-        let rotates = options.file.is_some_and(|file| file.max_size > 0);
-        if let (Some(files), false) = (set("max-file").filter(|(_, value)| value != "1"), rotates) {
-            return reject(files, "requires max-size, because files are never rotated without it");
-        }
         let keeps_rotated = options.file.is_some_and(|file| file.max_size > 0 && file.max_files > 1);
         if let (Some(compress), false) =
             (set("compress").filter(|(_, value)| parse_go_bool(value) == Some(true)), keeps_rotated)
@@ -195,12 +211,19 @@ impl LogOptions {
         if let Some((option, reason)) = options.syslog.find_conflict() {
             return reject(set(option).unwrap_or_default(), reason);
         }
+        if config.driver == LogDriver::Gelf {
+            options.gelf.check(&config.options)?;
+        }
         Ok(options)
     }
 
     fn read(config: &LogConfig) -> Result<Self, LogError> {
         let driver = config.driver;
         let mut options = Self::defaults(driver);
+        // dockerd ignores every option of this driver.
+        if driver == LogDriver::None {
+            return Ok(options);
+        }
         let mut file = options.file.unwrap_or(LOCAL_DEFAULTS);
         let mut write_files = options.file.is_some();
         let mut buffer = DEFAULT_BUFFER_SIZE;
@@ -209,10 +232,12 @@ impl LogOptions {
             if !driver.has_option(option) {
                 return Err(LogError::Option { driver: driver.name(), option: option.clone() });
             }
-            let reject =
-                |reason: &str| LogError::Value { option: option.clone(), value: value.clone(), reason: reason.into() };
+            let reject = |reason: &str| LogError::value(option, value, reason);
             let parse_bool = || parse_go_bool(value).ok_or_else(|| reject("expected true or false"));
+            let non_empty = || Some(value.clone()).filter(|value| !value.is_empty());
             match option.as_str() {
+                // Docker accepts the cache options with every driver.
+                _ if option.starts_with("cache-") && matches!(driver, LogDriver::JsonFile | LogDriver::Local) => {}
                 "max-size" | "cache-max-size" => {
                     file.max_size = parse_size(value).ok_or_else(|| reject("expected a size such as 10m"))?;
                 }
@@ -224,7 +249,7 @@ impl LogOptions {
                 "cache-disabled" => write_files = !parse_bool()?,
                 "mode" => {
                     non_blocking = match value.as_str() {
-                        "blocking" => false,
+                        "" | "blocking" => false,
                         "non-blocking" => true,
                         _ => return Err(reject("expected blocking or non-blocking")),
                     };
@@ -233,11 +258,13 @@ impl LogOptions {
                     let bytes = parse_size(value).filter(|bytes| *bytes > 0);
                     buffer = bytes.ok_or_else(|| reject("expected a size such as 4m"))?;
                 }
-                "tag" => options.tag = Some(value.clone()),
+                "tag" => options.tag = non_empty(),
                 "labels" => options.labels = split_names(value),
-                "labels-regex" => options.labels_regex = Some(value.clone()),
+                "labels-regex" => options.labels_regex = non_empty(),
                 "env" => options.env = split_names(value),
-                "env-regex" => options.env_regex = Some(value.clone()),
+                "env-regex" => options.env_regex = non_empty(),
+                _ if option.starts_with("fluentd-") => options.fluentd.set(option, value)?,
+                _ if option.starts_with("gelf-") => options.gelf.set(option, value)?,
                 _ => options.syslog.set(option, value)?,
             }
         }
@@ -251,7 +278,9 @@ impl LogOptions {
             LogDriver::Default | LogDriver::JsonFile => {
                 Some(FileOptions { max_size: 0, max_files: 1, compress: false })
             }
-            LogDriver::Local | LogDriver::Journald | LogDriver::Syslog => Some(LOCAL_DEFAULTS),
+            LogDriver::Local | LogDriver::Journald | LogDriver::Syslog | LogDriver::Fluentd | LogDriver::Gelf => {
+                Some(LOCAL_DEFAULTS)
+            }
             LogDriver::None => None,
         };
         Self {
@@ -263,6 +292,8 @@ impl LogOptions {
             env: Vec::new(),
             env_regex: None,
             syslog: SyslogOptions::default(),
+            fluentd: FluentdOptions::default(),
+            gelf: GelfOptions::default(),
         }
     }
 }

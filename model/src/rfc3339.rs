@@ -56,6 +56,11 @@ impl Timestamp {
         let time = self.to_utc();
         format!("{}.{:09}Z", format_seconds(time), time.subsec_nanosecond())
     }
+
+    /// Formats the time like Go's `RFC3339Nano`, which omits trailing zeros of the fraction.
+    pub fn to_rfc3339_trimmed(self) -> String {
+        format!("{}Z", self.to_rfc3339().trim_end_matches('Z').trim_end_matches('0').trim_end_matches('.'))
+    }
 }
 
 fn to_timestamp(since_epoch: SignedDuration) -> Option<Timestamp> {

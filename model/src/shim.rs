@@ -20,7 +20,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{SyslogAddress, SyslogFormat};
+use crate::{FluentdDelivery, GelfDelivery, LogAddress, SyslogFormat};
 
 pub use lease::{Lease, lease_text, parse_lease};
 pub use messages::*;
@@ -197,12 +197,40 @@ pub enum RemoteLog {
     },
     /// A syslog server.
     Syslog(SyslogConfig),
+    /// A Fluentd server.
+    Fluentd(FluentdConfig),
+    /// A GELF server.
+    Gelf(GelfConfig),
+}
+
+/// A Fluentd server and the content of the messages sent to it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FluentdConfig {
+    pub address: LogAddress,
+    /// The TLS settings, used with [`LogAddress::Tls`].
+    pub tls: Option<LogTls>,
+    /// The tag by which Fluentd routes the messages.
+    pub tag: String,
+    /// Fields that are added to each record.
+    pub fields: BTreeMap<String, String>,
+    pub delivery: FluentdDelivery,
+}
+
+/// A GELF server and the content of the messages sent to it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GelfConfig {
+    pub address: LogAddress,
+    /// The hostname to put in the messages.
+    pub hostname: String,
+    /// Fields that are added to each message. Their names start with `_`.
+    pub fields: BTreeMap<String, String>,
+    pub delivery: GelfDelivery,
 }
 
 /// A syslog server and the format of the messages sent to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyslogConfig {
-    pub address: SyslogAddress,
+    pub address: LogAddress,
     /// The syslog facility number.
     pub facility: u8,
     pub format: SyslogFormat,
@@ -210,14 +238,14 @@ pub struct SyslogConfig {
     pub tag: String,
     /// The hostname to put in the messages.
     pub hostname: String,
-    /// The TLS settings, used with [`SyslogAddress::Tls`].
+    /// The TLS settings, used with [`LogAddress::Tls`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tls: Option<SyslogTls>,
+    pub tls: Option<LogTls>,
 }
 
-/// The TLS settings for a syslog server. The shim reads the referenced files.
+/// The TLS settings for a log server. The shim reads the referenced files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyslogTls {
+pub struct LogTls {
     /// The name that the server's certificate must contain.
     pub server_name: String,
     /// The CA file used to verify the server. `None` uses the system's CAs.

@@ -27,6 +27,15 @@ pub enum ShimError {
         action: &'static str,
         source: io::Error,
     },
+    /// A logging driver that needs its server at startup cannot reach it.
+    #[error("cannot connect to {server}: {source}; start the log server first, or {hint}")]
+    LogServer {
+        /// The driver's name and the server's address.
+        server: String,
+        source: io::Error,
+        /// How to start the container without the server.
+        hint: &'static str,
+    },
     /// A file is not valid JSON or does not match its schema.
     #[error("{} is not valid: {source}", path.display())]
     Json { path: PathBuf, source: serde_json::Error },
@@ -236,6 +245,7 @@ impl ShimError {
             | Self::Usage => ErrorClass::InvalidBundle,
             Self::Io { .. }
             | Self::System { .. }
+            | Self::LogServer { .. }
             | Self::Overlay { .. }
             | Self::IdMapped { .. }
             | Self::NotShared { .. }

@@ -2,31 +2,32 @@
 //!
 //! - [`lines`]: line splitting and json-file encoding
 //! - [`file`]: log rotation, with incremental compression in [`compress`]
-//! - [`message`]: journald and syslog message formats
+//! - [`remote`]: forwarding to a log server, in the formats of [`message`], [`fluentd`] and [`gelf`]
 //! - [`queue`]: the send queue, which uses a [`connection`] with or without [`tls`]
 
 mod compress;
 mod connection;
 mod file;
+mod fluentd;
+mod gelf;
 mod lines;
 mod message;
 mod queue;
+mod remote;
 mod tls;
 
 use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 use std::time::{Duration, Instant};
 
-use model::shim::{LogConfig, LogDriver, RemoteLog};
+use model::shim::{LogConfig, LogDriver};
 
 use crate::error::{Result, ShimError};
 
-use connection::Target;
 use file::LogFile;
 pub use lines::Stream;
 use lines::{LineSplitter, write_line};
-use message::{Fragment, Message};
-use queue::SendQueue;
+use remote::RemoteSink;
 
 /// A container's log destinations: a file, a log server, or both.
 pub struct Log {
@@ -37,35 +38,17 @@ pub struct Log {
     batch: Vec<u8>,
 }
 
-/// A log server (journald or syslog) and its send state.
-struct RemoteSink {
-    config: RemoteLog,
-    queue: SendQueue,
-    /// For each stream, the most recently sent fragment of the current overlong line. `None` between lines.
-    fragments: [Option<Fragment>; 2],
-}
-
 impl Log {
     /// Opens the log destinations in `config`. Returns `None` if logging is disabled.
     ///
     /// # Errors
-    /// Fails if the log file cannot be opened.
+    /// Fails if the log file cannot be opened, or if the driver needs its server at startup and cannot connect.
     pub fn open(config: &LogConfig) -> Result<Option<Self>> {
         let file = match config.driver {
             LogDriver::None => None,
             LogDriver::JsonFile | LogDriver::Local => Some(LogFile::open(config)?),
         };
-        let remote = config.remote.as_ref().map(|remote| {
-            let target = match remote {
-                RemoteLog::Journald { socket, .. } => Target::Journal(socket.clone()),
-                RemoteLog::Syslog(syslog) => Target::Syslog(syslog.address.clone(), syslog.tls.clone()),
-            };
-            RemoteSink {
-                config: remote.clone(),
-                queue: SendQueue::new(target, config.buffer),
-                fragments: Default::default(),
-            }
-        });
+        let remote = config.remote.as_ref().map(|remote| RemoteSink::open(remote, config.buffer)).transpose()?;
         if file.is_none() && remote.is_none() {
             return Ok(None);
         }
@@ -96,7 +79,7 @@ impl Log {
         let Self { file, attrs, remote, lines, batch } = self;
         let time = crate::time::now();
         let mut emit = line_sink(file, attrs, remote, batch, stream, time);
-        lines[stream as usize].finish(|line| emit(line, false));
+        lines[stream as usize].finish(|line| emit(line, true));
         drop(emit);
         self.flush();
     }
@@ -145,16 +128,10 @@ impl Log {
         remote.queue.take_warning()
     }
 
-    /// Sends queued messages, blocking for at most `limit`.
-    pub fn drain(&mut self, limit: Duration) {
-        let deadline = Instant::now() + limit;
-        let Some(remote) = &mut self.remote else { return };
-        while !remote.queue.is_empty() && Instant::now() < deadline {
-            remote.queue.advance(Instant::now());
-            let (fd, events) = remote.queue.interest().unwrap_or((-1, 0));
-            let mut polled = [libc::pollfd { fd, events, revents: 0 }];
-            // SAFETY: the array is valid for its length. poll(2) ignores a negative descriptor and just sleeps.
-            unsafe { libc::poll(polled.as_mut_ptr(), 1, 10) };
+    /// Sends the queued messages. Gives up once the server has accepted none for `stall_timeout`.
+    pub fn drain(&mut self, stall_timeout: Duration) {
+        if let Some(remote) = &mut self.remote {
+            remote.queue.drain(stall_timeout);
         }
     }
 }
@@ -175,30 +152,6 @@ fn line_sink<'a>(
         if let Some(remote) = remote {
             remote.push(line, stream, time, is_partial);
         }
-    }
-}
-
-impl RemoteSink {
-    fn push(&mut self, line_id: &[u8], stream: Stream, time: u64, is_partial: bool) {
-        let text = line_id.strip_suffix(b"\n").unwrap_or(line_id);
-        let last = &mut self.fragments[stream as usize];
-        let fragment = match *last {
-            Some(Fragment { line_id, ordinal, .. }) => {
-                Some(Fragment { line_id, ordinal: ordinal + 1, is_last: !is_partial })
-            }
-            None if is_partial => Some(Fragment { line_id: time, ordinal: 1, is_last: false }),
-            None => None,
-        };
-        *last = fragment.filter(|_| is_partial);
-        let message = Message { text, stream, time, fragment };
-        // Skip empty lines, as Docker does.
-        if text.is_empty() && fragment.is_none() {
-            return;
-        }
-        self.queue.push(match &self.config {
-            RemoteLog::Journald { fields, .. } => message::encode_journal(&message, fields),
-            RemoteLog::Syslog(config) => message::encode_syslog(&message, config),
-        });
     }
 }
 

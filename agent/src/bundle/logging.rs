@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use image::manifest::RunConfig;
-use model::shim::{LogConfig, LogDriver, RemoteLog, SyslogConfig, SyslogTls};
-use model::{LogOptions, SyslogAddress, SyslogOptions, SyslogServer, SyslogTlsOptions, SyslogTransport};
+use model::shim::{FluentdConfig, GelfConfig, LogConfig, LogDriver, LogTls, RemoteLog, SyslogConfig};
+use model::{
+    FluentdOptions, LogAddress, LogError, LogOptions, LogServer, LogTransport, SyslogOptions, SyslogTlsOptions,
+};
 use regex::Regex;
+use serde_json::json;
+use template::{FunctionMode, MissingField, Template, Value};
 
+use crate::Result;
 use crate::record::ContainerRecord;
-use crate::{Error, Result};
 
 /// Docker's default log tag template.
 const DEFAULT_TAG: &str = "{{.ID}}";
@@ -25,8 +29,8 @@ pub struct LogInput<'a> {
     pub journal: &'a Path,
     /// The path of the current log file.
     pub path: PathBuf,
-    /// Resolves the address of a syslog server.
-    pub resolve: &'a dyn Fn(&SyslogOptions) -> Result<SyslogAddress>,
+    /// Resolves the address of a log server, given the name of the option that sets it.
+    pub resolve: &'a dyn Fn(&str, &LogServer, &SyslogTlsOptions) -> Result<LogAddress>,
 }
 
 /// Validates the log driver options before the container is created.
@@ -38,7 +42,7 @@ pub fn check(log: &model::LogConfig) -> Result<()> {
     for (name, pattern) in [("labels-regex", &options.labels_regex), ("env-regex", &options.env_regex)] {
         pattern.as_deref().map(|pattern| regex(name, pattern)).transpose()?;
     }
-    render(options.tag.as_deref().unwrap_or(DEFAULT_TAG), &|_| Some(String::new()))?;
+    options.tag.as_deref().map(parse_tag).transpose()?;
     Ok(())
 }
 
@@ -50,25 +54,13 @@ pub fn has_log_files(log: &model::LogConfig) -> bool {
 /// Builds the log configuration for the shim.
 ///
 /// # Errors
-/// Fails on the same options as [`check`], or if the syslog address cannot be resolved.
+/// Fails on the same options as [`check`], if the tag cannot be rendered, or if the server cannot be resolved.
 pub fn log_config(input: LogInput<'_>) -> Result<LogConfig> {
     let log = &input.record.spec.log;
     let options = LogOptions::parse(log)?;
     let mut attrs = attributes(&input, &options)?;
-    let tag = render(options.tag.as_deref().unwrap_or(DEFAULT_TAG), &|name| tag_field(&input, name))?;
-    let remote = match log.driver {
-        model::LogDriver::Journald => {
-            Some(RemoteLog::Journald { socket: input.journal.into(), fields: fields(&input, &attrs, &tag) })
-        }
-        model::LogDriver::Syslog => {
-            let address = (input.resolve)(&options.syslog)?;
-            let SyslogOptions { server, facility, format, tls } = options.syslog;
-            let hostname = input.hostname.into();
-            let tls = tls_config(server, tls);
-            Some(RemoteLog::Syslog(SyslogConfig { address, facility, format, tag: tag.clone(), hostname, tls }))
-        }
-        _ => None,
-    };
+    let tag = render_tag(options.tag.as_deref().unwrap_or(DEFAULT_TAG), &tag_fields(&input))?;
+    let remote = remote(&input, &options, &attrs, tag.clone())?;
     if options.tag.is_some() {
         attrs.insert("tag".into(), tag);
     }
@@ -82,22 +74,66 @@ pub fn log_config(input: LogInput<'_>) -> Result<LogConfig> {
     Ok(LogConfig { driver, path: input.path, max_size, max_files, compress, attrs, remote, buffer: options.buffer })
 }
 
-fn tls_config(server: SyslogServer, options: SyslogTlsOptions) -> Option<SyslogTls> {
-    let SyslogServer::Remote { transport: SyslogTransport::Tls, host, .. } = server else { return None };
-    let SyslogTlsOptions { ca, cert, key, skip_verify } = options;
-    Some(SyslogTls { server_name: host, ca, client: cert.zip(key), skip_verify })
+/// Returns the driver's log server, if it has one, with the fields that Docker sends to it.
+fn remote(
+    input: &LogInput<'_>,
+    options: &LogOptions,
+    attrs: &BTreeMap<String, String>,
+    tag: String,
+) -> Result<Option<RemoteLog>> {
+    let (record, hostname, no_tls) = (input.record, input.hostname.to_owned(), SyslogTlsOptions::default());
+    Ok(Some(match (record.spec.log.driver, &options.gelf.server) {
+        (model::LogDriver::Journald, _) => {
+            RemoteLog::Journald { socket: input.journal.into(), fields: journal_fields(input, attrs, &tag) }
+        }
+        (model::LogDriver::Syslog, _) => {
+            let SyslogOptions { ref server, facility, format, ref tls } = options.syslog;
+            let address = (input.resolve)("syslog-address", server, tls)?;
+            RemoteLog::Syslog(SyslogConfig { address, facility, format, tag, hostname, tls: tls_config(server, tls) })
+        }
+        (model::LogDriver::Fluentd, _) => {
+            let FluentdOptions { ref server, delivery } = options.fluentd;
+            let address = match (input.resolve)("fluentd-address", server, &no_tls) {
+                Err(error) if delivery.is_async => {
+                    tracing::warn!(container = %record.name, %error, "starting the container without sending its logs to Fluentd");
+                    return Ok(None);
+                }
+                address => address?,
+            };
+            let own = [
+                ("container_id".into(), record.id.to_string()),
+                ("container_name".into(), format!("/{}", record.name)),
+            ];
+            let fields = own.into_iter().chain(attrs.clone()).collect();
+            RemoteLog::Fluentd(FluentdConfig { address, tls: tls_config(server, &no_tls), tag, fields, delivery })
+        }
+        (model::LogDriver::Gelf, Some(server)) => RemoteLog::Gelf(GelfConfig {
+            address: (input.resolve)("gelf-address", server, &no_tls)?,
+            hostname,
+            fields: gelf_fields(record, attrs, tag),
+            delivery: options.gelf.delivery,
+        }),
+        _ => return Ok(None),
+    }))
+}
+
+fn tls_config(server: &LogServer, options: &SyslogTlsOptions) -> Option<LogTls> {
+    let LogServer::Remote { transport: LogTransport::Tls, host, .. } = server else { return None };
+    let SyslogTlsOptions { ca, cert, key, skip_verify } = options.clone();
+    Some(LogTls { server_name: host.clone(), ca, client: cert.zip(key), skip_verify })
+}
+
+/// Returns the variables that the image and the spec set, without those that the spec unsets.
+fn variables(input: &LogInput<'_>) -> BTreeMap<String, String> {
+    let spec = &input.record.spec;
+    let of_image = input.image.env.iter().filter_map(|entry| entry.split_once('='));
+    let kept = of_image.filter(|(key, _)| !spec.unset_env.iter().any(|unset| unset == key));
+    kept.map(|(key, value)| (key.to_owned(), value.to_owned())).chain(spec.env.clone()).collect()
 }
 
 /// Returns the labels and environment variables to attach to each log line.
 fn attributes(input: &LogInput<'_>, options: &LogOptions) -> Result<BTreeMap<String, String>> {
-    let env: BTreeMap<String, String> = input
-        .image
-        .env
-        .iter()
-        .filter_map(|entry| entry.split_once('='))
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .chain(input.record.spec.env.clone())
-        .collect();
+    let env = variables(input);
     let mut attrs = BTreeMap::new();
     for (all, names, option, pattern) in [
         (&input.record.labels, &options.labels, "labels-regex", &options.labels_regex),
@@ -112,14 +148,26 @@ fn attributes(input: &LogInput<'_>, options: &LogOptions) -> Result<BTreeMap<Str
 }
 
 fn regex(option: &str, pattern: &str) -> Result<Regex> {
-    Regex::new(pattern).map_err(|_| {
-        let reason = "invalid regular expression".into();
-        Error::Log(model::LogError::Value { option: option.into(), value: pattern.into(), reason })
-    })
+    Ok(Regex::new(pattern).map_err(|_| LogError::value(option, pattern, "invalid regular expression"))?)
+}
+
+/// Returns the additional fields of a GELF message, using Docker's field names.
+fn gelf_fields(record: &ContainerRecord, attrs: &BTreeMap<String, String>, tag: String) -> BTreeMap<String, String> {
+    let own = [
+        ("container_id", record.id.to_string()),
+        ("container_name", record.name.clone()),
+        ("image_id", record.image_id.clone()),
+        ("image_name", record.spec.image.clone()),
+        ("command", record.args.join(" ")),
+        ("tag", tag),
+        ("created", record.created_at.to_rfc3339_trimmed()),
+    ];
+    let all = own.into_iter().chain(attrs.iter().map(|(key, value)| (key.as_str(), value.clone())));
+    all.map(|(key, value)| (format!("_{}", key.strip_prefix('_').unwrap_or(key)), value)).collect()
 }
 
 /// Returns the journald fields, using Docker's field names.
-fn fields(input: &LogInput<'_>, attrs: &BTreeMap<String, String>, tag: &str) -> BTreeMap<String, String> {
+fn journal_fields(input: &LogInput<'_>, attrs: &BTreeMap<String, String>, tag: &str) -> BTreeMap<String, String> {
     let id = input.record.id.to_string();
     let mut fields: BTreeMap<String, String> =
         attrs.iter().map(|(key, value)| (field_name(key), value.clone())).filter(|(key, _)| !key.is_empty()).collect();
@@ -142,45 +190,47 @@ fn field_name(key: &str) -> String {
     name.trim_start_matches(|c: char| c == '_' || c.is_ascii_digit()).chars().take(64).collect()
 }
 
-/// Returns the value of a tag template field, such as `.Name`, for this container.
-fn tag_field(input: &LogInput<'_>, name: &str) -> Option<String> {
+/// Returns the data of a tag template: the fields and methods of Docker's `logger.Info`.
+fn tag_fields(input: &LogInput<'_>) -> Value {
     let record = input.record;
-    let image = record.image_id.clone();
-    Some(match name {
-        ".ID" => record.id.short(),
-        ".FullID" => record.id.to_string(),
-        ".Name" => record.name.clone(),
-        ".ImageName" => record.spec.image.clone(),
-        ".ImageID" => image.trim_start_matches("sha256:").chars().take(12).collect(),
-        ".ImageFullID" => image,
-        ".Command" => record.args.join(" "),
-        ".Hostname" => input.hostname.into(),
-        ".DaemonName" => "orca".into(),
-        _ => return None,
-    })
+    let (entrypoint, args) = record.args.split_first().unzip();
+    let env: Vec<String> = variables(input).iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let mut fields = Value::from(&json!({
+        "ID": record.id.short(),
+        "FullID": record.id.to_string(),
+        "Name": record.name,
+        "ImageName": record.spec.image,
+        // Docker cuts the ID without removing `sha256:` first.
+        "ImageID": record.image_id.chars().take(12).collect::<String>(),
+        "ImageFullID": record.image_id,
+        "Command": record.args.join(" "),
+        "Hostname": input.hostname,
+        "DaemonName": "orca",
+        "Config": record.spec.log.options,
+        "ContainerID": record.id.to_string(),
+        "ContainerName": format!("/{}", record.name),
+        "ContainerEntrypoint": entrypoint,
+        "ContainerArgs": args,
+        "ContainerImageID": record.image_id,
+        "ContainerImageName": record.spec.image,
+        "ContainerCreated": record.created_at.to_rfc3339_trimmed(),
+        "ContainerEnv": env,
+    }));
+    if let Value::Struct(info) = &mut fields {
+        // Converted from JSON, labels whose names are all capitalized would become a struct.
+        let labels = record.labels.iter().map(|(key, value)| (key.clone(), Value::Text(value.clone())));
+        info.fields.push(("ContainerLabels".into(), Value::Map(labels.collect())));
+    }
+    fields
 }
 
-/// The fields that a tag template may use.
-const TAG_FIELDS: [&str; 9] =
-    [".ID", ".FullID", ".Name", ".ImageName", ".ImageID", ".ImageFullID", ".Command", ".Hostname", ".DaemonName"];
+fn parse_tag(text: &str) -> Result<Template> {
+    Ok(Template::parse(text).map_err(|error| LogError::value("tag", text, error.to_string()))?)
+}
 
-/// Renders a log tag template.
-fn render(template: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String> {
-    let invalid =
-        |reason: String| Error::Log(model::LogError::Value { option: "tag".into(), value: template.into(), reason });
-    let mut out = String::new();
-    let mut rest = template;
-    while let Some((before, after)) = rest.split_once("{{") {
-        let (name, after) =
-            after.split_once("}}").ok_or_else(|| invalid("the template has an opening {{ but no }}".into()))?;
-        let name = name.trim();
-        let known = TAG_FIELDS.contains(&name).then(|| value(name)).flatten();
-        out.push_str(before);
-        out.push_str(&known.ok_or_else(|| invalid(format!("{name:?} is not one of {}", TAG_FIELDS.join(" "))))?);
-        rest = after;
-    }
-    out.push_str(rest);
-    Ok(out)
+fn render_tag(text: &str, fields: &Value) -> Result<String> {
+    let tag = parse_tag(text)?.execute(fields, MissingField::Field("*logger.Info"), FunctionMode::Standard);
+    Ok(tag.map_err(|error| LogError::value("tag", text, error.to_string()))?)
 }
 
 #[cfg(test)]
@@ -189,10 +239,10 @@ mod tests {
 
     #[test]
     fn tag_templates_are_rendered_and_validated() {
-        let value = |name: &str| Some(format!("<{name}>"));
-        assert_eq!(render("a/{{ .Name }}/{{.ID}}", &value).unwrap(), "a/<.Name>/<.ID>");
-        for (bad, words) in [("{{.Name", "no }}"), ("{{.Nothing}}", "\".Nothing\" is not one of .ID")] {
-            let error = render(bad, &value).unwrap_err().to_string();
+        let fields = Value::from(&json!({"Name": "web", "ID": "abc"}));
+        assert_eq!(render_tag("a/{{ upper .Name }}/{{.ID}}", &fields).unwrap(), "a/WEB/abc");
+        for (bad, words) in [("{{.Name", "unclosed action"), ("{{.Nothing}}", "can't evaluate field Nothing")] {
+            let error = render_tag(bad, &fields).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");
         }
     }

@@ -214,7 +214,7 @@ impl Executor {
                 hostname: &self.host.hostname,
                 journal: &self.logging.journal,
                 path: self.paths.log(record.id),
-                resolve: &super::syslog::address,
+                resolve: &super::log_server::address,
             })?,
             cgroup: self.cgroup_path(record),
             terminal: record.spec.tty,

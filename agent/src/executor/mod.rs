@@ -14,9 +14,9 @@ mod devices;
 mod files;
 pub(crate) mod host;
 mod init_layer;
+mod log_server;
 mod recover;
 mod shim;
-mod syslog;
 mod userns;
 
 use std::collections::BTreeMap;

@@ -142,7 +142,7 @@ enums! {
     Recursive { Enabled, Disabled, Writable, Readonly }
     Health { None, Starting, Healthy, Unhealthy }
     RestartCondition { No, OnFailure, Always, UnlessStopped }
-    LogDriver { JsonFile, Local, None, Journald, Syslog, Default }
+    LogDriver { JsonFile, Local, None, Journald, Syslog, Default, Fluentd, Gelf }
     Protocol { Tcp, Udp, Sctp }
     PublishMode { Ingress, Host }
     EndpointMode { Vip, Dnsrr, Container }

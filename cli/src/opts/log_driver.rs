@@ -17,6 +17,9 @@ pub fn updated_config(current: LogDriver, driver: Option<&str>, options: &[Strin
         None => current,
         Some(name) => LogDriver::parse(name).map_err(|error| invalid("--log-driver", name, error.to_string()))?,
     };
+    if driver == LogDriver::None && !options.is_empty() {
+        return Err(invalid("--log-opt", &options.join(" "), "the logging driver none has no options".into()));
+    }
     let pair = |option: &String| match option.split_once('=') {
         Some((key, value)) => Ok((key.trim().to_owned(), value.to_owned())),
         None => Err(invalid("--log-opt", option, "expected KEY=VALUE".into())),
@@ -37,7 +40,7 @@ mod tests {
         assert_eq!((log.driver, log.options.len()), (LogDriver::Local, 2));
         assert_eq!(config(None, &[]).unwrap(), LogConfig::default());
         for (driver, option, expected) in [
-            ("gelf", "", "gelf"),
+            ("splunk", "", "splunk"),
             ("local", "max-size", "KEY=VALUE"),
             ("local", "fluentd-address=x", "fluentd-address"),
         ] {

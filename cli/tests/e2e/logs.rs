@@ -98,8 +98,8 @@ fn log_details_long_lines_and_driver_options_work() {
     node.ok(&["run", "--name", "small", "--log-driver", "local", "busybox", "echo", "hello"]);
     assert_eq!(node.ok(&["logs", "small"]), "hello\n");
     for (args, text) in [
-        (["--log-driver", "gelf"], "\"gelf\" is not supported"),
-        (["--log-opt", "max-file=3"], "requires max-size"),
+        (["--log-driver", "splunk"], "\"splunk\" is not supported"),
+        (["--log-opt", "compress=true"], "requires max-size"),
         (["--log-opt", "tag={{.Nonsense}}"], ".Nonsense"),
         (["--log-opt", "fluentd-address=x"], "fluentd-address"),
     ] {

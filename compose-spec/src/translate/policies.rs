@@ -126,7 +126,11 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
         None => LogDriver::Default,
         Some(Ok(driver)) => driver,
         Some(Err(_)) => {
-            logging.unsupported("driver", Some("use json-file, local, journald, syslog or none"), errors);
+            logging.unsupported(
+                "driver",
+                Some("use json-file, local, journald, syslog, fluentd, gelf or none"),
+                errors,
+            );
             LogDriver::Default
         }
     };

@@ -89,7 +89,7 @@ fn plugins() -> PluginsInfo {
         volume: strings(&["local"]),
         network: strings(&["bridge", "host", "ipvlan", "macvlan", "none"]),
         authorization: None,
-        log: strings(&["journald", "json-file", "local", "none", "syslog"]),
+        log: strings(&["fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"]),
     }
 }
 

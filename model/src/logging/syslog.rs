@@ -1,54 +1,16 @@
 //! Options of the `syslog` driver.
 
-use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use super::LogError;
+use super::server::{LogServer, LogTransport};
 
 /// The default port of syslog over UDP (RFC 5426). Docker also uses it for TCP.
 const PORT: u16 = 514;
 /// The number of the `daemon` syslog facility.
 const DAEMON: u8 = 3;
-
-/// The resolved address of a syslog server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum SyslogAddress {
-    /// The path of a Unix datagram socket.
-    Unixgram(String),
-    /// The path of a Unix stream socket.
-    Unix(String),
-    Udp(SocketAddr),
-    Tcp(SocketAddr),
-    Tls(SocketAddr),
-}
-
-/// The address of a syslog server as the user specified it. The hostname is not resolved yet.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SyslogServer {
-    /// The path of a Unix datagram socket.
-    Unixgram(String),
-    /// The path of a Unix stream socket.
-    Unix(String),
-    /// A server reached over the network.
-    Remote {
-        transport: SyslogTransport,
-        /// A hostname or IP address.
-        host: String,
-        port: u16,
-    },
-}
-
-/// The transport protocol for a remote syslog server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SyslogTransport {
-    Udp,
-    Tcp,
-    /// TLS over TCP.
-    Tls,
-}
 
 /// The TLS options for a syslog server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -81,7 +43,7 @@ pub enum SyslogFormat {
 /// The `syslog-*` options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SyslogOptions {
-    pub server: SyslogServer,
+    pub server: LogServer,
     /// The syslog facility number.
     pub facility: u8,
     pub format: SyslogFormat,
@@ -91,7 +53,7 @@ pub struct SyslogOptions {
 
 impl Default for SyslogOptions {
     fn default() -> Self {
-        let server = SyslogServer::Unixgram("/dev/log".into());
+        let server = LogServer::Unixgram("/dev/log".into());
         Self { server, facility: DAEMON, format: SyslogFormat::default(), tls: SyslogTlsOptions::default() }
     }
 }
@@ -129,7 +91,7 @@ impl SyslogOptions {
     /// Returns the name of an option that conflicts with the others, and the reason.
     pub(super) fn find_conflict(&self) -> Option<(&'static str, &'static str)> {
         let SyslogTlsOptions { ca, cert, key, skip_verify } = &self.tls;
-        let is_tls = matches!(self.server, SyslogServer::Remote { transport: SyslogTransport::Tls, .. });
+        let is_tls = matches!(self.server, LogServer::Remote { transport: LogTransport::Tls, .. });
         let given = [
             ("syslog-tls-ca-cert", ca.is_some()),
             ("syslog-tls-cert", cert.is_some()),
@@ -151,46 +113,22 @@ fn parse_absolute_path(text: &str) -> Result<PathBuf, String> {
     if text.starts_with('/') { Ok(text.into()) } else { Err("expected an absolute path".into()) }
 }
 
-fn parse_server(text: &str) -> Result<SyslogServer, String> {
+fn parse_server(text: &str) -> Result<LogServer, String> {
     let Some((scheme, rest)) = text.split_once("://") else {
         return Err(
             "expected udp://HOST:PORT, tcp://HOST:PORT, tcp+tls://HOST:PORT, unix:///PATH or unixgram:///PATH".into()
         );
     };
     let path = || if rest.starts_with('/') { Ok(rest.to_owned()) } else { Err("expected an absolute path".to_owned()) };
-    let remote = |transport| {
-        let (host, port) = host_and_port(rest)?;
-        Ok(SyslogServer::Remote { transport, host, port })
-    };
+    let remote = |transport| LogServer::remote(transport, rest, Some(PORT));
     match scheme {
-        "unixgram" => Ok(SyslogServer::Unixgram(path()?)),
-        "unix" => Ok(SyslogServer::Unix(path()?)),
-        "udp" => remote(SyslogTransport::Udp),
-        "tcp" => remote(SyslogTransport::Tcp),
-        "tcp+tls" => remote(SyslogTransport::Tls),
+        "unixgram" => Ok(LogServer::Unixgram(path()?)),
+        "unix" => Ok(LogServer::Unix(path()?)),
+        "udp" => remote(LogTransport::Udp),
+        "tcp" => remote(LogTransport::Tcp),
+        "tcp+tls" => remote(LogTransport::Tls),
         _ => Err(format!("unsupported scheme {scheme:?}: expected udp, tcp, tcp+tls, unix or unixgram")),
     }
-}
-
-fn host_and_port(text: &str) -> Result<(String, u16), String> {
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        return Ok((address.ip().to_string(), address.port()));
-    }
-    if let Ok(address) = text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
-        return Ok((address.to_string(), PORT));
-    }
-    let (host, port) = match text.split_once(':') {
-        Some((host, port)) => (host, port.parse().map_err(|_| format!("invalid port {port:?}"))?),
-        None => (text, PORT),
-    };
-    let is_name = |part: &str| {
-        (1..=63).contains(&part.len()) && part.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
-    };
-    let name = host.strip_suffix('.').unwrap_or(host);
-    if name.len() > 253 || !name.split('.').all(is_name) {
-        return Err("expected a hostname or IP address, optionally followed by :PORT".into());
-    }
-    Ok((host.to_owned(), port))
 }
 
 fn facility(text: &str) -> Option<u8> {

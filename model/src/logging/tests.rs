@@ -37,10 +37,9 @@ fn log_driver_defaults_match_docker() {
 
 #[test]
 fn invalid_log_option_error_names_the_option() {
-    use LogDriver::{Journald, JsonFile, Local, None, Syslog};
+    use LogDriver::{Fluentd, Gelf, Journald, JsonFile, Syslog};
     for (driver, options, expected) in [
         (JsonFile, &[("max-size", "big")][..], "max-size=big: expected a size"),
-        (JsonFile, &[("max-file", "3")], "requires max-size"),
         (JsonFile, &[("compress", "true")], "requires max-size, and a max-file"),
         (JsonFile, &[("compress", "perhaps")], "expected true or false"),
         (JsonFile, &[("max-buffer-size", "1m")], "requires mode=non-blocking"),
@@ -49,8 +48,14 @@ fn invalid_log_option_error_names_the_option() {
             &[("syslog-address", "udp://127.0.0.1")],
             "unknown logging option \"syslog-address\" for driver json-file",
         ),
-        (Local, &[("tag", "x")], "unknown logging option \"tag\" for driver local"),
-        (None, &[("max-size", "1m")], "unknown logging option \"max-size\" for driver none"),
+        (Fluentd, &[("gelf-address", "udp://h:1")], "unknown logging option \"gelf-address\" for driver fluentd"),
+        (Fluentd, &[("fluentd-retry-wait", "5")], "fluentd-retry-wait=5: expected a duration"),
+        (Gelf, &[], "gelf-address=: this option is required"),
+        (
+            Gelf,
+            &[("gelf-address", "tcp://h:1"), ("gelf-compression-type", "none")],
+            "requires a gelf-address with udp://",
+        ),
         (Journald, &[("mode", "maybe")], "expected blocking or non-blocking"),
         (Syslog, &[("syslog-address", "tls://127.0.0.1")], "expected udp, tcp, tcp+tls, unix"),
         (Syslog, &[("syslog-address", "udp://logs..example.com:514")], "expected a hostname or IP address"),
@@ -65,19 +70,19 @@ fn invalid_log_option_error_names_the_option() {
         let error = parse(driver, options).unwrap_err();
         assert!(error.contains(expected), "{options:?}: {error}");
     }
-    assert!(LogDriver::parse("gelf").unwrap_err().to_string().contains("\"gelf\" is not supported"));
+    assert!(LogDriver::parse("splunk").unwrap_err().to_string().contains("\"splunk\" is not supported"));
 }
 
 #[test]
 fn syslog_addresses_are_parsed() {
     let server = |text: &str| parse(LogDriver::Syslog, &[("syslog-address", text)]).unwrap().syslog.server;
-    let remote = |transport, host: &str, port| SyslogServer::Remote { transport, host: host.into(), port };
-    assert_eq!(server("udp://192.0.2.1"), remote(SyslogTransport::Udp, "192.0.2.1", 514));
-    assert_eq!(server("tcp://[::1]:99"), remote(SyslogTransport::Tcp, "::1", 99));
-    assert_eq!(server("udp://[::1]"), remote(SyslogTransport::Udp, "::1", 514));
-    assert_eq!(server("tcp://localhost:601"), remote(SyslogTransport::Tcp, "localhost", 601));
-    assert_eq!(server("tcp+tls://logs.example.com:6514"), remote(SyslogTransport::Tls, "logs.example.com", 6514));
-    assert_eq!(server("unix:///dev/log"), SyslogServer::Unix("/dev/log".into()));
+    let remote = |transport, host: &str, port| LogServer::Remote { transport, host: host.into(), port };
+    assert_eq!(server("udp://192.0.2.1"), remote(LogTransport::Udp, "192.0.2.1", 514));
+    assert_eq!(server("tcp://[::1]:99"), remote(LogTransport::Tcp, "::1", 99));
+    assert_eq!(server("udp://[::1]"), remote(LogTransport::Udp, "::1", 514));
+    assert_eq!(server("tcp://localhost:601"), remote(LogTransport::Tcp, "localhost", 601));
+    assert_eq!(server("tcp+tls://logs.example.com:6514"), remote(LogTransport::Tls, "logs.example.com", 6514));
+    assert_eq!(server("unix:///dev/log"), LogServer::Unix("/dev/log".into()));
 }
 
 #[test]

@@ -1,30 +1,46 @@
 //! A non-blocking connection to a log server. The send queue reopens it after an error.
 
+use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use model::SyslogAddress;
-use model::shim::SyslogTls;
+use model::LogAddress;
+use model::shim::LogTls;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::io::Errno;
 use rustix::net::{
-    AddressFamily, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType,
-    connect, send, sendmsg, socket_with, sockopt,
+    AddressFamily, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags,
+    SocketType, connect, recv, send, sendmsg, socket_with, sockopt,
 };
 
+use super::message::Packet;
 use super::tls::Tls;
+
+/// The number of received bytes that are kept to find an acknowledgement in.
+const RESPONSE_BYTES: usize = 256;
 
 /// The address of a log server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     /// The journald socket. Entries too large for a datagram are sent in a sealed memfd.
     Journal(PathBuf),
-    /// A syslog server, with its TLS options.
-    Syslog(SyslogAddress, Option<SyslogTls>),
+    /// The server of the logging driver named `driver`.
+    Server { driver: &'static str, address: LogAddress, tls: Option<LogTls> },
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Journal(path) => write!(f, "the journal at {}", path.display()),
+            Self::Server { driver, address, .. } => write!(f, "{driver} at {address}"),
+        }
+    }
 }
 
 /// An open socket to a log server.
@@ -34,8 +50,20 @@ pub struct Connection {
     is_journal: bool,
     is_udp: bool,
     tls: Option<Box<Tls>>,
+    opened_at: Instant,
+    progress: Progress,
     /// Bytes of the current message that have already been sent.
     sent: usize,
+    /// The end of what the server has sent.
+    received: Vec<u8>,
+}
+
+/// How far the current packet has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Idle,
+    Sending,
+    AwaitingAck,
 }
 
 /// The result of an attempt to send a message.
@@ -50,28 +78,53 @@ pub enum SendStatus {
 impl Connection {
     /// Opens a socket and connects it to `target`. A TCP connection may still be in progress on return.
     pub fn open(target: &Target) -> io::Result<Self> {
-        let (socket, is_stream) = match target {
-            Target::Journal(path) => (open_unix(path, SocketType::DGRAM)?, false),
-            Target::Syslog(SyslogAddress::Unixgram(path), _) => (open_unix(Path::new(path), SocketType::DGRAM)?, false),
-            Target::Syslog(SyslogAddress::Unix(path), _) => (open_unix(Path::new(path), SocketType::STREAM)?, true),
-            Target::Syslog(SyslogAddress::Udp(address), _) => (open_inet(*address, SocketType::DGRAM)?, false),
-            Target::Syslog(SyslogAddress::Tcp(address) | SyslogAddress::Tls(address), _) => {
-                (open_inet(*address, SocketType::STREAM)?, true)
-            }
+        let (address, tls) = match target {
+            Target::Journal(path) => (&LogAddress::Unixgram(path.to_string_lossy().into_owned()), None),
+            Target::Server { address, tls, .. } => (address, tls.as_ref()),
         };
-        let is_journal = matches!(target, Target::Journal(_));
-        let is_udp = matches!(target, Target::Syslog(SyslogAddress::Udp(_), _));
-        let tls = match target {
-            Target::Syslog(SyslogAddress::Tls(_), Some(options)) => Some(Box::new(Tls::new(options)?)),
-            Target::Syslog(SyslogAddress::Tls(_), None) => {
-                return Err(io::Error::new(
-                    ErrorKind::InvalidInput,
-                    "TLS options are missing for a tcp+tls syslog address",
-                ));
+        let (socket, is_stream) = match address {
+            LogAddress::Unixgram(path) => (open_unix(Path::new(path), SocketType::DGRAM)?, false),
+            LogAddress::Unix(path) => (open_unix(Path::new(path), SocketType::STREAM)?, true),
+            LogAddress::Udp(address) => (open_inet(*address, SocketType::DGRAM)?, false),
+            LogAddress::Tcp(address) | LogAddress::Tls(address) => (open_inet(*address, SocketType::STREAM)?, true),
+        };
+        let tls = match (address, tls) {
+            (LogAddress::Tls(_), Some(options)) => Some(Box::new(Tls::new(options)?)),
+            (LogAddress::Tls(_), None) => {
+                return Err(io::Error::new(ErrorKind::InvalidInput, "TLS options are missing for a TLS address"));
             }
             _ => None,
         };
-        Ok(Self { socket, is_stream, is_journal, is_udp, tls, sent: 0 })
+        Ok(Self {
+            socket,
+            is_stream,
+            is_journal: matches!(target, Target::Journal(_)),
+            is_udp: matches!(address, LogAddress::Udp(_)),
+            tls,
+            opened_at: Instant::now(),
+            progress: Progress::Idle,
+            sent: 0,
+            received: Vec::new(),
+        })
+    }
+
+    /// Waits for at most `timeout` until a TCP connection is established.
+    pub fn wait_until_connected(&self, timeout: Duration) -> io::Result<()> {
+        let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
+        if poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)], timeout)? == 0 {
+            return Err(ErrorKind::TimedOut.into());
+        }
+        self.socket_error().map_or(Ok(()), Err)
+    }
+
+    /// Returns whether no packet is partly sent or awaits its acknowledgement.
+    pub fn is_idle(&self) -> bool {
+        self.progress == Progress::Idle
+    }
+
+    /// Returns whether the connection was opened more than `age` before `now`.
+    pub fn is_older_than(&self, age: Duration, now: Instant) -> bool {
+        now.saturating_duration_since(self.opened_at) > age
     }
 
     /// Returns the socket's file descriptor, for polling.
@@ -79,8 +132,20 @@ impl Connection {
         self.socket.as_raw_fd()
     }
 
-    /// Sends `message`, or its unsent remainder.
-    pub fn send(&mut self, message: &[u8]) -> io::Result<SendStatus> {
+    /// Sends `packet`, or its unsent remainder. A packet that needs an acknowledgement stays pending until
+    /// [`take_ack`](Self::take_ack) finds it.
+    pub fn send(&mut self, packet: &Packet) -> io::Result<SendStatus> {
+        if self.progress != Progress::AwaitingAck {
+            self.progress = match self.write(&packet.bytes)? {
+                SendStatus::Pending => Progress::Sending,
+                SendStatus::Complete if packet.ack.is_some() => Progress::AwaitingAck,
+                SendStatus::Complete => Progress::Idle,
+            };
+        }
+        Ok(if self.is_idle() { SendStatus::Complete } else { SendStatus::Pending })
+    }
+
+    fn write(&mut self, message: &[u8]) -> io::Result<SendStatus> {
         if let Some(tls) = &mut self.tls {
             let sent = tls.send(&self.socket, message);
             return match (sent, self.socket_error()) {
@@ -114,30 +179,38 @@ impl Connection {
         sockopt::socket_error(&self.socket).ok()?.err().map(Into::into)
     }
 
-    /// Returns whether the TLS handshake needs data from the server before anything can be sent.
+    /// Returns whether nothing can be sent until the server continues the TLS handshake or acknowledges a packet.
     pub fn wants_read(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.wants_read())
+        self.progress == Progress::AwaitingAck || self.tls.as_ref().is_some_and(|tls| tls.wants_read())
     }
 
-    /// Reads and discards unsolicited TLS data from the server.
-    pub fn drain_input(&mut self) -> io::Result<()> {
-        match &mut self.tls {
-            Some(tls) => tls.drain_input(&self.socket),
-            None => Ok(()),
+    /// Reads what the server has sent, without blocking. Fails with `UnexpectedEof` if it has closed a stream.
+    pub fn receive(&mut self) -> io::Result<()> {
+        self.received.drain(..self.received.len().saturating_sub(RESPONSE_BYTES));
+        if let Some(tls) = &mut self.tls {
+            return tls.read_input(&self.socket, &mut self.received);
         }
+        let mut buffer = [0; RESPONSE_BYTES];
+        match recv(&self.socket, &mut buffer[..], RecvFlags::DONTWAIT) {
+            // Reading clears the error that an earlier datagram caused, which would otherwise wake poll(2) forever.
+            _ if !self.is_stream => {}
+            Ok((0, _)) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the server has closed the connection")),
+            Ok((count, _)) => self.received.extend_from_slice(&buffer[..count]),
+            Err(Errno::AGAIN | Errno::INTR | Errno::NOTCONN) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
     }
 
-    /// Returns whether the server has closed a non-TLS stream connection. Attempts a non-blocking read to find out.
-    pub fn is_closed(&self) -> bool {
-        if !self.is_stream || self.tls.is_some() {
-            return false;
+    /// Returns whether the server has acknowledged `packet`, and if so makes the connection ready for the next one.
+    pub fn take_ack(&mut self, packet: &Packet) -> bool {
+        let has_arrived = |id: &String| self.received.windows(id.len().max(1)).any(|bytes| bytes == id.as_bytes());
+        let is_acknowledged = self.progress == Progress::AwaitingAck && packet.ack.as_ref().is_some_and(has_arrived);
+        if is_acknowledged {
+            self.progress = Progress::Idle;
+            self.received.clear();
         }
-        let mut byte = [0];
-        match rustix::net::recv(&self.socket, &mut byte[..], rustix::net::RecvFlags::DONTWAIT) {
-            Ok((_, 0)) => true,
-            Ok(_) | Err(Errno::AGAIN | Errno::INTR | Errno::NOTCONN) => false,
-            Err(_) => true,
-        }
+        is_acknowledged
     }
 
     /// Sends `message` in a sealed memfd (systemd, "Native Journal Protocol").

@@ -15,6 +15,17 @@ pub enum Stream {
     Stderr,
 }
 
+impl Stream {
+    /// Returns Docker's name for the stream.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Stdout => "stdout",
+            Self::Stderr => "stderr",
+        }
+    }
+}
+
 /// Splits one stream into lines. Buffers at most one incomplete line.
 #[derive(Debug, Default)]
 pub struct LineSplitter {

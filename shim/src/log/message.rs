@@ -1,9 +1,10 @@
-//! Encodes a line of container output as a journald or syslog message.
+//! A line of container output, and its encodings for journald and syslog.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 
 use model::shim::SyslogConfig;
-use model::{SyslogAddress, SyslogFormat};
+use model::{LogAddress, SyslogFormat};
 
 use super::Stream;
 use crate::time::{UtcDateTime, to_utc, write_rfc3339};
@@ -31,8 +32,27 @@ pub struct Fragment {
     pub is_last: bool,
 }
 
+/// An encoded message, or one datagram of it.
+#[derive(Debug)]
+pub struct Packet {
+    pub bytes: Vec<u8>,
+    /// The ID that the server must send back before the packet counts as delivered.
+    pub ack: Option<String>,
+}
+
+impl From<Vec<u8>> for Packet {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self { bytes, ack: None }
+    }
+}
+
+/// Returns a number that differs between calls and between containers. It is not a secret.
+pub fn random_id() -> u64 {
+    RandomState::new().hash_one(())
+}
+
 /// Returns the syslog severity: informational for stdout and error for stderr (sd-daemon(3)).
-fn severity(stream: Stream) -> u8 {
+pub fn severity(stream: Stream) -> u8 {
     match stream {
         Stream::Stdout => 6,
         Stream::Stderr => 3,
@@ -98,12 +118,12 @@ pub fn encode_syslog(message: &Message<'_>, config: &SyslogConfig) -> Vec<u8> {
     match address {
         // RFC 5425 uses a length prefix instead of a trailing newline. Docker uses the prefix only for RFC 5424
         // messages over TLS.
-        SyslogAddress::Tls(_) if is_rfc5424 => {
+        LogAddress::Tls(_) if is_rfc5424 => {
             let count = format!("{} ", out.len());
             out.splice(0..0, count.into_bytes());
         }
-        SyslogAddress::Tcp(_) | SyslogAddress::Unix(_) | SyslogAddress::Tls(_) => out.push(b'\n'),
-        SyslogAddress::Udp(_) | SyslogAddress::Unixgram(_) => {}
+        LogAddress::Tcp(_) | LogAddress::Unix(_) | LogAddress::Tls(_) => out.push(b'\n'),
+        LogAddress::Udp(_) | LogAddress::Unixgram(_) => {}
     }
     out
 }
@@ -149,7 +169,7 @@ mod tests {
             let config = SyslogConfig { address, facility: 3, format, tag, hostname, tls: None };
             String::from_utf8(encode_syslog(&message(b"hello"), &config)).unwrap()
         };
-        let (udp, tcp) = (|| SyslogAddress::Udp("127.0.0.1:1".parse().unwrap()), SyslogAddress::Unix("/s".into()));
+        let (udp, tcp) = (|| LogAddress::Udp("127.0.0.1:1".parse().unwrap()), LogAddress::Unix("/s".into()));
         let process = std::process::id();
         assert_eq!(text(SyslogFormat::Local, udp()), format!("<27>Nov  4 23:59:58 t[{process}]: hello"));
         assert_eq!(text(SyslogFormat::Rfc3164, udp()), format!("<27>Nov  4 23:59:58 h t[{process}]: hello"));
@@ -157,7 +177,7 @@ mod tests {
         assert_eq!(text(SyslogFormat::Rfc5424, tcp), expected);
         let expected = format!("<27>1 2026-11-04T23:59:58.123456Z h t {process} t - hello");
         assert_eq!(text(SyslogFormat::Rfc5424Micro, udp()), expected);
-        let tls = || SyslogAddress::Tls("127.0.0.1:1".parse().unwrap());
+        let tls = || LogAddress::Tls("127.0.0.1:1".parse().unwrap());
         assert_eq!(text(SyslogFormat::Rfc5424Micro, tls()), format!("{} {expected}", expected.len()));
         assert!(text(SyslogFormat::Local, tls()).ends_with(": hello\n"));
     }

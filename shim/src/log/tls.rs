@@ -1,4 +1,4 @@
-//! A TLS client for syslog over a non-blocking socket.
+//! A TLS client for log servers over a non-blocking socket.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use model::shim::SyslogTls;
+use model::shim::LogTls;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown};
@@ -34,7 +34,7 @@ pub struct Tls {
 
 impl Tls {
     /// Loads the certificate and key files in `options` and creates a client connection.
-    pub fn new(options: &SyslogTls) -> io::Result<Self> {
+    pub fn new(options: &LogTls) -> io::Result<Self> {
         let name = ServerName::try_from(options.server_name.clone()).map_err(invalid)?;
         let mut connection = ClientConnection::new(Arc::new(config(options)?), name).map_err(invalid)?;
         connection.set_buffer_limit(None);
@@ -64,13 +64,11 @@ impl Tls {
         Ok(SendStatus::Complete)
     }
 
-    /// Reads and discards data that the server sends after the handshake. Fails if the server has closed the
-    /// connection.
-    pub fn drain_input(&mut self, socket: &OwnedFd) -> io::Result<()> {
-        while !self.connection.is_handshaking() && self.receive(socket)? {
-            // Syslog has no responses, so discard the data.
-            let mut rest = [0; 256];
-            while self.connection.reader().read(&mut rest).is_ok_and(|count| count > 0) {}
+    /// Appends the data of one read from the socket to `input`. Fails if the server has closed the connection.
+    pub fn read_input(&mut self, socket: &OwnedFd, input: &mut Vec<u8>) -> io::Result<()> {
+        if self.receive(socket)? {
+            // This ends with `WouldBlock` once the decrypted data has been read.
+            let _ = self.connection.reader().read_to_end(input);
         }
         Ok(())
     }
@@ -164,7 +162,7 @@ fn invalid(error: impl std::fmt::Display) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, error.to_string())
 }
 
-fn config(options: &SyslogTls) -> io::Result<ClientConfig> {
+fn config(options: &LogTls) -> io::Result<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_safe_default_protocol_versions().map_err(invalid)?;

@@ -128,6 +128,8 @@ prop_compose! {
             LogDriver::Local,
             LogDriver::Journald,
             LogDriver::Syslog,
+            LogDriver::Fluentd,
+            LogDriver::Gelf,
             LogDriver::None,
         ]),
         options in labels(),

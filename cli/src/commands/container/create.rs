@@ -168,7 +168,7 @@ pub struct CreateArgs {
     /// Adjust the container's OOM killer score
     #[arg(long, value_name = "SCORE", allow_hyphen_values = true)]
     pub oom_score_adj: Option<i32>,
-    /// Logging driver for the container: json-file, local, journald, syslog or none
+    /// Logging driver for the container: json-file, local, journald, syslog, fluentd, gelf or none
     #[arg(long, value_name = "DRIVER")]
     pub log_driver: Option<String>,
     /// Log driver options

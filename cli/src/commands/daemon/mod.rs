@@ -36,7 +36,7 @@ pub struct DaemonArgs {
     /// Set the logging level: error, warn, info, debug, trace, or a list such as info,openraft=debug
     #[arg(long, default_value = DEFAULT_LOG_FILTER, env = "ORCA_LOG", value_name = "LEVEL")]
     log: String,
-    /// Default driver for container logs: json-file, local, journald, syslog, none
+    /// Default driver for container logs: json-file, local, journald, syslog, fluentd, gelf, none
     #[arg(long, global = true, value_name = "DRIVER")]
     log_driver: Option<String>,
     /// Default log driver options for containers

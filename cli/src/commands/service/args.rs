@@ -60,7 +60,7 @@ pub struct CommonFlags {
     /// Reserve memory per container
     #[arg(long, value_name = "BYTES", value_parser = flags::bytes)]
     pub reserve_memory: Option<u64>,
-    /// Logging driver for service: json-file, local, journald, syslog, none
+    /// Logging driver for service: json-file, local, journald, syslog, fluentd, gelf, none
     #[arg(long, value_name = "DRIVER")]
     pub log_driver: Option<String>,
     /// Logging driver options

@@ -2,7 +2,7 @@
 
 use api::node::Container;
 use api::types::network_mode::Mode;
-use model::{CgroupnsMode, ContainerSpec, DeviceRate, LogDriver, MountSource, RestartCondition, SeccompProfile};
+use model::{CgroupnsMode, ContainerSpec, DeviceRate, MountSource, RestartCondition, SeccompProfile};
 
 use super::network::{attachment_specs, requested_bindings};
 use super::summary;
@@ -19,7 +19,7 @@ pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
     HostConfig {
         binds: non_empty(binds(spec)),
         container_id_file: container.attach_config.as_ref().map(|attach| attach.id_file.clone()).unwrap_or_default(),
-        log_config: log_config(&spec.log),
+        log_config: LogConfig { kind: spec.log.driver.name().into(), config: spec.log.options.clone() },
         network_mode: network_mode(container),
         port_bindings: requested_bindings(container),
         restart_policy: restart(spec),
@@ -103,18 +103,6 @@ fn resources(spec: &ContainerSpec) -> Resources {
 /// Returns the default `MemorySwap`, which is twice the memory limit. By default Docker allows as much swap as memory.
 fn default_memory_swap(memory: Option<u64>) -> i64 {
     memory.and_then(|bytes| i64::try_from(bytes).ok()?.checked_mul(2)).unwrap_or(0)
-}
-
-fn log_config(log: &model::LogConfig) -> LogConfig {
-    let driver = match log.driver {
-        LogDriver::Default => "default",
-        LogDriver::JsonFile => "json-file",
-        LogDriver::Local => "local",
-        LogDriver::Journald => "journald",
-        LogDriver::Syslog => "syslog",
-        LogDriver::None => "none",
-    };
-    LogConfig { kind: driver.into(), config: log.options.clone() }
 }
 
 fn device_request(request: &model::DeviceRequest) -> DeviceRequest {

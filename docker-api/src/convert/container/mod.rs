@@ -41,7 +41,8 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         resolv_conf_path: file("resolv.conf"),
         hostname_path: file("hostname"),
         hosts_path: file("hosts"),
-        log_path: container.log_path.clone(),
+        // Docker does not expose the cache of a remote driver.
+        log_path: if spec.log.driver.is_remote() { String::new() } else { container.log_path.clone() },
         name: format!("/{}", container.name),
         restart_count: container.status.as_ref().map_or(0, |status| status.restart_count),
         driver: STORAGE_DRIVER.into(),
