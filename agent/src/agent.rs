@@ -118,6 +118,7 @@ impl Agent {
             Ok((identity, images, database))
         })
         .await?;
+        crate::cgroup::vacate_namespace_root();
         let mut host = executor::host(&runtimes);
         host.default_profile = host.apparmor && blocking("loading an AppArmor profile", executor::load_profile).await?;
         if let Some(directories) = cdi {

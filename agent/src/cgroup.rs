@@ -9,17 +9,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use model::cgroup::{DELEGATED_CHILD, Hierarchy, ROOT};
 pub use settings::{Setting, reset_removed, settings};
 
 use crate::{Error, Result};
 
-const ROOT: &str = "/sys/fs/cgroup";
-
-/// The host's cgroup hierarchies, each with its controllers (empty for v2) and its mount point.
+/// The host's cgroup hierarchies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Hierarchies {
     unified: bool,
-    mounts: Vec<(Vec<String>, PathBuf)>,
+    mounts: Vec<Hierarchy>,
 }
 
 /// The cgroup directories of one container.
@@ -36,7 +35,7 @@ impl Hierarchies {
         HOST.get_or_init(|| {
             let unified = rustix::fs::statfs(ROOT).is_ok_and(|stat| stat.f_type == CGROUP2_MAGIC);
             let mountinfo = fs::read("/proc/self/mountinfo").unwrap_or_default();
-            Self { unified, mounts: mounts(&String::from_utf8_lossy(&mountinfo)) }
+            Self { unified, mounts: model::cgroup::hierarchies(&String::from_utf8_lossy(&mountinfo)) }
         })
     }
 }
@@ -44,22 +43,30 @@ impl Hierarchies {
 /// `CGROUP2_SUPER_MAGIC` from `linux/magic.h`.
 const CGROUP2_MAGIC: rustix::fs::FsWord = 0x6367_7270;
 
-/// Parses the cgroup hierarchies from the contents of `/proc/self/mountinfo` (proc(5)).
-fn mounts(mountinfo: &str) -> Vec<(Vec<String>, PathBuf)> {
-    let mut found: Vec<(Vec<String>, PathBuf)> = Vec::new();
-    for line in mountinfo.lines() {
-        let Some((mount, kind)) = line.split_once(" - cgroup") else { continue };
-        let mut fields = mount.split(' ').skip(3);
-        let (Some("/"), Some(point)) = (fields.next(), fields.next()) else { continue };
-        let controllers = match kind.strip_prefix("2 ") {
-            Some(_) => Vec::new(),
-            None => kind.split(' ').nth(2).unwrap_or("").split(',').map(str::to_owned).collect(),
-        };
-        if !found.iter().any(|(_, known)| known == Path::new(point)) {
-            found.push((controllers, PathBuf::from(point)));
+/// Makes the controllers usable if the daemon runs in a container on cgroup v2. Does nothing on a real host.
+///
+/// The root of a container's cgroup namespace is an ordinary cgroup, which cannot have both processes and children with
+/// controllers. Its processes are therefore moved to a child, as the entrypoint of Docker's `dind` image does.
+pub fn vacate_namespace_root() {
+    let root = Path::new(ROOT);
+    // The real root has no `cgroup.type`.
+    if !root.join("cgroup.type").exists() {
+        return;
+    }
+    // Repeat, because the processes may fork meanwhile.
+    for _ in 0..10 {
+        let pids = fs::read_to_string(root.join("cgroup.procs")).unwrap_or_default();
+        if pids.is_empty() {
+            return;
+        }
+        if let Err(error) = fs::create_dir_all(root.join("init")) {
+            return tracing::warn!(%error, "cannot create cgroups; run the daemon's container with --privileged");
+        }
+        for pid in pids.lines() {
+            // The process may have exited.
+            let _ = fs::write(root.join("init/cgroup.procs"), pid);
         }
     }
-    found
 }
 
 impl Cgroup {
@@ -75,12 +82,16 @@ impl Cgroup {
 
     /// Returns this cgroup's directory for `controller`, or `None` if the controller is not mounted.
     pub fn directory(&self, controller: &str) -> Option<PathBuf> {
-        let wanted = |controllers: &[String]| match self.hierarchies.unified {
-            true => controllers.is_empty(),
-            false => controllers.iter().any(|name| name == controller),
+        let wanted = |hierarchy: &&Hierarchy| match self.hierarchies.unified {
+            true => hierarchy.is_v2(),
+            false => hierarchy.has(controller),
         };
-        let (_, mount) = self.hierarchies.mounts.iter().find(|(controllers, _)| wanted(controllers))?;
-        Some(mount.join(&self.relative_path))
+        Some(self.hierarchies.mounts.iter().find(wanted)?.mount_point.join(&self.relative_path))
+    }
+
+    /// Returns the child cgroup in which a container with systemd runs on cgroup v2.
+    pub fn delegated_child(&self) -> Self {
+        Self { hierarchies: self.hierarchies, relative_path: self.relative_path.join(DELEGATED_CHILD) }
     }
 
     /// Writes limits to the cgroup's files. Failed writes are retried after all others, because limits that constrain
@@ -101,8 +112,8 @@ impl Cgroup {
     /// Returns the host PIDs of all processes in this cgroup and its descendants.
     pub fn processes(&self) -> BTreeSet<u32> {
         let mut pids = BTreeSet::new();
-        for (_, mount) in &self.hierarchies.mounts {
-            collect(&mount.join(&self.relative_path), &mut pids);
+        for hierarchy in &self.hierarchies.mounts {
+            collect(&hierarchy.mount_point.join(&self.relative_path), &mut pids);
             // Every process appears in every hierarchy, so one hierarchy is enough.
             if !pids.is_empty() {
                 break;
@@ -119,22 +130,5 @@ fn collect(dir: &Path, pids: &mut BTreeSet<u32>) {
     let children = fs::read_dir(dir).into_iter().flatten().flatten();
     for child in children.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
         collect(&child.path(), pids);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hierarchies_are_parsed_from_mountinfo() {
-        let text = "25 1 254:0 / / rw - ext4 /dev/vda rw\n\
-            30 25 0:26 / /sys/fs/cgroup/cpu,cpuacct rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
-            31 25 0:27 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n\
-            32 25 0:26 /sub /elsewhere rw - cgroup cgroup rw,cpu,cpuacct\n";
-        let found = mounts(text);
-        assert_eq!(found.len(), 2);
-        assert!(found[0].0.contains(&"cpu".to_owned()) && found[0].0.contains(&"cpuacct".to_owned()));
-        assert_eq!(found[1], (Vec::new(), PathBuf::from("/sys/fs/cgroup/unified")));
     }
 }

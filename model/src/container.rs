@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     CgroupnsMode, ConfigId, Device, DeviceRequest, Healthcheck, IpcMode, LogConfig, Mount, NamespaceMode, PidMode,
-    Resources, RestartPolicy, SecretId, SecurityOptions,
+    Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode,
 };
 
 /// The configuration of one container. `None` and empty values fall back to the image's setting or Docker's default.
@@ -110,6 +110,8 @@ pub struct ContainerSpec {
     pub exposed: Vec<String>,
     /// Run the command under an init process that forwards signals and reaps zombies.
     pub init: bool,
+    /// Whether the container gets the cgroups, mounts and stop signal that systemd needs.
+    pub systemd: SystemdMode,
     /// Hooks that run in order after the container's process starts. The container counts as started once all of them
     /// succeed.
     pub post_start: Vec<Hook>,

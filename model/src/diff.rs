@@ -83,7 +83,8 @@ fn container(before: &ContainerSpec, after: &ContainerSpec) -> Vec<&'static str>
         device_requests: "devices", resources: "deploy.resources", device_cgroup_rules: "device_cgroup_rules",
         pid: "pid", ipc: "ipc", uts: "uts", userns: "userns_mode", cgroupns: "cgroup", cgroup_parent: "cgroup_parent",
         runtime: "runtime", oom_score_adj: "oom_score_adj", restart: "deploy.restart_policy", log: "logging",
-        exposed: "expose", init: "init", post_start: "post_start", pre_stop: "pre_stop"; labels
+        exposed: "expose", init: "init", systemd: "x-orca-systemd", post_start: "post_start",
+        pre_stop: "pre_stop"; labels
     );
     words.extend((labels(before) != labels(after)).then_some("labels"));
     words

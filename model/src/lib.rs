@@ -3,6 +3,7 @@
 //! - specs that users declare: [`ServiceSpec`], [`ContainerSpec`], [`NetworkSpec`], [`Stack`]
 //! - objects in the store: [`Service`], [`Task`], [`Network`], [`Node`], [`Secret`], [`Config`], [`Cluster`]
 //! - [`Assignments`], which a manager sends to an agent, and [`TaskStatus`], which the agent reports back
+//! - [`cgroup`]: the cgroup hierarchies of a host
 //! - [`event`]: events and their filters
 //! - [`ipam`]: requests to create a network, and the choice of its subnets
 //! - [`shim`]: the protocol between the agent and a shim
@@ -17,6 +18,7 @@ mod address_reservation;
 mod assignment;
 mod audit;
 pub mod backoff;
+pub mod cgroup;
 mod cluster;
 pub mod compose_label;
 mod container;

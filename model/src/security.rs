@@ -59,6 +59,17 @@ pub enum CgroupnsMode {
     Host,
 }
 
+/// Whether a container is prepared for systemd as its init process (`--systemd`, as in Podman).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SystemdMode {
+    /// Only if the command is systemd. A node replaces this with [`Always`](Self::Always) once it has detected systemd.
+    #[default]
+    Detect,
+    Never,
+    Always,
+}
+
 /// Paths that are masked in unprivileged containers.
 pub const MASKED_PATHS: [&str; 12] = [
     "/proc/acpi",
@@ -176,6 +187,19 @@ impl FromStr for CgroupnsMode {
             "private" => Ok(Self::Private),
             "host" => Ok(Self::Host),
             _ => Err(UnknownMode { expected: "private or host" }),
+        }
+    }
+}
+
+impl FromStr for SystemdMode {
+    type Err = UnknownMode;
+
+    fn from_str(text: &str) -> Result<Self, UnknownMode> {
+        match text.to_ascii_lowercase().as_str() {
+            "" | "true" => Ok(Self::Detect),
+            "false" => Ok(Self::Never),
+            "always" => Ok(Self::Always),
+            _ => Err(UnknownMode { expected: "true, false or always" }),
         }
     }
 }

@@ -61,8 +61,8 @@ pub struct ShimSpec {
     /// The layers to mount at `root.path` of the OCI configuration. `None` if the rootfs is already mounted.
     pub snapshot: Option<Snapshot>,
     pub log: LogConfig,
-    /// The cgroup path relative to the root of each hierarchy, such as `/orca-NODE/CONTAINER`. It must equal
-    /// `linux.cgroupsPath` and must not be empty. A path with only one component must not be the root of a hierarchy.
+    /// The cgroup path relative to the root of each hierarchy, such as `/orca-NODE/CONTAINER`. It must not be empty.
+    /// `linux.cgroupsPath` must be this cgroup or its [delegated child](crate::cgroup::DELEGATED_CHILD).
     pub cgroup: PathBuf,
     /// Whether the container's init process gets a pseudo-terminal. Must equal `process.terminal`.
     #[serde(default)]

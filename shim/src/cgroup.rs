@@ -3,8 +3,9 @@
 //! libcontainer creates the cgroups and sets the limits. This module implements freezing, signalling, statistics
 //! ([`stats`]), removal ([`removal`]) and the v2 device filter ([`devices`]). libcontainer is not used for these
 //! operations: its removal is not recursive on v1, its statistics fail entirely if one file is missing, and its device
-//! filter needs a C library.
+//! filter needs a C library. [`delegation`] prepares the cgroups that systemd manages inside a container.
 
+mod delegation;
 mod devices;
 mod removal;
 mod stats;
@@ -15,11 +16,11 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use model::cgroup::{Hierarchy, ROOT, hierarchies};
 use serde::Deserialize;
 
 use crate::error::{Result, ShimError};
 
-const ROOT: &str = "/sys/fs/cgroup";
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The host's cgroup mode (cgroups(7)).
@@ -40,8 +41,7 @@ pub struct Cgroup {
 
 #[derive(Debug)]
 struct Directory {
-    /// Comma-separated controller names, as in the mount options. Empty for cgroup v2.
-    controllers: String,
+    hierarchy: Hierarchy,
     path: PathBuf,
 }
 
@@ -109,23 +109,6 @@ pub fn procs_file_of(pid: i32) -> io::Result<PathBuf> {
     Ok(Path::new(ROOT).join(path).join("cgroup.procs"))
 }
 
-/// Parses the contents of `/proc/self/mountinfo` and returns the controllers (empty for v2) and mount point of each
-/// cgroup hierarchy (proc(5)).
-fn hierarchies(mountinfo: &str) -> Vec<(String, PathBuf)> {
-    let mut found: Vec<(String, PathBuf)> = Vec::new();
-    for line in mountinfo.lines() {
-        let Some((mount, kind)) = line.split_once(" - cgroup") else { continue };
-        let mut fields = mount.split(' ').skip(3);
-        let (Some("/"), Some(point)) = (fields.next(), fields.next()) else { continue };
-        let controllers =
-            if kind.starts_with("2 ") { String::new() } else { kind.split(' ').nth(2).unwrap_or("").to_owned() };
-        if !found.iter().any(|(_, known)| known == Path::new(point)) {
-            found.push((controllers, PathBuf::from(point)));
-        }
-    }
-    found
-}
-
 impl Cgroup {
     /// Locates the cgroup `path` in each of the host's hierarchies. The directories need not exist.
     ///
@@ -138,7 +121,7 @@ impl Cgroup {
         let below = path.strip_prefix("/").unwrap_or(path);
         let dirs = hierarchies(&String::from_utf8_lossy(&mountinfo))
             .into_iter()
-            .map(|(controllers, point)| Directory { controllers, path: point.join(below) })
+            .map(|hierarchy| Directory { path: hierarchy.mount_point.join(below), hierarchy })
             .collect();
         Ok(Self { mode, dirs })
     }
@@ -168,8 +151,8 @@ impl Cgroup {
     /// Returns the directory of `controller` on cgroup v1, or the unified directory on v2.
     fn directory(&self, controller: &str) -> Option<&Path> {
         let matches = |dir: &&Directory| match self.mode {
-            CgroupMode::Unified => dir.controllers.is_empty(),
-            CgroupMode::Hybrid => dir.controllers.split(',').any(|name| name == controller),
+            CgroupMode::Unified => dir.hierarchy.is_v2(),
+            CgroupMode::Hybrid => dir.hierarchy.has(controller),
         };
         self.dirs.iter().find(matches).map(|dir| dir.path.as_path())
     }
@@ -266,20 +249,5 @@ mod tests {
         for bad in ["", "/", "orca/c", "/orca/../c", "/.."] {
             assert!(check_path(Path::new(bad)).is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn parses_hierarchies_from_mountinfo() {
-        let text = "25 1 254:0 / / rw - ext4 /dev/vda rw\n\
-            30 25 0:26 / /sys/fs/cgroup/cpu,cpuacct rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
-            31 25 0:27 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n\
-            32 25 0:26 /sub /elsewhere rw - cgroup cgroup rw,cpu,cpuacct\n";
-        assert_eq!(
-            hierarchies(text),
-            vec![
-                ("rw,cpu,cpuacct".to_owned(), PathBuf::from("/sys/fs/cgroup/cpu,cpuacct")),
-                (String::new(), PathBuf::from("/sys/fs/cgroup/unified")),
-            ]
-        );
     }
 }

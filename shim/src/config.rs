@@ -187,13 +187,19 @@ impl ConfigView {
         self.process.user.additional_gids.as_deref().unwrap_or_default()
     }
 
+    /// Returns whether the container runs in a child of its cgroup, which it may modify.
+    #[must_use]
+    pub fn has_delegated_cgroup(&self, spec: &ShimSpec) -> bool {
+        self.linux.cgroups_path == spec.cgroup.join(model::cgroup::DELEGATED_CHILD)
+    }
+
     /// Validates the configuration against `shim.json` and the host.
     ///
     /// # Errors
     /// Returns an error that names the conflicting or unsupported setting.
     pub fn validate(&self, spec: &ShimSpec, host: HostInfo) -> Result<()> {
         crate::cgroup::check_path(&spec.cgroup)?;
-        if self.linux.cgroups_path != spec.cgroup {
+        if self.linux.cgroups_path != spec.cgroup && !self.has_delegated_cgroup(spec) {
             return Err(ShimError::ConfigMismatch {
                 key: "cgroup",
                 spec: spec.cgroup.display().to_string(),

@@ -127,7 +127,8 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     let (process_io, shim_io) = create_stdio(spec.terminal, spec.stdin, spec.runtime.as_deref())?;
     let uid = view.uid();
     process_io.chown(spec.users.as_ref().map_or(Some(uid), |users| users.map.uid(uid)))?;
-    let mut runtime = prepare_runtime(&bundle, &spec, &view, &bytes, rootfs, &state_dir)?;
+    let prepared = prepare_runtime(&bundle, &spec, &view, &bytes, rootfs, &cgroup);
+    let mut runtime = prepared.inspect_err(|_| drop(cgroup.remove()))?;
     // The init process is now in the cgroup and has not run any code from the image. External runtimes apply these
     // settings themselves.
     let complete = |launched: crate::runtime::Launched| match spec.runtime {
@@ -139,7 +140,12 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     };
     let confirm = |launched| namespace_sources.ensure_alive().map(|()| launched);
     let apply_binds = |launched: crate::runtime::Launched| binds.apply(launched.pid).map(|()| launched);
-    let created = runtime.create(process_io).and_then(confirm).and_then(complete).and_then(apply_binds);
+    let delegate = |launched| match view.has_delegated_cgroup(&spec) {
+        true => cgroup.delegate_child(spec.users.as_ref().map(|users| &users.map)).map(|()| launched),
+        false => Ok(launched),
+    };
+    let created =
+        runtime.create(process_io).and_then(confirm).and_then(complete).and_then(delegate).and_then(apply_binds);
     drop(binds);
     drop(namespace_sources);
     drop(bytes);
@@ -160,15 +166,18 @@ fn parse<T: serde::de::DeserializeOwned>(bundle: &Bundle, bytes: &[u8]) -> Resul
     serde_json::from_slice(bytes).map_err(|source| ShimError::Json { path: bundle.path().join(CONFIG_FILE), source })
 }
 
-/// Selects the runtime and writes its copy of the configuration `bytes`, with resolved paths, to `state_dir`.
+/// Selects the runtime and writes its copy of the configuration `bytes`, with resolved paths, to its state directory.
 fn prepare_runtime(
     bundle: &Bundle,
     spec: &ShimSpec,
     view: &ConfigView,
     bytes: &[u8],
     rootfs: Rootfs,
-    state_dir: &Path,
+    cgroup: &Cgroup,
 ) -> Result<Box<dyn Runtime>> {
+    let state_dir = &bundle.path().join(&spec.state_dir);
+    // These cgroups must exist before a runtime bind-mounts them.
+    let systemd_cgroups = cgroup.create_for_systemd()?;
     let source = bundle.path().join(CONFIG_FILE);
     // Parsed as objects, so that indexing by key cannot panic.
     let mut config = Value::Object(parse(bundle, bytes)?);
@@ -192,7 +201,7 @@ fn prepare_runtime(
     } else {
         label_mounts(&mut config);
         replace_dev_bind(&mut config, spec);
-        let first = InitProcess::take(&mut config, view.mounts(), spec)
+        let first = InitProcess::take(&mut config, view.mounts(), spec, systemd_cgroups)
             .map_err(|error| ShimError::Json { path: source, source: error })?;
         Box::new(Embedded::new(spec, dir.clone(), state_dir.to_owned(), first, template))
     };

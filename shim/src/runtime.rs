@@ -10,6 +10,7 @@ pub mod external;
 pub mod init_process;
 mod nested_mounts;
 pub mod process;
+mod systemd_cgroups;
 
 use std::os::fd::OwnedFd;
 

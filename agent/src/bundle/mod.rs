@@ -11,6 +11,7 @@
 //! - [`userns`]: user namespace remapping
 //! - [`selinux`]: SELinux labels
 //! - `effective`: settings that have no effect on this host
+//! - [`systemd`]: containers whose init process is systemd
 //! - [`validate`]: spec validation before a container is created
 
 mod block_io;
@@ -25,6 +26,7 @@ mod mounts;
 mod resources;
 pub mod seccomp;
 pub mod selinux;
+pub mod systemd;
 #[cfg(test)]
 mod tests;
 pub mod userns;
@@ -82,7 +84,7 @@ pub struct HostInfo {
     /// The names of the available cgroup controllers.
     pub controllers: BTreeSet<String>,
     /// The mount point of each cgroup v1 hierarchy, keyed by controller name or by a combined name such as
-    /// `cpu,cpuacct`. Empty on cgroup v2.
+    /// `cpu,cpuacct`. The hierarchies of systemd are `systemd` and `unified`. Empty on cgroup v2.
     pub cgroup_hierarchies: BTreeMap<String, PathBuf>,
     /// Whether the kernel supports real-time CPU limits for cgroups.
     pub realtime_cpu: bool,
@@ -207,6 +209,7 @@ pub fn resources(spec: &ContainerSpec, host: &HostInfo) -> Result<oci_spec::runt
 pub fn runtime_spec(input: &BundleInput<'_>) -> Result<Spec> {
     let effective = EffectiveSpec::new(input.spec, input.host);
     let input = &BundleInput { spec: &effective.spec, ..*input };
+    validate::systemd(input.spec, input.host)?;
     let root = RootBuilder::default().path(input.rootfs).readonly(input.spec.read_only).build()?;
     let mut builder = SpecBuilder::default()
         // Debian's crun does not accept a later version.
@@ -344,9 +347,13 @@ fn linux(input: &BundleInput<'_>) -> Result<oci_spec::runtime::Linux> {
     let visible = spec.privileged || spec.security.systempaths_unconfined;
     let (mut masked, read_only) = mounts::masked_and_readonly_paths(visible);
     masked.extend(input.host.thermal_paths.iter().filter(|_| !visible).cloned());
+    let mut cgroup = PathBuf::from(input.cgroup);
+    if input.host.unified_cgroups && systemd::has_delegated_cgroup(spec) {
+        cgroup.push(model::cgroup::DELEGATED_CHILD);
+    }
     let mut builder = LinuxBuilder::default()
         .namespaces(namespaces(input)?)
-        .cgroups_path(PathBuf::from(input.cgroup))
+        .cgroups_path(cgroup)
         .resources(resources::resources(spec, &rules, input.host, input.block_devices)?)
         .devices(devices)
         .masked_paths(masked)
@@ -413,7 +420,7 @@ fn namespaces(input: &BundleInput<'_>) -> Result<Vec<LinuxNamespace>> {
     // host's namespace on cgroup v1. Without a private namespace, software that creates child cgroups, such as systemd
     // or a nested container engine, would modify the host's cgroup tree.
     let private = match input.spec.cgroupns {
-        CgroupnsMode::Default => input.host.unified_cgroups,
+        CgroupnsMode::Default => input.host.unified_cgroups || systemd::has_delegated_cgroup(input.spec),
         CgroupnsMode::Private => true,
         CgroupnsMode::Host => false,
     };

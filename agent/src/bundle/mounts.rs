@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use model::IpcMode;
+use model::cgroup::ROOT as CGROUP_DIR;
 use oci_spec::runtime::{Mount, MountBuilder};
 
-use super::BundleInput;
+use super::{BundleInput, systemd};
 use crate::Result;
 
 const DEV_DIR: &str = "/dev";
@@ -44,7 +45,8 @@ pub fn needs_propagation(point: &MountPoint) -> bool {
 /// Returns all mounts: the kernel filesystems first, then the container's own, with parents before children. A user's
 /// mount replaces a kernel mount with the same target.
 pub fn mounts(input: &BundleInput<'_>) -> Result<Vec<Mount>> {
-    let mut own: Vec<&MountPoint> = input.mounts.iter().collect();
+    let adjusted = systemd::adjust_mounts(input.spec, input.mounts);
+    let mut own: Vec<&MountPoint> = adjusted.iter().collect();
     own.sort_by_key(|mount| mount.target.split('/').filter(|part| !part.is_empty()).count());
     let is_at = |point: &MountPoint, target: &str| point.target.trim_end_matches('/') == target;
     let of = |point: &MountPoint| mount(&point.target, point.kind, point.source.clone(), point.options.clone());
@@ -94,24 +96,34 @@ fn kernel_mounts(input: &BundleInput<'_>) -> Vec<KernelMount> {
     mounts
 }
 
-/// The path at which processes in the container read their cgroup limits.
-const CGROUP_DIR: &str = "/sys/fs/cgroup";
-
 /// Returns the mounts that expose the container's cgroups.
 ///
 /// On cgroup v1, the container's own cgroup directories are bind-mounted, because a fresh mount of a v1 hierarchy would
 /// be writable regardless of its options. A container with a user namespace gets no v1 mounts: its bind mount sources
 /// must be staged in advance, but the cgroup directories are only created with the container.
 fn cgroup_mounts(input: &BundleInput<'_>) -> Vec<(String, &'static str, PathBuf, Vec<String>)> {
-    let access = if input.spec.privileged || input.spec.security.writable_cgroups { "rw" } else { "ro" };
+    let is_delegated = systemd::has_delegated_cgroup(input.spec);
+    // `has_limits` marks a cgroup whose files enforce the container's limits.
+    let access = |has_limits: bool| match is_delegated {
+        _ if input.spec.privileged => "rw",
+        true if !has_limits => "rw",
+        false if input.spec.security.writable_cgroups => "rw",
+        _ => "ro",
+    };
     let options = |text: String| text.split(',').map(String::from).collect();
     let safe = "nosuid,noexec,nodev";
     if input.host.unified_cgroups {
-        return vec![(CGROUP_DIR.into(), "cgroup", "cgroup".into(), options(format!("{safe},relatime,{access}")))];
+        return vec![(
+            CGROUP_DIR.into(),
+            "cgroup",
+            "cgroup".into(),
+            options(format!("{safe},relatime,{}", access(false))),
+        )];
     }
     let hierarchies = input.host.cgroup_hierarchies.iter().filter(|_| input.users.is_none());
     let below = input.cgroup.strip_prefix("/").unwrap_or(input.cgroup);
     let bind = |(name, point): (&String, &PathBuf)| {
+        let access = access(!matches!(name.as_str(), "systemd" | "unified"));
         (format!("{CGROUP_DIR}/{name}"), "bind", point.join(below), options(format!("bind,{safe},{access}")))
     };
     let binds: Vec<_> = hierarchies.map(bind).collect();

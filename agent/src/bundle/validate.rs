@@ -26,6 +26,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     userns::check(spec, network, host)?;
     sysctls(spec, network)?;
     security(spec, host)?;
+    systemd(spec, host)?;
     for rule in &spec.device_cgroup_rules {
         devices::parse_rule(rule)?;
     }
@@ -58,6 +59,15 @@ pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Checks that a container with systemd can get its cgroups.
+pub fn systemd(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
+    if super::systemd::has_delegated_cgroup(spec) && !host.unified_cgroups && userns::id_map(spec, host).is_some() {
+        let reason = "on cgroup v1, a container with remapped users gets no cgroups: run it with --userns host";
+        return Err(invalid_spec("init process", "systemd", reason));
+    }
+    Ok(())
 }
 
 fn namespaces(spec: &ContainerSpec) -> Result<()> {
@@ -117,7 +127,7 @@ fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
             return Err(invalid_spec("label", label, format!("{odd:?} is not allowed in an SELinux label")));
         }
     }
-    if security.writable_cgroups {
+    if security.writable_cgroups && !super::systemd::has_delegated_cgroup(spec) {
         let reason = match () {
             () if !host.unified_cgroups => {
                 "this node uses cgroup v1, where the container could modify other containers' cgroups"

@@ -333,6 +333,7 @@ pub fn volumes_pending_removal(state: &State) -> BTreeSet<String> {
 pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Policy> {
     let spec = &record.spec;
     let signal = spec.stop_signal.as_deref().or_else(|| image?.stop_signal.as_deref()).filter(|text| !text.is_empty());
+    let signal = signal.or((spec.systemd == model::SystemdMode::Always).then_some(bundle::systemd::STOP_SIGNAL));
     let shell = image.map_or_else(|| vec!["/bin/sh".into(), "-c".into()], RunConfig::shell_prefix);
     let of_image = image.and_then(|run| run.healthcheck.as_ref()).map(healthcheck);
     Ok(Policy {

@@ -169,7 +169,15 @@ impl ContainerManagerInner {
             entry.record.clone()
         };
         self.db.save_with_volumes(&record, &self.executor.volumes().for_container(&record));
-        self.executor.prepare(&record, image).await
+        self.executor.prepare(&record, image.clone()).await?;
+        if self.executor.detects_systemd(&record).await?
+            && let Some(entry) = self.state.lock().entries.get_mut(&id)
+        {
+            entry.record.spec.systemd = model::SystemdMode::Always;
+            entry.machine.set_policy(policy(&entry.record, Some(&image.config.config))?);
+            self.db.save_container(&entry.record);
+        }
+        Ok(())
     }
 
     /// Refreshes a container's addresses and dynamic ports before a start, and returns the updated record. Since the

@@ -63,7 +63,13 @@ impl ContainerManager {
             };
             let mut wanted = settings(&spec)?;
             wanted.extend(cgroup::reset_removed(settings(&before)?, &wanted));
-            blocking("changing limits", move || cgroup.set(&wanted)).await?;
+            let has_child = cgroup.is_unified() && bundle::systemd::has_delegated_cgroup(&spec);
+            let set = move || {
+                cgroup.set(&wanted)?;
+                // The child has copies of the limits, which would otherwise still apply if the new ones are higher.
+                if has_child { cgroup.delegated_child().set(&wanted) } else { Ok(()) }
+            };
+            blocking("changing limits", set).await?;
         }
         {
             let mut state = self.shared.state.lock();

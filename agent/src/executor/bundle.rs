@@ -46,6 +46,22 @@ impl Executor {
         write_json(&dir, SPEC_FILE, &spec)
     }
 
+    /// Returns whether the container detects systemd and its command is systemd.
+    ///
+    /// # Errors
+    /// Fails if a layer is corrupt.
+    pub async fn detects_systemd(self: &std::sync::Arc<Self>, record: &ContainerRecord) -> Result<bool> {
+        let Some(program) = bundle::systemd::candidate(&record.spec, &record.args) else { return Ok(false) };
+        let (executor, record, program) = (self.clone(), record.clone(), program.to_owned());
+        blocking("looking for systemd", move || {
+            let mut layers = executor.container_layers(&record, &executor.images.get(&record.image_id)?)?;
+            layers.insert(0, executor.paths.upper(record.id));
+            let name = MergedRoot::new(layers).resolved_name(&program).filter(|_| program.starts_with('/'));
+            Ok(!name.is_some_and(|name| bundle::systemd::is_other_init(&name)))
+        })
+        .await
+    }
+
     /// Returns the read-only layers of a container, topmost first: its init layer, then its image's layers. Creates the
     /// container's directories if they are missing.
     pub(super) fn container_layers(&self, record: &ContainerRecord, image: &Image) -> Result<Vec<PathBuf>> {

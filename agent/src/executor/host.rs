@@ -85,15 +85,14 @@ const CONTROLLERS: [&str; 12] = [
 /// each of its names, such as `cpu`, `cpuacct` and `cpu,cpuacct`.
 fn hierarchies(mountinfo: &str) -> BTreeMap<String, PathBuf> {
     let mut found = BTreeMap::new();
-    for line in mountinfo.lines() {
-        let Some((mount, kind)) = line.split_once(" - cgroup ") else { continue };
-        let mut fields = mount.split(' ').skip(3);
-        let (Some("/"), Some(point)) = (fields.next(), fields.next()) else { continue };
-        let options = kind.split(' ').nth(1).unwrap_or_default();
-        let own: Vec<&str> = options.split(',').filter(|option| CONTROLLERS.contains(option)).collect();
-        let names = own.iter().map(ToString::to_string).chain((own.len() > 1).then(|| own.join(",")));
+    for hierarchy in model::cgroup::hierarchies(mountinfo) {
+        let own: Vec<&str> =
+            hierarchy.options.iter().map(String::as_str).filter(|option| CONTROLLERS.contains(option)).collect();
+        let of_systemd = hierarchy.is_for_systemd().then(|| if hierarchy.is_v2() { "unified" } else { "systemd" });
+        let names =
+            own.iter().chain(&of_systemd).map(ToString::to_string).chain((own.len() > 1).then(|| own.join(",")));
         for name in names {
-            found.entry(name).or_insert_with(|| PathBuf::from(point));
+            found.entry(name).or_insert_with(|| hierarchy.mount_point.clone());
         }
     }
     found
@@ -147,7 +146,7 @@ mod tests {
             26 24 0:4 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd\n\
             27 24 0:5 / /sys/fs/cgroup/misc rw - cgroup cgroup rw,misc\n\
             28 24 0:6 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n\
-            29 24 0:7 /docker/x /sys/fs/cgroup/pids rw - cgroup cgroup rw,pids\n\
+            29 24 0:7 /docker/x /mnt/pids rw - cgroup cgroup rw,pids\n\
             30 24 0:8 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n";
         let found: Vec<_> =
             hierarchies(text).into_iter().map(|(name, at)| format!("{name} {}", at.display())).collect();
@@ -157,6 +156,8 @@ mod tests {
             format!("cpu,cpuacct {both}"),
             format!("cpuacct {both}"),
             "memory /sys/fs/cgroup/memory".to_owned(),
+            "systemd /sys/fs/cgroup/systemd".to_owned(),
+            "unified /sys/fs/cgroup/unified".to_owned(),
         ];
         assert_eq!(found, wanted);
     }

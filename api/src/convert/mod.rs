@@ -138,6 +138,7 @@ trait WireEnum: Sized {
 enums! {
     NamespaceMode { Private, Host }
     CgroupnsMode { Default, Private, Host }
+    SystemdMode { Detect, Never, Always }
     Propagation { Rprivate, Private, Rshared, Shared, Rslave, Slave }
     Recursive { Enabled, Disabled, Writable, Readonly }
     Health { None, Starting, Healthy, Unhealthy }

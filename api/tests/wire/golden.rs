@@ -98,6 +98,7 @@ fn enum_numbers_are_stable() {
     assert_numbers! {
         NamespaceMode "NAMESPACE_MODE_" "PRIVATE HOST"
         CgroupnsMode "CGROUPNS_MODE_" "DEFAULT PRIVATE HOST"
+        SystemdMode "SYSTEMD_MODE_" "DETECT NEVER ALWAYS"
         SeccompProfile "SECCOMP_PROFILE_" "DEFAULT UNCONFINED"
         Propagation "PROPAGATION_" "RPRIVATE PRIVATE RSHARED SHARED RSLAVE SLAVE"
         Health "HEALTH_" "NONE STARTING HEALTHY UNHEALTHY"

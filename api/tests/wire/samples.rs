@@ -124,6 +124,7 @@ fn container(test: HealthTest) -> ContainerSpec {
         uts: NamespaceMode::Private,
         userns: NamespaceMode::Private,
         cgroupns: CgroupnsMode::Default,
+        systemd: SystemdMode::Detect,
         cgroup_parent: None,
         device_cgroup_rules: Vec::new(),
         runtime: None,

@@ -82,6 +82,7 @@ pub fn spec(
         uts: isolation::namespace_mode(project, fields, "uts", errors),
         userns: isolation::userns_mode(fields, errors),
         cgroupns: isolation::namespace_mode(project, fields, "cgroup", errors),
+        systemd: systemd(fields, errors),
         cgroup_parent: fields.text("cgroup_parent"),
         runtime: fields.text("runtime"),
         oom_score_adj: oom_score_adj(fields, errors),
@@ -98,6 +99,16 @@ fn stop_grace_period(fields: &Fields, errors: &mut Vec<Error>) -> Option<Duratio
         true => Some(Duration::from_secs(u32::MAX.into())),
         false => fields.duration("stop_grace_period", errors),
     }
+}
+
+fn systemd(fields: &Fields, errors: &mut Vec<Error>) -> model::SystemdMode {
+    const KEY: &str = "x-orca-systemd";
+    let Some(node) = fields.take(KEY) else { return model::SystemdMode::default() };
+    let text = node.as_bool().map(|flag| flag.to_string()).or_else(|| node.as_str().map(str::to_owned));
+    text.and_then(|text| text.parse().ok()).unwrap_or_else(|| {
+        fields.invalid(KEY, "expected true, false or always", errors);
+        model::SystemdMode::default()
+    })
 }
 
 fn oom_score_adj(fields: &Fields, errors: &mut Vec<Error>) -> Option<i32> {

@@ -100,6 +100,14 @@ impl MergedRoot {
         Ok(bytes)
     }
 
+    /// Returns the name of the file that `path` resolves to through symlinks, or `None` if there is no such file.
+    pub fn resolved_name(&self, path: &str) -> Option<Vec<u8>> {
+        match self.resolve(path).ok()? {
+            MergedEntry::Leaf(leaf) => Some(leaf.name.into_bytes()),
+            MergedEntry::Dir(_) => None,
+        }
+    }
+
     /// Returns the metadata of `path`, or `None` if it does not exist. Symlinks are resolved inside the image.
     ///
     /// # Errors

@@ -1,14 +1,19 @@
 //! Kills the processes in a container's cgroups and removes the cgroups from every hierarchy.
 
+use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{Cgroup, CgroupMode, children};
+use rustix::fs::{AtFlags, Dir, DirEntry, FileType, Mode, OFlags, open, openat, unlinkat};
+
+use super::{Cgroup, CgroupMode};
 use crate::error::{Result, ShimError};
 
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to retry the removal of a cgroup that is still busy.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cgroup {
     /// Kills every process in the cgroup and waits until it is empty. `reap` is called between polls, because a zombie
@@ -65,22 +70,42 @@ impl Cgroup {
     }
 }
 
-fn remove_tree(dir: &Path) -> io::Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(1);
+/// Removes the cgroup `root` and its descendants. Uses descriptors and no recursion, because a container that manages
+/// cgroups can nest them deeper than the longest path.
+fn remove_tree(root: &Path) -> io::Result<()> {
+    let mut deadline = Instant::now() + BUSY_TIMEOUT;
     loop {
-        match fs::remove_dir(dir) {
-            Ok(()) => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(error) => {
-                for child in children(dir) {
-                    remove_tree(&child)?;
-                }
-                if Instant::now() > deadline {
-                    return Err(error);
-                }
-                // The kernel releases an empty cgroup shortly after its last process exits.
-                std::thread::sleep(Duration::from_millis(1));
-            }
+        let error = match fs::remove_dir(root) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => error,
+            _ => return Ok(()),
+        };
+        if remove_descendants(root, &mut deadline).is_err() && !root.exists() {
+            return Ok(());
         }
+        if Instant::now() > deadline {
+            return Err(error);
+        }
+        // The kernel releases an empty cgroup shortly after its last process exits.
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Removes the descendants of `root`, deepest first, until one is busy. Each removal extends `deadline`.
+fn remove_descendants(root: &Path, deadline: &mut Instant) -> rustix::io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let mut dir = open(root, flags, Mode::empty())?;
+    let mut names: Vec<CString> = Vec::new();
+    loop {
+        let is_child =
+            |entry: &DirEntry| entry.file_type() == FileType::Directory && ![c".", c".."].contains(&entry.file_name());
+        if let Some(child) = Dir::read_from(&dir)?.flatten().find(is_child) {
+            dir = openat(&dir, child.file_name(), flags, Mode::empty())?;
+            names.push(child.file_name().into());
+            continue;
+        }
+        let Some(name) = names.pop() else { return Ok(()) };
+        dir = openat(&dir, c"..", flags, Mode::empty())?;
+        unlinkat(&dir, &name, AtFlags::REMOVEDIR)?;
+        *deadline = Instant::now() + BUSY_TIMEOUT;
     }
 }

@@ -15,9 +15,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::command::{environment, execute, find};
-use super::confine::{LaunchError, confine};
+use super::confine::{LaunchError, confine, launch_error};
 use super::descriptors::ShimDescriptors;
 use super::nested_mounts::NestedMounts;
+use super::systemd_cgroups::SystemdCgroups;
 use crate::config::MountView;
 use crate::error_pipe;
 
@@ -26,14 +27,21 @@ pub struct InitProcess {
     process: Process,
     seccomp: Option<LinuxSeccomp>,
     nested: NestedMounts,
+    cgroups: SystemdCgroups,
 }
 
 impl InitProcess {
-    /// Moves the init process's settings out of `config`. `mounts` are the resolved mounts of `config`.
+    /// Moves the init process's settings out of `config`. `mounts` are the resolved mounts of `config`, and
+    /// `cgroups` the files through which the process joins the cgroups that libcontainer skips.
     ///
     /// # Errors
     /// Fails if `process` or `linux.seccomp` is malformed.
-    pub fn take(config: &mut Value, mounts: &[MountView], spec: &ShimSpec) -> serde_json::Result<Self> {
+    pub fn take(
+        config: &mut Value,
+        mounts: &[MountView],
+        spec: &ShimSpec,
+        cgroups: Vec<std::fs::File>,
+    ) -> serde_json::Result<Self> {
         let process = Process::deserialize(&config["process"])?;
         let seccomp = config["linux"].as_object_mut().and_then(|linux| linux.remove("seccomp"));
         let seccomp = serde_json::from_value(seccomp.unwrap_or_default())?;
@@ -46,7 +54,8 @@ impl InitProcess {
             rest.insert("user".into(), json!({"uid": 0, "gid": 0}));
             rest.remove("capabilities");
         }
-        Ok(Self { process, seccomp, nested: NestedMounts::stage(config, mounts, spec) })
+        let cgroups = SystemdCgroups::take(config, cgroups);
+        Ok(Self { process, seccomp, cgroups, nested: NestedMounts::stage(config, mounts, spec) })
     }
 }
 
@@ -62,7 +71,8 @@ pub struct InitExecutor {
 
 impl InitExecutor {
     fn prepare(&self) -> Result<(), LaunchError> {
-        let InitProcess { process, seccomp, nested } = self.init_process.as_ref();
+        let InitProcess { process, seccomp, nested, cgroups } = self.init_process.as_ref();
+        cgroups.join().map_err(|error| launch_error("enter the container's cgroups", &error))?;
         nested.attach().map_err(|error| (ErrorClass::Runtime, error.to_string()))?;
         let keep: Vec<RawFd> = self.inherited.new_sockets().chain([self.error_pipe]).collect();
         // SAFETY: this is libcontainer's forked init process. It only uses its sockets until it executes or exits.

@@ -226,7 +226,7 @@ prop_compose! {
         uts in namespace(),
         userns in namespace(),
         cgroupns in one_of(&[CgroupnsMode::Default, CgroupnsMode::Private, CgroupnsMode::Host]),
-        cgroup_parent in maybe(text()),
+        (cgroup_parent, systemd) in (maybe(text()), one_of(&[SystemdMode::Detect, SystemdMode::Never, SystemdMode::Always])),
         device_cgroup_rules in texts(),
         runtime in maybe(text()),
         oom_score_adj in any::<Option<i32>>(),
@@ -240,7 +240,7 @@ prop_compose! {
             tty, open_stdin, stop_signal, stop_grace_period, read_only, privileged, cap_add, cap_drop, security, mounts,
             secrets, configs, healthcheck, extra_hosts, dns, dns_search, dns_options, sysctls, ulimits, shm_size,
             devices, resources, pid, ipc, oom_score_adj, restart, log, exposed, init, uts, userns, cgroupns, cgroup_parent,
-            device_cgroup_rules, runtime, device_requests, post_start, pre_stop, unset_env,
+            device_cgroup_rules, runtime, device_requests, post_start, pre_stop, unset_env, systemd,
         }
     }
 }

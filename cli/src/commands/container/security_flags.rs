@@ -4,6 +4,7 @@
 use clap::Args;
 use model::{
     BlockIo, CgroupnsMode, DeviceRate, IpcMode, Limits, NamespaceMode, PidMode, SeccompProfile, SecurityOptions,
+    SystemdMode,
 };
 
 use crate::error::{Error, Result};
@@ -27,6 +28,9 @@ pub struct IsolationArgs {
     /// Cgroup namespace to use: host or private
     #[arg(long, value_name = "MODE")]
     cgroupns: Option<CgroupnsMode>,
+    /// Prepare the container for systemd: true (if the command is systemd; the default), false or always
+    #[arg(long, value_name = "MODE")]
+    systemd: Option<SystemdMode>,
     /// Optional parent cgroup for the container
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
@@ -117,6 +121,7 @@ impl IsolationArgs {
         spec.uts = self.uts.unwrap_or_default();
         spec.userns = self.userns.unwrap_or_default();
         spec.cgroupns = self.cgroupns.unwrap_or_default();
+        spec.systemd = self.systemd.unwrap_or_default();
         spec.cgroup_parent = self.cgroup_parent.filter(|parent| !parent.is_empty());
         spec.device_cgroup_rules = self.device_cgroup_rule;
         spec.runtime = self.runtime.filter(|name| !name.is_empty());

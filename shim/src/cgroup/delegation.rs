@@ -1,0 +1,79 @@
+//! The cgroups that systemd or a container engine manages inside a container (ADR 55).
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::chown;
+
+use model::cgroup::DELEGATED_CHILD;
+use model::shim::IdMap;
+
+use super::{Cgroup, CgroupMode};
+use crate::error::{Result, ShimError};
+
+/// The cgroup v2 files in which a runtime sets limits and weights.
+const LIMIT_FILES: [&str; 11] = [
+    "cpu.max",
+    "cpu.weight",
+    "cpuset.cpus",
+    "cpuset.mems",
+    "io.bfq.weight",
+    "io.max",
+    "io.weight",
+    "memory.low",
+    "memory.max",
+    "memory.swap.max",
+    "pids.max",
+];
+/// The number of cgroups that a container may create. The kernel has only 65,535 memory cgroups for the whole host.
+const MAX_DESCENDANTS: &str = "4096";
+
+impl Cgroup {
+    /// Creates the container's cgroups in systemd's hierarchies on a cgroup v1 host, which libcontainer skips. Returns
+    /// the open files through which a process joins them.
+    ///
+    /// # Errors
+    /// Fails if a cgroup cannot be created in a writable hierarchy.
+    pub fn create_for_systemd(&self) -> Result<Vec<File>> {
+        let mut files = Vec::new();
+        for dir in self.dirs.iter().filter(|dir| self.mode == CgroupMode::Hybrid && dir.hierarchy.is_for_systemd()) {
+            match fs::create_dir_all(&dir.path) {
+                Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => continue,
+                created => created.map_err(ShimError::io("create cgroup", &dir.path))?,
+            }
+            // Moving a single thread avoids a global lock, but cgroup v2 moves only processes.
+            let path = dir.path.join(if dir.hierarchy.is_v2() { "cgroup.procs" } else { "tasks" });
+            files.push(File::options().write(true).open(&path).map_err(ShimError::io("open", &path))?);
+        }
+        Ok(files)
+    }
+
+    /// Hands the child cgroup that the runtime has created over to the container, whose IDs `users` maps. The child's
+    /// limits are first copied to this cgroup, where the container cannot raise them. Only for cgroup v2.
+    ///
+    /// # Errors
+    /// Fails if a limit cannot be copied. The container must not start in that case.
+    pub fn delegate_child(&self, users: Option<&IdMap>) -> Result<()> {
+        let parent = self.directory("").ok_or(ShimError::NoController { action: "delegate", controller: "cgroup2" })?;
+        let child = parent.join(DELEGATED_CHILD);
+        let write = |file: &str, value: &str| {
+            let path = parent.join(file);
+            fs::write(&path, value).map_err(ShimError::io("write", &path))
+        };
+        for file in LIMIT_FILES {
+            let path = child.join(file);
+            let limits = match fs::read_to_string(&path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                read => read.map_err(ShimError::io("read", &path))?,
+            };
+            // The I/O files have a line for each device, and accept one line per write.
+            limits.lines().filter(|line| !line.is_empty()).try_for_each(|line| write(file, line))?;
+        }
+        write("cgroup.max.descendants", MAX_DESCENDANTS)?;
+        let Some(users) = users else { return Ok(()) };
+        for file in ["", "cgroup.procs", "cgroup.subtree_control", "cgroup.threads"] {
+            let path = child.join(file);
+            chown(&path, users.uid(0), users.gid(0)).map_err(ShimError::io("set the owner of", &path))?;
+        }
+        Ok(())
+    }
+}
