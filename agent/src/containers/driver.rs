@@ -9,6 +9,7 @@ use model::event::EventType;
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::ports::has_dynamic_ports;
 use super::state::Entry;
+use super::start_order::Boot;
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
@@ -214,6 +215,7 @@ impl ContainerManagerInner {
     /// Starts a container and supervises the run until it exits.
     async fn run(self: Arc<Self>, id: ContainerId, generation: u64) {
         self.await_payloads(id).await;
+        self.await_start_order(id).await;
         self.await_owners(id).await;
         self.await_port_release(id, generation).await;
         let addressed = match self.await_addresses(id).await {
@@ -377,7 +379,8 @@ impl ContainerManager {
                         record.lifecycle.desired_state = DesiredState::AwaitLease;
                     }
                     let machine = StateMachine::resume(policy, record.lifecycle.clone());
-                    shared.state.lock().entries.insert(record.id, Entry::new(record, machine));
+                    let entry = Entry { boot: Boot::Recovering, ..Entry::new(record, machine) };
+                    shared.state.lock().entries.insert(entry.record.id, entry);
                 }
                 Err(error) => tracing::error!(container = %record.name, %error, "ignoring an invalid container record"),
             }
@@ -420,6 +423,10 @@ impl ContainerManager {
                 && !entry.machine.is_active()
         };
         shared.dispatch(id, if again { Event::Run } else { Event::Tick });
+        if let Some(entry) = shared.state.lock().entries.get_mut(&id).filter(|entry| entry.boot == Boot::Recovering) {
+            entry.boot = Boot::Recovered;
+        }
+        shared.notify_changed(id, false);
     }
 
     /// Removes container directories that have no record. Such directories are left behind if a creation was never

@@ -54,14 +54,7 @@ impl ContainerManagerInner {
     /// Delays the start of a task's container until the owners of its shared namespaces are running, or until a
     /// timeout. The project may be restarting or replacing the owners.
     pub(super) async fn await_owners(&self, id: ContainerId) {
-        let mut changes = self.changes.subscribe();
-        let deadline = tokio::time::Instant::now() + OWNER_TIMEOUT;
-        while self.state.lock().lacks_owner(id) {
-            match tokio::time::timeout_at(deadline, changes.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) | Err(_) => return,
-            }
-        }
+        self.wait_while(OWNER_TIMEOUT, |state| state.lacks_owner(id)).await;
     }
 
     /// Restarts containers whose shared network or IPC namespace is stale.
@@ -137,7 +130,8 @@ impl State {
         network || owner_names.into_iter().flatten().any(|name| none_running(self.named(name)))
     }
 
-    fn named(&self, name: &str) -> Vec<&Entry> {
+    /// Returns the container with this name or ID, if there is one.
+    pub(super) fn named(&self, name: &str) -> Vec<&Entry> {
         self.resolve(name).ok().and_then(|id| self.entries.get(&id)).into_iter().collect()
     }
 }

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use super::index::{ContainerIndex, IndexKey};
 use super::shared_namespaces::RunId;
+use super::start_order::Boot;
 use super::static_ip::Claims;
 use crate::clock::Now;
 use crate::network::NetnsOwner;
@@ -36,6 +37,7 @@ pub struct Entry {
     pub restarted_for: Vec<RunId>,
     /// The generation of the last run that was assigned its addresses.
     pub addressed_generation: u64,
+    pub boot: Boot,
 }
 
 /// The container state that waiters observe. It uses counters, so that a waiter cannot miss a transition between two
@@ -83,6 +85,7 @@ impl Entry {
             progress: watch::Sender::new(progress),
             restarted_for: Vec::new(),
             addressed_generation: 0,
+            boot: Boot::Done,
         }
     }
 
@@ -105,6 +108,9 @@ impl Entry {
             Event::PrepareFailed(error) | Event::RemoveFailed(error) => Some((125, error.clone())),
             _ => None,
         };
+        if started || failure.is_some() {
+            self.boot = Boot::Done;
+        }
         let actions = self.machine.step(event, now);
         let after = self.machine.last_exit();
         let exited = before != after || failure.is_some();

@@ -1,0 +1,80 @@
+//! The order in which containers start with the daemon: each after the containers that it needs.
+
+use std::time::Duration;
+
+use model::ContainerId;
+
+use super::state::Entry;
+use super::{ContainerManagerInner, State};
+use crate::bundle;
+use crate::record::ContainerRecord;
+use crate::task::ContainerState;
+
+/// How long a container waits for the owners of its namespaces, without which it cannot start. After a reboot, an
+/// owner competes with every other container on the node.
+const OWNER_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a container waits for those that it links to or takes volumes from. Links can form a cycle.
+const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How far a container of the previous daemon has got since this daemon started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Boot {
+    /// It is not known yet whether the container runs or has to start.
+    Recovering,
+    /// The container has not started yet. Its restart policy may be about to start it.
+    Recovered,
+    /// The container has started or failed to start, or was created later.
+    Done,
+}
+
+impl ContainerManagerInner {
+    /// Delays the start of a container until the containers that it needs are no longer about to start.
+    pub(super) async fn await_start_order(&self, id: ContainerId) {
+        self.wait_while(OWNER_TIMEOUT, |state| state.awaits_owner(id)).await;
+        self.wait_while(PEER_TIMEOUT, |state| state.awaits_peer(id)).await;
+    }
+
+    /// Waits until `condition` is false, but at most for `timeout`.
+    pub(super) async fn wait_while(&self, timeout: Duration, condition: impl Fn(&State) -> bool) {
+        let mut changes = self.changes.subscribe();
+        let deadline = tokio::time::Instant::now() + timeout;
+        while condition(&self.state.lock()) {
+            if !matches!(tokio::time::timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    }
+}
+
+impl State {
+    fn awaits_owner(&self, id: ContainerId) -> bool {
+        let Some(entry) = self.entries.get(&id).filter(|entry| entry.machine.should_run()) else { return false };
+        let record = &entry.record;
+        let names = [bundle::ipc_namespace_owner(&record.spec.ipc), bundle::pid_namespace_owner(&record.spec.pid)];
+        let owners = names.into_iter().flatten().flat_map(|name| self.named(name));
+        // A container exits with the owner of its PID namespace, and the restart policies then start both at once.
+        let is_restart = entry.machine.restart_count() > 0;
+        let mut owners = owners.chain(self.network_owners(record).unwrap_or_default());
+        owners.any(|owner| owner.record.id != id && (is_booting(owner) || is_restart && is_about_to_run(owner)))
+    }
+
+    fn awaits_peer(&self, id: ContainerId) -> bool {
+        let Some(entry) = self.entries.get(&id).filter(|entry| entry.machine.should_run()) else { return false };
+        let mut peers = peer_names(&entry.record).flat_map(|name| self.named(name));
+        entry.boot != Boot::Done && peers.any(|peer| peer.record.id != id && is_booting(peer))
+    }
+}
+
+/// Returns the names or IDs of the containers that `record` links to or takes volumes from.
+fn peer_names(record: &ContainerRecord) -> impl Iterator<Item = &str> {
+    let links = record.network.attachments().iter().flat_map(|spec| spec.links.values());
+    links.chain(&record.volumes_from).filter_map(|name| name.split(':').next())
+}
+
+fn is_booting(entry: &Entry) -> bool {
+    entry.boot == Boot::Recovering || entry.boot == Boot::Recovered && is_about_to_run(entry)
+}
+
+fn is_about_to_run(entry: &Entry) -> bool {
+    matches!(entry.machine.state(), ContainerState::Starting | ContainerState::Waiting { .. })
+}
