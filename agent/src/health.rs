@@ -53,8 +53,8 @@ pub struct Probe {
 
 impl Check {
     /// Resolves a container's health check, or returns `None` if it has none. The spec overrides the image, which
-    /// overrides Docker's defaults. `shell` is the command prefix for shell-form tests.
-    pub fn resolve(spec: Option<&Healthcheck>, image: Option<&Healthcheck>, shell: &[String]) -> Option<Self> {
+    /// overrides Docker's defaults.
+    pub fn resolve(spec: Option<&Healthcheck>, image: Option<&Healthcheck>) -> Option<Self> {
         // As in Docker, zero means unset.
         let either = |get: fn(&Healthcheck) -> Option<Duration>| {
             let given = |check: Option<&Healthcheck>| check.and_then(get).filter(|duration| !duration.is_zero());
@@ -66,7 +66,8 @@ impl Check {
             HealthTest::Disabled => return None,
             HealthTest::Exec(args) if args.is_empty() => return None,
             HealthTest::Exec(args) => args.clone(),
-            HealthTest::Shell(text) => shell.iter().cloned().chain([text.clone()]).collect(),
+            // Docker does not use the image's `SHELL` either.
+            HealthTest::Shell(text) => vec!["/bin/sh".into(), "-c".into(), text.clone()],
         };
         Some(Self {
             args,
@@ -149,10 +150,11 @@ impl Monitor {
 
     /// Records a probe's result and schedules the next probe.
     pub fn finish(&mut self, probe: Probe, now: Now) {
+        let began = Now { monotonic: now.monotonic.saturating_sub(probe.end.since(probe.start)), ..now };
         if probe.exit_code == 0 {
             self.failures = 0;
             self.health = Health::Healthy;
-        } else if self.health != Health::Starting || !self.in_start_period(now) {
+        } else if self.health != Health::Starting || !self.in_start_period(began) {
             self.failures = self.failures.saturating_add(1);
             if self.failures >= self.check.retries {
                 self.health = Health::Unhealthy;
@@ -183,9 +185,10 @@ impl Monitor {
     }
 }
 
-/// Converts a probe's output to a string, truncated to [`OUTPUT_MAX`] bytes.
+/// Converts a probe's output to a string, replacing what exceeds [`OUTPUT_MAX`] bytes with `...`.
 pub fn truncate_output(output: &[u8]) -> String {
-    String::from_utf8_lossy(&output[..output.len().min(OUTPUT_MAX)]).into_owned()
+    let ellipsis = if output.len() > OUTPUT_MAX { "..." } else { "" };
+    format!("{}{ellipsis}", String::from_utf8_lossy(&output[..output.len().min(OUTPUT_MAX)]))
 }
 
 #[cfg(test)]
@@ -197,7 +200,7 @@ mod tests {
     }
 
     fn probe(exit_code: i32) -> Probe {
-        Probe { start: Timestamp(1), end: Timestamp(2), exit_code, output: String::new() }
+        Probe { start: Timestamp(1), end: Timestamp(1), exit_code, output: String::new() }
     }
 
     fn check(start_period: u64) -> Check {
@@ -207,7 +210,7 @@ mod tests {
             start_period: Some(Duration::from_secs(start_period)),
             ..Healthcheck::default()
         };
-        Check::resolve(Some(&spec), None, &["/bin/sh".into(), "-c".into()]).unwrap()
+        Check::resolve(Some(&spec), None).unwrap()
     }
 
     #[test]
@@ -222,12 +225,12 @@ mod tests {
             ..Healthcheck::default()
         };
         let zero = Healthcheck { interval: Some(Duration::ZERO), retries: Some(0), ..Healthcheck::default() };
-        let filled = Check::resolve(Some(&zero), Some(&image), &[]).unwrap();
+        let filled = Check::resolve(Some(&zero), Some(&image)).unwrap();
         assert_eq!((filled.interval, filled.retries), (Duration::from_secs(5), 7));
         let off = Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() };
-        assert_eq!(Check::resolve(None, Some(&image), &[]).unwrap().args, ["a"]);
-        assert_eq!(Check::resolve(Some(&off), Some(&image), &[]), None);
-        assert_eq!(Check::resolve(None, None, &[]), None);
+        assert_eq!(Check::resolve(None, Some(&image)).unwrap().args, ["a"]);
+        assert_eq!(Check::resolve(Some(&off), Some(&image)), None);
+        assert_eq!(Check::resolve(None, None), None);
     }
 
     #[test]

@@ -168,12 +168,15 @@ fn lifecycle_metrics(views: &[ContainerView]) -> Vec<Metric> {
                 "Whether the container's last run was killed by the OOM killer.",
             ),
             views,
-            |_, view| Some(view.status.oom_killed),
+            |_, view| Some(view.last_run_oom_killed),
         ),
         per_container(
             Metric::gauge("orca_container_healthy", "Whether the container's health check passes, if it has one."),
             views,
-            |_, view| (view.status.health != Health::None).then_some(view.status.health == Health::Healthy),
+            |_, view| {
+                let is_checked = view.status.health != Health::None && view.status.pid.is_some();
+                is_checked.then_some(view.status.health == Health::Healthy)
+            },
         ),
     ]
 }

@@ -30,7 +30,7 @@ pub enum HealthTest {
     Disabled,
     /// Runs the command directly.
     Exec(Vec<String>),
-    /// Runs the command with the image's shell.
+    /// Runs the command with `/bin/sh -c`.
     Shell(String),
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{CgroupnsMode, ContainerSpec, IpcMode, NamespaceMode, NetworkMode, PidMode, SeccompProfile};
+use model::{CgroupnsMode, ContainerSpec, Healthcheck, IpcMode, NamespaceMode, NetworkMode, PidMode, SeccompProfile};
 
 use super::{EffectiveSpec, HostInfo, block_io, capabilities, devices, logging, resources, seccomp, userns};
 use crate::{Error, Result};
@@ -22,6 +22,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     resources::resources(spec, &[], host, &block_io::placeholder_numbers(spec))?;
     oom_score(spec, host)?;
     logging::check(&spec.log)?;
+    spec.healthcheck.as_ref().map_or(Ok(()), healthcheck)?;
     namespaces(spec)?;
     userns::check(spec, network, host)?;
     sysctls(spec, network)?;
@@ -66,6 +67,21 @@ pub fn systemd(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     if super::systemd::has_delegated_cgroup(spec) && !host.unified_cgroups && userns::id_map(spec, host).is_some() {
         let reason = "on cgroup v1, a container with remapped users gets no cgroups: run it with --userns host";
         return Err(invalid_spec("init process", "systemd", reason));
+    }
+    Ok(())
+}
+
+fn healthcheck(check: &Healthcheck) -> Result<()> {
+    let durations = [
+        ("health check interval", check.interval),
+        ("health check timeout", check.timeout),
+        ("health check start period", check.start_period),
+        ("health check start interval", check.start_interval),
+    ];
+    for (key, duration) in durations {
+        if let Some(nanos @ 1..1_000_000) = duration.map(|duration| duration.as_nanos()) {
+            return Err(invalid_spec(key, format!("{nanos}ns"), "the minimum is 1ms"));
+        }
     }
     Ok(())
 }

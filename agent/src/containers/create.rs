@@ -118,6 +118,7 @@ impl ContainerManagerInner {
         let (record, created) = {
             let mut state = self.state.lock();
             record.name = choose_name(&state, name)?;
+            bundle::pid_namespace_owner(&record.spec.pid).map(|owner| state.resolve(owner)).transpose()?;
             record.network = match &record.network {
                 NetworkMode::Container(name) => NetworkMode::Container(state.resolve(name)?.to_string()),
                 // In a project's one-off container, links refer to services, so do not resolve them to containers.
@@ -334,13 +335,12 @@ pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Pol
     let spec = &record.spec;
     let signal = spec.stop_signal.as_deref().or_else(|| image?.stop_signal.as_deref()).filter(|text| !text.is_empty());
     let signal = signal.or((spec.systemd == model::SystemdMode::Always).then_some(bundle::systemd::STOP_SIGNAL));
-    let shell = image.map_or_else(|| vec!["/bin/sh".into(), "-c".into()], RunConfig::shell_prefix);
     let of_image = image.and_then(|run| run.healthcheck.as_ref()).map(healthcheck);
     Ok(Policy {
         restart: spec.restart.clone(),
         stop_signal: signal.map_or(Ok(signal::TERM), signal::parse)?,
         grace: spec.stop_grace(),
-        health: Check::resolve(spec.healthcheck.as_ref(), of_image.as_ref(), &shell),
+        health: Check::resolve(spec.healthcheck.as_ref(), of_image.as_ref()),
         hooks: HookCounts::from_spec(spec, record.drains()),
         auto_remove: record.auto_remove,
         standalone: record.task.is_none(),

@@ -8,11 +8,12 @@ use model::event::EventType;
 
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::ports::has_dynamic_ports;
-use super::state::Entry;
 use super::start_order::Boot;
+use super::state::Entry;
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_from};
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
+use crate::health::Check;
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::shim_client::ShimClientError;
 use crate::task::{Action, ContainerState, DesiredState, Event, StateMachine};
@@ -31,6 +32,10 @@ impl ContainerManagerInner {
             let outcome = entry.step(event, clock::now());
             for (action, attributes) in transitions::events_between(before, StateSnapshot::capture(&entry.machine)) {
                 self.event_log.record_container(&entry.record, action, &attributes);
+            }
+            // The actions run concurrently, so only here is the order of their events certain.
+            for signal in outcome.actions.iter().filter_map(Action::signal) {
+                self.event_log.record_container(&entry.record, "kill", &[("signal", signal.to_string())]);
             }
             if outcome.removed {
                 self.event_log.record_container(&entry.record, "destroy", &[]);
@@ -65,8 +70,13 @@ impl ContainerManagerInner {
             self.event_log.record(EventType::Network, network, attachment.network.to_string(), &attributes);
         }
         for used in &record.volumes {
-            let attributes =
-                [("container", id.clone()), ("destination", used.target.clone()), ("driver", "local".into())];
+            let mut attributes = vec![("container", id.clone()), ("driver", "local".into())];
+            if volume == "mount" {
+                let is_read_only =
+                    record.spec.mounts.iter().any(|mount| mount.target == used.target && mount.read_only);
+                let access = ("read/write", (!is_read_only).to_string());
+                attributes.extend([("destination", used.target.clone()), ("propagation", String::new()), access]);
+            }
             self.event_log.record(EventType::Volume, volume, &used.name, &attributes);
         }
     }
@@ -80,8 +90,8 @@ impl ContainerManagerInner {
 
     /// Emits a container event.
     pub fn emit_event(&self, id: ContainerId, action: &str, attributes: &[(&str, String)]) {
-        if let Some(record) = self.record(id) {
-            self.event_log.record_container(&record, action, attributes);
+        if let Some(entry) = self.state.lock().entries.get(&id) {
+            self.event_log.record_container(&entry.record, action, attributes);
         }
     }
 
@@ -115,30 +125,35 @@ impl ContainerManagerInner {
             }
             Action::Start { generation } => self.run(id, generation).await,
             Action::Signal(signal) => match self.executor.signal(id, signal).await {
-                Ok(()) => self.emit_event(id, "kill", &[("signal", signal.to_string())]),
-                // The container has already exited.
-                Err(crate::Error::ShimClient(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_))) => {}
+                // The container may have exited already.
+                Ok(())
+                | Err(crate::Error::ShimClient(ShimClientError::NotRunning { .. } | ShimClientError::Refused(_))) => {}
                 Err(error) => {
                     tracing::warn!(container = %id.short(), signal, %error, "failed to deliver the stop signal");
                 }
             },
-            Action::Kill => {
-                self.emit_event(id, "kill", &[("signal", crate::signal::KILL.to_string())]);
-                self.executor.kill(id).await;
-            }
+            Action::Kill => self.executor.kill(id).await,
             Action::Resume => {
                 // A failure is harmless, because `SIGKILL` also unpauses the container.
                 if let Err(error) = self.executor.set_paused(id, false).await {
                     tracing::debug!(container = %id.short(), %error, "failed to unpause the container");
                 }
             }
-            Action::Probe(check) => {
-                let probe = self.executor.probe(id, check).await;
-                self.dispatch(id, Event::Probed(probe));
-            }
+            Action::Probe(check) => self.probe(id, check).await,
             Action::Hook { phase, index, thaw } => self.hook(id, phase, index, thaw).await,
             Action::Remove { volumes } => self.remove(id, volumes).await,
         }
+    }
+
+    /// Runs a health probe. As in Docker, it emits the events of an exec.
+    async fn probe(self: &Arc<Self>, id: ContainerId, check: Check) {
+        let exec = ("execID", ContainerId::from_random(crate::random::bits256().unwrap_or_default()).to_string());
+        for action in ["exec_create", "exec_start"] {
+            self.emit_event(id, &format!("{action}: {}", check.args.join(" ")), std::slice::from_ref(&exec));
+        }
+        let probe = self.executor.probe(id, check).await;
+        self.emit_event(id, "exec_die", &[exec, ("exitCode", probe.exit_code.to_string())]);
+        self.dispatch(id, Event::Probed(probe));
     }
 
     async fn prepare(&self, id: ContainerId) -> Result<()> {
@@ -288,14 +303,12 @@ impl ContainerManagerInner {
         self.executor.release_mounts(id).await;
         if let Some(record) = &record {
             self.hold_without_lease(record);
+            self.emit_resource_events(record, "disconnect", "unmount");
         }
         self.dispatch(id, Event::Exited { generation, exit });
         // A replacement container may have started before this container exited.
         self.restart_sharers();
         self.executor.networks().remove_sandbox(id, generation).await;
-        if let Some(record) = record {
-            self.emit_resource_events(&record, "disconnect", "unmount");
-        }
     }
 
     async fn remove(self: &Arc<Self>, id: ContainerId, volumes: bool) {

@@ -118,8 +118,10 @@ impl ContainerManager {
             return work.await;
         }
         let thaw = PauseGuard::freeze(bundle).await?;
+        self.emit_event(id, "pause", &[]);
         let done = work.await;
         thaw.release().await?;
+        self.emit_event(id, "unpause", &[]);
         done
     }
 

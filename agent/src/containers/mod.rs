@@ -258,9 +258,14 @@ impl ContainerManager {
         };
         let before = progress.borrow().clone();
         self.shared.dispatch(id, Event::Restart { count: None, options });
-        wait::started(progress, &before).await?;
-        self.shared.emit_event(id, "restart", &[]);
-        Ok(())
+        // The restart continues if the client disconnects, so its event must not depend on this future.
+        let (shared, (sender, result)) = (self.shared.clone(), tokio::sync::oneshot::channel());
+        self.shared.spawn(async move {
+            let started = wait::started(progress, &before).await;
+            let _ = sender.send(started.inspect(|()| shared.emit_event(id, "restart", &[])));
+        });
+        let interrupted = || Error::Start { code: 125, message: "the daemon stopped during the restart".into() };
+        result.await.map_err(|_| interrupted())?
     }
 
     /// Removes a container and waits until the removal is complete. If `volumes` is true, also removes its anonymous
@@ -441,6 +446,6 @@ impl ContainerManager {
 
     fn view(&self, entry: &state::Entry) -> ContainerView {
         let executor = &self.shared.executor;
-        view::view(&entry.record, &entry.machine, executor.paths(), executor.networks())
+        view::view(entry, executor.paths(), executor.networks())
     }
 }

@@ -71,8 +71,9 @@ impl ContainerManager {
         if waits {
             return Ok(());
         }
-        self.shared.executor.signal(id, signal).await?;
+        // Emit the event first, so that it precedes the `die` event that the signal may cause.
         self.shared.emit_event(id, "kill", &[("signal", signal.to_string())]);
+        self.shared.executor.signal(id, signal).await?;
         if thaws { self.unpause(id).await } else { Ok(()) }
     }
 

@@ -10,6 +10,7 @@ use super::shared_namespaces::RunId;
 use super::start_order::Boot;
 use super::static_ip::Claims;
 use crate::clock::Now;
+use crate::health::Monitor;
 use crate::network::NetnsOwner;
 use crate::paths::Paths;
 use crate::record::{ContainerRecord, task_status};
@@ -38,6 +39,8 @@ pub struct Entry {
     /// The generation of the last run that was assigned its addresses.
     pub addressed_generation: u64,
     pub boot: Boot,
+    /// The health monitor of the last run that has exited, whose results `inspect` still shows.
+    pub last_monitor: Option<Monitor>,
 }
 
 /// The container state that waiters observe. It uses counters, so that a waiter cannot miss a transition between two
@@ -86,6 +89,7 @@ impl Entry {
             restarted_for: Vec::new(),
             addressed_generation: 0,
             boot: Boot::Done,
+            last_monitor: None,
         }
     }
 
@@ -108,12 +112,15 @@ impl Entry {
             Event::PrepareFailed(error) | Event::RemoveFailed(error) => Some((125, error.clone())),
             _ => None,
         };
+        if let (Event::Exited { .. }, Some(monitor)) = (&event, self.machine.monitor()) {
+            self.last_monitor = Some(monitor.clone());
+        }
         if started || failure.is_some() {
             self.boot = Boot::Done;
         }
         let actions = self.machine.step(event, now);
         let after = self.machine.last_exit();
-        let exited = before != after || failure.is_some();
+        let exited = before != after || failure.is_some() && !remove_failed;
         let removed = self.machine.state() == ContainerState::Removed;
         let (active, stopped) = (self.machine.is_active(), self.machine.is_stopped());
         self.progress.send_if_modified(|progress| {
@@ -259,5 +266,22 @@ impl State {
     pub fn users_of_volume<'a>(&'a self, name: &'a str) -> impl Iterator<Item = ContainerId> + 'a {
         let uses = move |record: &ContainerRecord| record.volumes.iter().any(|volume| volume.name == name);
         self.entries.values().filter(move |entry| uses(&entry.record)).map(|entry| entry.record.id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::task::DesiredState;
+
+    #[test]
+    fn failed_removal_is_not_an_exit() {
+        let record = crate::db::tests::record();
+        let machine = StateMachine::new(super::super::create::policy(&record, None).unwrap(), DesiredState::Created);
+        let mut entry = Entry::new(record, machine);
+        entry.step(Event::SetDesiredState(DesiredState::Remove { volumes: false, force: false }), crate::clock::now());
+        entry.step(Event::RemoveFailed("busy".into()), crate::clock::now());
+        let progress = entry.progress.borrow();
+        assert_eq!((progress.remove_failures, progress.exits), (1, 0));
     }
 }

@@ -1,7 +1,8 @@
 //! Builds a container's snapshot from its record and state machine.
 
-use model::{MacAddress, MountSource};
+use model::{ContainerPhase, ContainerStatus, Health, MacAddress, MountSource};
 
+use super::state::Entry;
 use crate::health::Monitor;
 use crate::network::NetworkController;
 use crate::paths::Paths;
@@ -9,12 +10,9 @@ use crate::record::{AttachmentView, ContainerRecord, ContainerView, MountView, c
 use crate::task::StateMachine;
 
 /// Builds a snapshot of a container.
-pub fn view(
-    record: &ContainerRecord,
-    machine: &StateMachine,
-    paths: &Paths,
-    networks: &NetworkController,
-) -> ContainerView {
+pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> ContainerView {
+    let Entry { record, machine, .. } = entry;
+    let monitor = machine.monitor().or(entry.last_monitor.as_ref());
     let spec = |name: &str| record.network.attachments().iter().find(|spec| spec.network == name);
     let attachments = record.attachments.iter().map(|attachment| {
         let network = networks.network_plan(attachment.network);
@@ -42,7 +40,7 @@ pub fn view(
         ports: networks.published_ports(record),
         image_id: record.image_id.clone(),
         created_at: record.created_at,
-        status: container_status(record, machine),
+        status: docker_status(record, machine),
         task: record.task,
         auto_remove: record.auto_remove,
         publish_all: record.publish_all,
@@ -54,10 +52,24 @@ pub fn view(
         attachments: attachments.collect(),
         mounts: mounts(record, paths),
         stopped_by_user: machine.is_stopped(),
+        last_run_oom_killed: machine.last_exit().is_some_and(|exit| exit.oom_killed),
         labels: record.labels.clone(),
-        health_log: machine.monitor().map(|monitor| monitor.log().cloned().collect()).unwrap_or_default(),
-        failing_streak: machine.monitor().map_or(0, Monitor::failures),
+        health_log: monitor.map(|monitor| monitor.log().cloned().collect()).unwrap_or_default(),
+        failing_streak: monitor.map_or(0, Monitor::failures),
     }
+}
+
+/// Returns the status as Docker shows it. A running container has no exit status, and a container whose health check
+/// has stopped running is unhealthy. The managers get the unchanged status, which explains why a task has restarted.
+fn docker_status(record: &ContainerRecord, machine: &StateMachine) -> ContainerStatus {
+    let mut status = container_status(record, machine);
+    if status.pid.is_some() {
+        (status.exit_code, status.oom_killed) = (None, false);
+    }
+    if machine.policy().health.is_some() && status.started_at.is_set() && status.phase != ContainerPhase::Running {
+        status.health = Health::Unhealthy;
+    }
+    status
 }
 
 fn mounts(record: &ContainerRecord, paths: &Paths) -> Vec<MountView> {

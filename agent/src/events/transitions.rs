@@ -11,6 +11,7 @@ pub struct StateSnapshot {
     running: bool,
     paused: bool,
     stopped: bool,
+    restarting: bool,
     killed: bool,
     health: Health,
     exit: Option<Exit>,
@@ -27,6 +28,7 @@ impl StateSnapshot {
             running: matches!(machine.state(), ContainerState::Running { .. }),
             paused: machine.is_paused(),
             stopped: machine.is_stopped(),
+            restarting: machine.is_restarting(),
             killed: machine.is_killed() || machine.is_user_signaled(),
             health: machine.health(),
             exit: machine.last_exit(),
@@ -55,7 +57,7 @@ pub fn events_between(before: StateSnapshot, after: StateSnapshot) -> Vec<EventA
         }
         let seconds = exit.finished_at.since(exit.started_at).as_secs();
         found.push(("die".into(), vec![("exitCode", exit.code.to_string()), ("execDuration", seconds.to_string())]));
-        if after.stopped && !before.killed {
+        if (after.stopped || before.running && before.restarting) && !before.killed {
             found.push(("stop".into(), Vec::new()));
         }
     }
@@ -84,6 +86,7 @@ mod tests {
         running: false,
         paused: false,
         stopped: false,
+        restarting: false,
         killed: false,
         health: Health::None,
         exit: None,
@@ -114,6 +117,10 @@ mod tests {
         let ended = StateSnapshot { stopped: true, exit: exit(0, false), ..IDLE };
         assert_eq!(actions(stopped, ended), ["die", "stop"]);
         assert_eq!(actions(StateSnapshot { killed: true, ..stopped }, ended), ["die"], "a kill emits no stop event");
+        assert_eq!(
+            actions(StateSnapshot { restarting: true, ..RUNNING }, StateSnapshot { stopped: false, ..ended }),
+            ["die", "stop"]
+        );
         let died = events_between(RUNNING, StateSnapshot { exit: exit(7, false), ..IDLE });
         assert_eq!(died[0].1, [("exitCode", "7".to_owned()), ("execDuration", "3".to_owned())]);
         let never = Exit { started_at: Timestamp::NEVER, ..Exit::default() };

@@ -276,10 +276,17 @@ impl Executor {
     pub async fn probe(&self, id: ContainerId, check: Check) -> Probe {
         let bundle = self.paths.bundle(id);
         let start = clock::wall();
-        let (exit_code, output) = match tokio::time::timeout(check.timeout, exec_probe(&bundle, check.args)).await {
-            Ok(Ok((code, output))) => (i32::from(code), truncate_output(&output)),
+        let mut output = Vec::new();
+        let exited = tokio::time::timeout(check.timeout, exec_probe(&bundle, check.args, &mut output)).await;
+        let output = truncate_output(&output);
+        let (exit_code, output) = match exited {
+            Ok(Ok(code)) => (i32::from(code), output),
             Ok(Err(error)) => (-1, error.to_string()),
-            Err(_) => (-1, format!("health check exceeded its timeout of {} s", check.timeout.as_secs_f64())),
+            Err(_) => {
+                let timeout = model::duration::format(i64::try_from(check.timeout.as_nanos()).unwrap_or(i64::MAX));
+                let colon = if output.is_empty() { "" } else { ": " };
+                (-1, format!("Health check exceeded timeout ({timeout}){colon}{output}"))
+            }
         };
         Probe { start, end: clock::wall(), exit_code, output }
     }
@@ -331,7 +338,7 @@ impl Executor {
     }
 }
 
-async fn exec_probe(bundle: &Path, args: Vec<String>) -> shim_client::Result<(u8, Vec<u8>)> {
+async fn exec_probe(bundle: &Path, args: Vec<String>, output: &mut Vec<u8>) -> shim_client::Result<u8> {
     let request = model::shim::ExecRequest {
         args,
         env: Vec::new(),
@@ -347,7 +354,8 @@ async fn exec_probe(bundle: &Path, args: Vec<String>) -> shim_client::Result<(u8
         kill_on_disconnect: true,
     };
     let (mut session, _) = shim_client::exec(bundle, request).await?;
-    session.output.collect(crate::health::OUTPUT_MAX).await
+    // One more byte shows whether the output was truncated.
+    session.output.collect_into(output, crate::health::OUTPUT_MAX + 1).await
 }
 
 /// Checks that all bind mount sources exist, so that a task with a missing source never becomes ready.

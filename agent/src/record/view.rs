@@ -47,6 +47,8 @@ pub struct ContainerView {
     pub attachments: Vec<AttachmentView>,
     pub mounts: Vec<MountView>,
     pub stopped_by_user: bool,
+    /// Whether the OOM killer ended the last run. Unlike in `status`, this stays set while the next run is running.
+    pub last_run_oom_killed: bool,
     /// The image's labels, overridden by the spec's.
     pub labels: BTreeMap<String, String>,
     /// The most recent health probes, oldest first.

@@ -29,6 +29,7 @@ pub fn container(view: ContainerView) -> wire::Container {
         attachments,
         mounts,
         stopped_by_user,
+        last_run_oom_killed: _,
         labels,
         health_log,
         failing_streak,

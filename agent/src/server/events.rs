@@ -24,16 +24,15 @@ pub async fn events(
     let wire::EventsRequest { since, until, filters } = request;
     let filters = Filters::new(filters.into_iter().map(|(key, values)| (key, values.values)).collect());
     let filters = filters.map_err(Error::from)?;
-    let (past, live) = service.node().events.follow(since.map(Timestamp));
+    let (since, until) = (since.map(Timestamp), until.map(Timestamp));
+    if since.zip(until).is_some_and(|(since, until)| since > until) {
+        return Err(Status::invalid_argument("the --since time cannot be after the --until time"));
+    }
+    // As in Docker, `until` alone starts at the oldest event.
+    let (past, live) = service.node().events.follow(since.or(until.map(|_| Timestamp(0))));
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     tokio::spawn(async move {
-        let until = until.map(Timestamp);
-        let served = serve(past, live, until, &filters, &sender);
-        let ended = match until {
-            Some(until) => tokio::time::timeout(time_until(until), served).await.unwrap_or(Ok(())),
-            None => served.await,
-        };
-        if let Err(status) = ended {
+        if let Err(status) = serve(past, live, until, &filters, &sender).await {
             // The client may have disconnected.
             let _ = sender.send(Err(status)).await;
         }
@@ -41,11 +40,7 @@ pub async fn events(
     Ok(ReceiverStream::new(receiver))
 }
 
-/// Returns the time left until `until`, but at least 200 ms so that past events can still be sent.
-fn time_until(until: Timestamp) -> Duration {
-    until.since(clock::wall()).max(Duration::from_millis(200))
-}
-
+/// Sends the `past` and `live` events up to `until`, however long the client takes to read them.
 async fn serve(
     past: Vec<Arc<NodeEvent>>,
     mut live: broadcast::Receiver<Arc<NodeEvent>>,
@@ -53,22 +48,24 @@ async fn serve(
     filters: &Filters,
     sender: &mpsc::Sender<Result<wire::Event, Status>>,
 ) -> Result<(), Status> {
-    let wanted = |event: &NodeEvent| until.is_none_or(|until| event.at <= until) && filters.matches(event);
-    for event in past.iter().filter(|event| wanted(event)) {
+    let is_late = |event: &NodeEvent| until.is_some_and(|until| event.at > until);
+    for event in past.iter().filter(|event| !is_late(event) && filters.matches(event)) {
         if sender.send(Ok(message(event))).await.is_err() {
             return Ok(());
         }
     }
-    if until.is_some_and(|until| until <= clock::wall()) {
-        return Ok(());
-    }
     loop {
+        let time_left = until.map_or(Duration::MAX, |until| until.since(clock::wall()));
         let event = tokio::select! {
-            event = live.recv() => event,
+            // Events that are already waiting may predate `until`.
+            biased;
             () = sender.closed() => return Ok(()),
+            event = live.recv() => event,
+            () = tokio::time::sleep(time_left) => return Ok(()),
         };
         match event {
-            Ok(event) if wanted(&event) => {
+            Ok(event) if is_late(&event) => return Ok(()),
+            Ok(event) if filters.matches(&event) => {
                 if sender.send(Ok(message(&event))).await.is_err() {
                     return Ok(());
                 }
@@ -92,5 +89,30 @@ fn message(event: &NodeEvent) -> wire::Event {
         action: action.clone(),
         id: id.clone(),
         attributes: attributes.clone().into_iter().collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::event::EventType;
+
+    use super::*;
+    use crate::events::Events;
+
+    #[tokio::test]
+    async fn client_gets_every_event_before_until_even_after_that_time() {
+        let events = Events::default();
+        let record = || (0..100).for_each(|_| events.record(EventType::Volume, "create", "data", &[]));
+        record();
+        let (past, live) = events.follow(Some(Timestamp(0)));
+        record();
+        let until = Some(clock::wall());
+        let (sender, mut receiver) = mpsc::channel(1);
+        tokio::spawn(async move { serve(past, live, until, &Filters::default(), &sender).await });
+        let mut count = 0;
+        while receiver.recv().await.is_some() {
+            count += 1;
+        }
+        assert_eq!(count, 200);
     }
 }

@@ -155,10 +155,13 @@ impl Files for NodeService {
         for change in &changes {
             (self.parts.apply_change)(&mut options.config, change).map_err(Error::from)?;
         }
-        let created = self.commit_image(id, parent, options);
+        let created = async {
+            let image = self.commit_image(id, parent, options).await?;
+            let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", named)];
+            self.containers().emit_event(id, "commit", &attributes);
+            Ok(image)
+        };
         let image = if pause { self.containers().while_paused(id, created).await? } else { created.await? };
-        let attributes = [("comment", comment), ("imageID", image.to_string()), ("imageRef", named)];
-        self.containers().emit_event(id, "commit", &attributes);
         Ok(Response::new(wire::CommitResponse { id: image.to_string() }))
     }
 }

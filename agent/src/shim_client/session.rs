@@ -138,13 +138,22 @@ impl SessionOutput {
     /// Returns the errors of [`Self::next`], or [`ShimClientError::Lost`] if no exit code is received.
     pub async fn collect(&mut self, limit: usize) -> Result<(u8, Vec<u8>)> {
         let mut output = Vec::new();
+        let code = self.collect_into(&mut output, limit).await?;
+        Ok((code, output))
+    }
+
+    /// Like [`collect`](Self::collect), but appends to `output`, which keeps what has arrived if this is cancelled.
+    ///
+    /// # Errors
+    /// Fails like [`collect`](Self::collect).
+    pub async fn collect_into(&mut self, output: &mut Vec<u8>, limit: usize) -> Result<u8> {
         loop {
             match self.next().await? {
                 Some(Event::Stdout(bytes) | Event::Stderr(bytes)) => {
                     let room = limit.saturating_sub(output.len()).min(bytes.len());
                     output.extend_from_slice(&bytes[..room]);
                 }
-                Some(Event::Exit { code, .. }) => return Ok((code, output)),
+                Some(Event::Exit { code, .. }) => return Ok(code),
                 Some(Event::Refused(failure)) => return Err(ShimClientError::Refused(failure)),
                 Some(Event::Dropped { .. }) => {}
                 None => return Err(ShimClientError::Lost { bundle: self.bundle(), request: "exec" }),

@@ -147,3 +147,14 @@ pub enum Action {
         volumes: bool,
     },
 }
+
+impl Action {
+    /// Returns the signal that this action sends, if any.
+    pub fn signal(&self) -> Option<i32> {
+        match self {
+            Self::Signal(signal) => Some(*signal),
+            Self::Kill => Some(signal::KILL),
+            _ => None,
+        }
+    }
+}

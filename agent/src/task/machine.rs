@@ -357,7 +357,7 @@ impl StateMachine {
         if self.state != ContainerState::Starting {
             return;
         }
-        self.last_exit = Some(Exit { code, oom_killed: false, started_at: Timestamp::NEVER, finished_at: now.wall });
+        self.last_exit = Some(self.failed_start_exit(code, now.wall));
         self.error = Some(error);
         self.state = ContainerState::Exited;
         self.rerun = false;

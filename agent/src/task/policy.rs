@@ -47,7 +47,10 @@ impl Policy {
     /// Returns whether `signal` asks the container to terminate. Unlike in Docker, other signals, such as a `SIGHUP` to
     /// reload configuration, do not affect the restart policy.
     pub fn is_termination_signal(&self, signal: i32) -> bool {
-        [signal::KILL, signal::TERM, signal::INT, self.stop_signal].contains(&signal)
+        // With another stop signal, `SIGTERM` and `SIGINT` are ordinary signals, as in Docker.
+        signal == signal::KILL
+            || signal == self.stop_signal
+            || signal == signal::INT && self.stop_signal == signal::TERM
     }
 
     /// Returns whether a container stays stopped after a user's signal terminates it, as in Docker and Compose. False

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, Health, TaskState};
+use model::{ContainerPhase, Health, TaskState, Timestamp};
 
 use super::{ContainerState, DesiredState, Exit, HookPhase, Policy, StateMachine};
 use crate::health::Monitor;
@@ -65,6 +65,11 @@ impl StateMachine {
         self.stopped
     }
 
+    /// Returns whether the container starts again as soon as the current run has exited.
+    pub fn is_restarting(&self) -> bool {
+        self.rerun
+    }
+
     /// Returns whether the container is paused.
     pub fn is_paused(&self) -> bool {
         self.paused
@@ -104,7 +109,17 @@ impl StateMachine {
     }
 
     fn ever_ran(&self) -> bool {
-        self.last_exit.is_none_or(|exit| exit.started_at.is_set()) || self.generation > 1
+        let ran_before =
+            |exit: Exit| if self.policy.standalone { exit.finished_at.is_set() } else { self.generation > 1 };
+        self.last_exit.is_none_or(|exit| exit.started_at.is_set() || ran_before(exit))
+    }
+
+    /// Returns the exit status to record for a start that has just failed with `code`.
+    pub(super) fn failed_start_exit(&self, code: i32, now: Timestamp) -> Exit {
+        // As in Docker, the time of the last exit stays. A task needs a new time to tell its failures apart.
+        let last = self.last_exit.map_or(Timestamp::NEVER, |exit| exit.finished_at);
+        let finished_at = if self.policy.standalone { last } else { now };
+        Exit { code, oom_killed: false, started_at: Timestamp::NEVER, finished_at }
     }
 
     /// Returns the health of the current run, or `Unhealthy` if the last run was stopped for failing its health check.

@@ -272,7 +272,7 @@ fn new_task_that_adopts_exited_container_starts_it_again() {
 #[test]
 fn running_container_is_health_checked() {
     let spec = Healthcheck { test: Some(HealthTest::Exec(vec!["check".into()])), ..Healthcheck::default() };
-    let health = crate::health::Check::resolve(Some(&spec), None, &[]);
+    let health = crate::health::Check::resolve(Some(&spec), None);
     let mut harness = Harness::running(Policy { health, ..policy(RestartCondition::No) });
     assert_eq!(harness.machine.health(), model::Health::Starting);
     assert_eq!(harness.machine.deadline(), Some(31 * SECOND));
@@ -387,7 +387,7 @@ proptest! {
 #[test]
 fn paused_container_is_not_probed_and_is_unpaused_when_stopped() {
     let health = Healthcheck { test: Some(HealthTest::Shell("true".into())), ..Healthcheck::default() };
-    let check = crate::health::Check::resolve(Some(&health), None, &["sh".into()]);
+    let check = crate::health::Check::resolve(Some(&health), None);
     let mut harness = Harness::new(Policy { health: check, ..policy(RestartCondition::No) }, DesiredState::Run);
     harness.step(Event::Tick);
     harness.step(Event::Prepared);

@@ -145,7 +145,7 @@ fn policy(spec: &model::ContainerSpec) -> Policy {
         restart: spec.restart.clone(),
         stop_signal: 15,
         grace: spec.stop_grace(),
-        health: Check::resolve(spec.healthcheck.as_ref(), None, &[]),
+        health: Check::resolve(spec.healthcheck.as_ref(), None),
         hooks: HookCounts::from_spec(spec, true),
         auto_remove: false,
         standalone: false,

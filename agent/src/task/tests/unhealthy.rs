@@ -8,7 +8,7 @@ const INTERVAL: Duration = Duration::from_secs(30);
 fn checked(ends_unhealthy: bool, restart: RestartPolicy, pre_stop: u32) -> Harness {
     let spec =
         Healthcheck { test: Some(HealthTest::Exec(vec!["check".into()])), retries: Some(2), ..Healthcheck::default() };
-    let health = crate::health::Check::resolve(Some(&spec), None, &[]);
+    let health = crate::health::Check::resolve(Some(&spec), None);
     let restart = RestartPolicy { ends_unhealthy, ..restart };
     Harness::running(Policy {
         restart,

@@ -58,7 +58,7 @@ fn hostile_configuration_is_rejected_or_bounded() {
     let health =
         || serde_json::from_str::<Value>(&node.ok(&["inspect", "-f", "{{json .State.Health}}", "box"])).unwrap();
     node.wait_for("the probe has passed", || health()["Status"] == "healthy");
-    assert_eq!(health()["Log"][0]["Output"].as_str().unwrap().len(), 4096);
+    assert_eq!(health()["Log"][0]["Output"].as_str().unwrap().len(), 4096 + "...".len());
 
     // Containers of one image do not share their environment.
     assert!(node.ok(&["exec", "box", "env"]).contains("PRIVATE"));
