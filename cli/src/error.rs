@@ -103,6 +103,9 @@ pub enum Error {
     /// A registry request or a credential lookup failed.
     #[error("{0}")]
     Registry(String),
+    /// Another error, for which Docker has a different exit code than the command's default.
+    #[error("{error}")]
+    WithExitCode { error: Box<Error>, code: u8 },
     /// Exits with this code and prints no message. Used, for example, to pass on a container's exit code.
     #[error("exit code {0}")]
     Exit(u8),
@@ -157,12 +160,18 @@ impl Error {
         Self::Template { source, code: 64 }
     }
 
+    /// Overrides the exit code of this error.
+    #[must_use]
+    pub fn with_exit_code(self, code: u8) -> Self {
+        Self::WithExitCode { error: Box::new(self), code }
+    }
+
     /// Returns the exit code for this error, or `default` if it has none. `default` is 125 for commands that run a
     /// container, and 1 otherwise.
     pub fn exit_code(&self, default: u8) -> u8 {
         match self {
             Self::Exit(code) | Self::Template { code, .. } | Self::WaitFailed { code, .. } => *code,
-            Self::Daemon { code: Some(code), .. } => *code,
+            Self::Daemon { code: Some(code), .. } | Self::WithExitCode { code, .. } => *code,
             _ => default,
         }
     }

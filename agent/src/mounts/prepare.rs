@@ -101,12 +101,20 @@ pub fn prepare_all(
     Ok(points)
 }
 
-/// Prepares only the mounts whose contents outlive a run: volumes and bind mounts.
+/// Prepares only the mounts whose contents outlive a run: the `/etc` files of the last run, volumes and bind mounts.
 ///
 /// # Errors
 /// Fails if a mount source is missing.
 pub fn prepare_persistent(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
-    Ok(declared_mounts(record, context)?.into_iter().filter(|point| point.kind == "bind").collect())
+    let declared = declared_mounts(record, context)?;
+    let dir = context.paths.files(record.id);
+    let etc_file = |name| bind(&format!("/etc/{name}"), dir.join(name), record.spec.read_only, Propagation::Rprivate);
+    let mut points = ["hosts", "hostname", "resolv.conf"].map(etc_file).to_vec();
+    points.retain(|file| {
+        file.source.exists() && !declared.iter().any(|own| Path::new(&file.target).starts_with(&own.target))
+    });
+    points.extend(declared.into_iter().filter(|point| point.kind == "bind"));
+    Ok(points)
 }
 
 /// Prepares the mounts that the spec and the image declare.

@@ -323,9 +323,7 @@ pub fn main() -> ExitCode {
         flags.init_output();
     }
     let default_code = match command {
-        Command::Run(_)
-        | Command::Create(_)
-        | Command::Container(ContainerCommand::Run(_) | ContainerCommand::Create(_)) => compat::BAD_FLAG,
+        Command::Run(_) | Command::Container(ContainerCommand::Run(_)) => compat::BAD_FLAG,
         // Commands that wait for services reserve the other exit codes for the outcome of those services, including a
         // job's exit code.
         _ if wait_flags.is_some() => compat::BAD_FLAG,

@@ -112,7 +112,7 @@ pub fn grace_period(seconds: i64) -> Duration {
 /// Parses a `--restart` value: `no`, `always`, `unless-stopped` or `on-failure[:max]`.
 pub fn restart(text: &str) -> Result<RestartPolicy, ValueError> {
     let (name, max) = text.split_once(':').map_or((text, None), |(name, max)| (name, Some(max)));
-    let condition = match (name, max) {
+    let condition = match (name, max.filter(|max| !matches!(*max, "" | "0"))) {
         ("no" | "", None) => RestartCondition::No,
         ("always", None) => RestartCondition::Always,
         ("unless-stopped", None) => RestartCondition::UnlessStopped,

@@ -92,7 +92,9 @@ pub fn bracketed(ip: &str) -> String {
 
 /// Formats the COMMAND column: quoted, and truncated to 20 characters unless `no_trunc` is set.
 pub fn command(args: &[String], no_trunc: bool) -> String {
-    let text = args.join(" ");
+    let quote =
+        |(index, arg): (usize, &String)| if index > 0 && arg.contains(' ') { format!("'{arg}'") } else { arg.clone() };
+    let text = args.iter().enumerate().map(quote).collect::<Vec<_>>().join(" ");
     if no_trunc || text.chars().count() <= 20 {
         return format!("{text:?}");
     }

@@ -218,7 +218,7 @@ fn cidfile_auto_remove_and_container_prune_work() {
     let path = file.to_str().unwrap();
     let id = node.ok(&["run", "-d", "--rm", "--name", "/gone", "--cidfile", path, "busybox", "sleep", "1000"]);
     assert_eq!(std::fs::read_to_string(&file).unwrap(), id.trim());
-    node.fails(125, &["create", "--cidfile", path, "busybox"]);
+    node.fails(1, &["create", "--cidfile", path, "busybox"]);
     let state: serde_json::Value = serde_json::from_str(&node.ok(&["inspect", "gone"])).unwrap();
     assert_eq!(state[0]["HostConfig"]["ContainerIDFile"], path);
     let error = node.fails(1, &["update", "--restart", "always", "gone"]);

@@ -265,7 +265,7 @@ fn build_errors_report_dockerfile_line() {
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     // Users cannot label a container as a build container. Build containers are hidden from listings and removed at the
     // next daemon start.
-    assert!(node.fails(125, &["create", "-l", "io.orca.build=x", "busybox"]).contains("io.orca.build"));
+    assert!(node.fails(1, &["create", "-l", "io.orca.build=x", "busybox"]).contains("io.orca.build"));
     node.file("ctx/Dockerfile", "FROM busybox\nLABEL io.orca.build=x\n");
     node.ok(&["build", "-q", "-t", "marked", "ctx"]);
     node.ok(&["create", "marked", "true"]);

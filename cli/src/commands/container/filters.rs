@@ -119,6 +119,8 @@ impl Selection {
                 && status.exit_code.is_some_and(|exit| code.parse() == Ok(exit))
         };
         let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
+        // A container has ports only while it runs.
+        let is_up = summary::is_up(container);
         let is_task = container.task.is_some();
         filters.matches("id", &container.id)
             && (filters.matches("name", &container.name) || filters.matches("name", &format!("/{}", container.name)))
@@ -131,11 +133,14 @@ impl Selection {
             && filters.any("isolation", |expected| expected == "default")
             && filters.any("network", |expected| on_network(container, expected))
             && filters.any("volume", |expected| {
-                container.mounts.iter().any(|mount| mount.name == expected || mount.target == expected)
+                container.mounts.iter().any(|mount| {
+                    mount.target == expected
+                        || expected == if mount.name.is_empty() { &mount.source } else { &mount.name }
+                })
             })
-            && filters.any("publish", |expected| has_port(container, expected, |port| port.published))
+            && filters.any("publish", |expected| is_up && has_port(container, expected, |port| port.published))
             && filters.any("expose", |expected| {
-                has_port(container, expected, |port| Some(port.target)) || exposes(container, expected)
+                is_up && (has_port(container, expected, |port| Some(port.target)) || exposes(container, expected))
             })
     }
 }
@@ -152,7 +157,7 @@ fn on_network(container: &Container, expected: &str) -> bool {
     match mode {
         Some(api::types::network_mode::Mode::None(_)) => expected == "none",
         Some(api::types::network_mode::Mode::Host(_)) => expected == "host",
-        _ => container.attachments.iter().any(|own| own.network == expected || own.network_id == expected),
+        _ => container.attachments.iter().any(|own| own.network == expected || own.network_id.starts_with(expected)),
     }
 }
 
@@ -231,9 +236,9 @@ mod tests {
         assert_eq!(names(true, None, &["label=tier=web"]), ["web"]);
         assert_eq!(names(true, None, &["before=web"]), ["old"]);
         assert_eq!(names(true, None, &["since=web"]), ["new"]);
-        assert_eq!(names(true, None, &["publish=8000-8100"]), ["new", "web", "old"]);
+        assert_eq!(names(true, None, &["publish=8000-8100"]), ["web"]);
         assert_eq!(names(true, None, &["publish=80"]), [""; 0]);
-        assert_eq!(names(true, None, &["expose=80/tcp"]).len(), 3);
+        assert_eq!(names(true, None, &["expose=80/tcp"]), ["web"]);
         assert_eq!(names(true, None, &["ancestor=old"]), ["web", "old"], "descendant images also match");
         assert_eq!(names(true, None, &["health=none"]).len(), 3);
         assert_eq!(names(true, None, &["is-task=true"]), [""; 0]);

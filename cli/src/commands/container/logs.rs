@@ -19,7 +19,7 @@ pub struct LogsFlags {
     #[arg(short, long)]
     pub follow: bool,
     /// Number of lines to show from the end of the logs, or all
-    #[arg(short = 'n', long, default_value = "all")]
+    #[arg(short = 'n', long, default_value = "all", allow_negative_numbers = true)]
     pub tail: String,
     /// Show logs since a timestamp (e.g. 2013-01-02T13:23:37Z) or relative time (e.g. 42m)
     #[arg(long, value_name = "TIME")]
@@ -55,16 +55,8 @@ impl LogsFlags {
                 Err(error) => Err(Error::Flag { flag, value: text.clone(), reason: error.to_string() }),
             },
         };
-        let tail = match self.tail.as_str() {
-            "all" | "-1" => None,
-            number => match number.parse() {
-                Ok(lines) => Some(lines),
-                Err(_) => {
-                    let reason = "expected a number of lines, or all".into();
-                    return Err(Error::Flag { flag: "--tail", value: number.into(), reason });
-                }
-            },
-        };
+        // As in Docker, anything but a number of lines means all lines.
+        let tail = self.tail.parse().ok();
         Ok(LogsRequest {
             container,
             follow: self.follow,

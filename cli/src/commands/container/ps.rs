@@ -1,6 +1,8 @@
 //! The `orca ps` command.
 
-use api::node::{Container, ListContainersRequest, ListImagesRequest};
+use std::collections::BTreeMap;
+
+use api::node::{Container, InspectImageRequest, ListContainersRequest, ListImagesRequest};
 use clap::Args;
 use docker_api::convert::summary;
 use model::Timestamp;
@@ -69,7 +71,10 @@ pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
         true => client.node.list_images(ListImagesRequest { all: true, reference: None }).await?.into_inner().images,
         false => Vec::new(),
     };
-    let containers = selection.apply(containers, &images)?;
+    let mut containers = selection.apply(containers, &images)?;
+    if !args.quiet {
+        replace_moved_images(&mut client, &mut containers, args.no_trunc).await;
+    }
     let now = clock::now();
     let rows: Vec<Value> = containers.iter().map(|container| value(container, now, args.no_trunc)).collect();
     if args.quiet {
@@ -77,6 +82,23 @@ pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
     }
     let columns = format!("{COLUMNS}\t{{{{.Size}}}}");
     Listing { kind: KIND, headers: HEADERS, columns: if args.size { &columns } else { COLUMNS } }.print(&format, &rows)
+}
+
+/// Shows the image's ID for each container whose image name no longer refers to its image, as Docker does.
+async fn replace_moved_images(client: &mut Client, containers: &mut [Container], no_trunc: bool) {
+    let mut current_ids: BTreeMap<String, Option<String>> = BTreeMap::new();
+    for container in containers.iter_mut().filter(|container| !container.image_id.is_empty()) {
+        // A reference with a digest cannot move.
+        let Some(spec) = container.spec.as_mut().filter(|spec| !spec.image.contains('@')) else { continue };
+        if !current_ids.contains_key(&spec.image) {
+            let found = client.node.inspect_image(InspectImageRequest { image: spec.image.clone() }).await;
+            current_ids.insert(spec.image.clone(), found.ok().map(|image| image.into_inner().id));
+        }
+        if current_ids[&spec.image].as_ref() != Some(&container.image_id) {
+            let id = &container.image_id;
+            spec.image = display_id(if no_trunc { id } else { id.trim_start_matches("sha256:") }, no_trunc);
+        }
+    }
 }
 
 /// Returns a container's table row as a template value that includes its labels.

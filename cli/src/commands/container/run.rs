@@ -66,7 +66,8 @@ pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
         detach: Some(stdio::detach_keys(args.keys.detach_keys.as_deref())?),
     };
     if options.tty && options.stdin && !args.detach {
-        terminal::require_tty()?;
+        // Docker exits with 1 here, not with 125.
+        terminal::require_tty().map_err(|error| error.with_exit_code(1))?;
     }
     let cidfile = streams.cidfile.clone();
     let pull = args.create.pull.clone();

@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json};
 use super::summary;
 use crate::convert::fields::{health_config, non_empty};
 use crate::convert::mount::needs_long_syntax;
-use crate::types::{ContainerConfig, Empty, Inheritable};
+use crate::types::{ContainerConfig, Empty, HealthConfig, Inheritable};
 
 pub fn container_config(container: &Container, spec: &ContainerSpec, image: &Image) -> ContainerConfig {
     let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
@@ -36,7 +36,7 @@ pub fn container_config(container: &Container, spec: &ContainerSpec, image: &Ima
             (command, _) => command.clone().and_then(non_empty).map(Inheritable::Own),
         },
         healthcheck: match &spec.healthcheck {
-            Some(check) => Some(Inheritable::Own(health_config(check))),
+            Some(check) => Some(Inheritable::Own(merged_health_config(check, &image_config["Healthcheck"]))),
             None => inherited(&image_config, "Healthcheck"),
         },
         image: spec.image.clone(),
@@ -50,6 +50,20 @@ pub fn container_config(container: &Container, spec: &ContainerSpec, image: &Ima
         labels: container.labels.clone(),
         stop_signal: text(&spec.stop_signal, "StopSignal"),
         stop_timeout: spec.stop_grace_period.map(stop_timeout),
+    }
+}
+
+/// Returns the user's health check, with the image's value for each setting that the user has left out.
+fn merged_health_config(check: &model::Healthcheck, image: &Json) -> HealthConfig {
+    let own = health_config(check);
+    let number = |own: Option<u64>, key: &str| own.filter(|number| *number > 0).or_else(|| image[key].as_u64());
+    HealthConfig {
+        test: non_empty(own.test).or_else(|| serde_json::from_value(image["Test"].clone()).ok()).unwrap_or_default(),
+        interval: number(own.interval, "Interval"),
+        timeout: number(own.timeout, "Timeout"),
+        start_period: number(own.start_period, "StartPeriod"),
+        start_interval: number(own.start_interval, "StartInterval"),
+        retries: number(own.retries.map(u64::from), "Retries").and_then(|count| count.try_into().ok()),
     }
 }
 

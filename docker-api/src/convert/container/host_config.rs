@@ -93,7 +93,7 @@ fn resources(spec: &ContainerSpec) -> Resources {
         memory_swap: limits.memory_swap.unwrap_or_else(|| default_memory_swap(limits.memory)),
         memory_swappiness: limits.memory_swappiness,
         oom_kill_disable: limits.oom_kill_disable,
-        pids_limit: limits.pids,
+        pids_limit: limits.pids.map(|limit| limit.max(0)),
         ulimits: ulimits(&spec.ulimits),
         // The remaining fields apply only to Windows.
         ..Resources::default()
@@ -144,7 +144,7 @@ fn binds(spec: &ContainerSpec) -> Vec<String> {
 fn tmpfs(spec: &ContainerSpec) -> OrderedMap<String> {
     let options = |mount: &model::Mount| match &mount.source {
         MountSource::Tmpfs { size, mode, options } => {
-            let size = size.map(|bytes| format!("size={bytes}"));
+            let size = size.map(|bytes| format!("size={}", size_with_unit(bytes)));
             let mode = mode.map(|bits| format!("mode={bits:o}"));
             let read_only = mount.read_only.then(|| "ro".to_owned());
             let parts = [read_only, size, mode].into_iter().flatten().chain(options.iter().cloned());
@@ -153,6 +153,13 @@ fn tmpfs(spec: &ContainerSpec) -> OrderedMap<String> {
         _ => None,
     };
     spec.mounts.iter().filter_map(|mount| Some((mount.target.clone(), options(mount)?))).collect()
+}
+
+/// Formats a size as users write it, with the largest unit that divides it.
+fn size_with_unit(bytes: u64) -> String {
+    let unit =
+        [(30, 'g'), (20, 'm'), (10, 'k')].into_iter().find(|(bits, _)| bytes > 0 && bytes.trailing_zeros() >= *bits);
+    unit.map_or_else(|| bytes.to_string(), |(bits, unit)| format!("{}{unit}", bytes >> bits))
 }
 
 fn restart(spec: &ContainerSpec) -> RestartPolicy {
@@ -210,5 +217,8 @@ fn security(spec: &ContainerSpec) -> Vec<String> {
     let paths = paths.into_iter().chain(options.writable_cgroups.then(|| "writable-cgroups=true".to_owned()));
     let apparmor = options.apparmor.iter().map(|profile| format!("apparmor={profile}"));
     let labels = options.labels.iter().map(|label| format!("label={label}"));
+    // Docker lists this option for every container that shares the host's privileges, processes or IPC objects.
+    let is_unconfined = spec.privileged || spec.pid == model::PidMode::Host || spec.ipc == model::IpcMode::Host;
+    let labels = labels.chain((is_unconfined && options.labels.is_empty()).then(|| "label=disable".to_owned()));
     seccomp.into_iter().chain(privileges).chain(paths).chain(apparmor).chain(labels).collect()
 }

@@ -40,8 +40,7 @@ pub struct CopyArgs {
 /// Options shared by `orca cp` and `orca compose cp`.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct CopyOptions {
-    /// Archive mode: preserve owners, setuid bits and capabilities (by default, files are owned by root in a container
-    /// and by you locally)
+    /// Archive mode: preserve owners, setuid bits and capabilities also when copying out of a container
     #[arg(short, long)]
     pub archive: bool,
     /// Always follow a symlink in SOURCE
@@ -190,13 +189,12 @@ pub async fn to_container(
     path: &str,
 ) -> Result<u64> {
     let destination = stat_destination(client, container, path).await?;
-    let (directory, chunks, keep_owners) = if source == "-" {
+    let (directory, chunks) = if source == "-" {
         if !destination.is_dir {
             let reason = "it must be a directory to extract a tar archive into".into();
             return Err(Error::Flag { flag: "the destination", value: format!("{container}:{path}"), reason });
         }
-        // Keep the owners recorded in a user-supplied tar archive.
-        (destination.path, stdin_chunks(), true)
+        (destination.path, stdin_chunks())
     } else {
         let local_info = local::source(source, options.follow_link)?;
         let plan = paths::plan(&local_info, &destination)
@@ -206,12 +204,13 @@ pub async fn to_container(
             (None, Some(name)) => name.clone(),
             (None, None) => paths::base_name(&local_info.path),
         };
-        (plan.directory, transfer::pack_local(&local_info.path, &name), options.archive)
+        (plan.directory, transfer::pack_local(&local_info.path, &name))
     };
     let header = CopyToHeader {
         container: container.into(),
         path: directory.into_bytes(),
-        keep_owners,
+        // dockerd keeps the numeric owners with and without `--archive`, although its documentation says otherwise.
+        keep_owners: true,
         ..CopyToHeader::default()
     };
     upload_archive(client, header, chunks).await
