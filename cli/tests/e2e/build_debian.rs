@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use crate::cluster::{start, task_nodes};
@@ -18,19 +18,6 @@ const PROGRAM: &str = "#include <stdio.h>\n#include <unistd.h>\n\
 
 const PROJECT: &str = "name: shop\nservices:\n  web:\n    image: hello\n    build: {context: ., network: host, args: [http_proxy]}\n    \
     network_mode: none\n    init: true\n    deploy: {mode: global}\n";
-
-/// Returns the path of a Debian root file system archive, which is built once and cached across runs.
-fn debian_rootfs() -> PathBuf {
-    let (dir, script) =
-        (Path::new(env!("CARGO_TARGET_TMPDIR")), Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/rootfs"));
-    let archive = dir.join("debian.tar");
-    if !archive.exists() {
-        let upstream_proxy = tempfile::tempdir_in(dir).unwrap();
-        assert!(Command::new(script).arg(upstream_proxy.path()).arg("debian").status().unwrap().success());
-        std::fs::rename(upstream_proxy.path().join("debian.tar"), &archive).unwrap();
-    }
-    archive
-}
 
 /// Starts an HTTP proxy in the network namespace `network`. The proxy forwards to this machine's package mirror,
 /// through apt's configured proxy if there is one.
@@ -76,7 +63,7 @@ fn debian_build_runs_on_single_node_and_cluster() {
     for (name, text) in [("Dockerfile", DOCKERFILE), ("hello.c", PROGRAM), ("compose.yml", PROJECT)] {
         std::fs::write(dir.path().join(name), text).unwrap();
     }
-    first.ok(&["import", debian_rootfs().to_str().unwrap(), "debian"]);
+    first.ok(&["import", crate::support::cached_rootfs("debian").to_str().unwrap(), "debian"]);
     let proxy = format!("http://{}", start_apt_proxy(&first.network()));
     let project = dir.path().join("compose.yml");
     let project = project.to_str().unwrap();

@@ -24,7 +24,8 @@ const APPARMOR_PROFILE: &str = "profile orca-test flags=(attach_disconnected,med
 pub struct GuestOutput(BTreeMap<String, String>);
 
 impl GuestOutput {
-    fn parse(text: &str, errors: &str) -> Self {
+    /// Splits `text` into its sections. `errors` is shown if the script did not finish.
+    pub fn parse(text: &str, errors: &str) -> Self {
         let text = text.replace('\r', "");
         assert!(text.contains("== done"), "the guest script did not finish:\n{text}\n{errors}");
         let sections = text.split("== ").skip(1).filter_map(|section| section.split_once('\n'));

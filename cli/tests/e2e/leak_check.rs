@@ -63,7 +63,7 @@ pub fn netd_pid(node: &Node) -> Option<i32> {
 }
 
 /// Returns the cgroup directories of the node's containers.
-fn cgroups(node: &Node) -> Vec<String> {
+pub fn cgroups(node: &Node) -> Vec<String> {
     let name = format!("orca-{}", node.key());
     let hierarchies = fs::read_dir("/sys/fs/cgroup").unwrap().flatten().map(|entry| entry.path());
     let hierarchies = hierarchies.chain([PathBuf::from("/sys/fs/cgroup")]);

@@ -74,6 +74,7 @@ mod stats_events;
 mod storage;
 mod support;
 mod syslog;
+mod system_containers;
 mod tls;
 mod traffic;
 mod userns_remap;
