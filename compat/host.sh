@@ -60,3 +60,20 @@ retry() {
     sleep 0.2
   done
 }
+
+# reboot_host: kills the daemon, its helpers and the containers, empties the run directory, and starts the daemon.
+reboot_host() {
+  local pids pid state=/run/$ENGINE
+  # containerd and netd listen in the run directory, and may have outlived an earlier daemon.
+  pids=$(ss -Hxlp | grep " $state/" | grep -o 'pid=[0-9]*' | cut -d= -f2)
+  for pid in $(docker ps -q | xargs -r docker inspect -f '{{.State.Pid}}' | grep -vx 0); do
+    # The shim dies first, so that it cannot record the container's exit.
+    pids+=" $(awk '/^PPid:/ { print $2 }' "/proc/$pid/status") $pid"
+  done
+  stop_daemon KILL
+  kill -KILL $pids 2>/dev/null
+  for pid in $pids; do retry sh -c "! grep -qs '^State:.[^Z]' /proc/$pid/status"; done
+  awk -v dir="$state/" 'index($2, dir) == 1 { print $2 }' /proc/mounts | sort -r | xargs -r umount -l
+  rm -rf --one-file-system "$state" /run/containerd /run/docker.pid
+  start_daemon
+}

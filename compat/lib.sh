@@ -27,3 +27,18 @@ build_image() { quiet docker build -q -t "$1" -f - .; }
 
 # has_state CONTAINER TEMPLATE VALUE: succeeds if the template, such as '{{.State.Status}}', has this value.
 has_state() { [ "$(docker inspect -f "$2" "$1")" = "$3" ]; }
+
+# events_since TIME [FLAG...]: prints the events from TIME, a result of `date +%s.%N`, until now.
+events_since() { docker events --since "$1" --until "$(date +%s.%N)" "${@:2}"; }
+
+# start_log_server fluentd|gelf tcp|udp|unix PORT|PATH: starts a log server in the background.
+start_log_server() {
+  python3 "$COMPAT_DIR/scenarios/logging/receiver.py" "$@" >>received &
+  retry rm listening
+}
+
+# received_logs COUNT: waits until the log servers have received COUNT messages in total, and prints all messages.
+received_logs() {
+  retry awk "END { exit NR < $1 }" received
+  cat received
+}
