@@ -39,7 +39,7 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<Tar
         let size = if let ContextKind::File(size) = kind { size } else { 0 };
         io::copy(&mut tar, spool).map_err(|error| Error::io("store", "the archive's files", error))?;
         let (path, mode, uid, gid, mtime) = (entry.path, entry.mode, entry.uid, entry.gid, entry.mtime.0);
-        files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime }, offset });
+        files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime, xattrs: entry.xattrs }, offset });
         offset += size;
     }
     Ok(files)

@@ -31,7 +31,7 @@ impl Default for ContextLimits {
 }
 
 impl ContextLimits {
-    /// Creates a quota of `files` files and directories, and `name_bytes` bytes of paths and link targets.
+    /// Creates a quota of `files` files and directories, and `name_bytes` bytes of paths, link targets and xattrs.
     pub fn new(files: usize, name_bytes: usize) -> ContextLimits {
         ContextLimits { files, name_bytes }
     }
@@ -59,6 +59,8 @@ pub struct ContextEntry {
     pub gid: u32,
     /// Modification time, in seconds since the Unix epoch.
     pub mtime: i64,
+    /// Extended attributes, as names and values. Only `user.*` attributes are used.
+    pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 /// The type of a file in a build context.
@@ -111,7 +113,10 @@ impl Context {
             ContextKind::Symlink(target) | ContextKind::HardLink(target) => target.len(),
             ContextKind::Directory | ContextKind::File(_) => 0,
         };
-        self.limits.consume(entry.path.len() + target)?;
+        let mut xattrs = entry.xattrs;
+        xattrs.retain(|(name, _)| is_context_xattr(name));
+        let xattr_bytes: usize = xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
+        self.limits.consume(entry.path.len() + target + xattr_bytes)?;
         let path = parts.join(&b'/');
         let (mut number, mut content) = (number, None);
         let kind = match entry.kind {
@@ -133,7 +138,7 @@ impl Context {
         };
         let kind = content.unwrap_or(kind);
         let (mode, uid, gid, mtime) = (entry.mode & 0o7777, entry.uid, entry.gid, entry.mtime);
-        let info = FileInfo { kind, mode, uid, gid, mtime, xattrs: Vec::new(), inode: None };
+        let info = FileInfo { kind, mode, uid, gid, mtime, xattrs, inode: None };
         for depth in 1..parts.len() {
             let dir = parts[..depth].join(&b'/');
             let known = match self.files.entry(dir) {
@@ -224,6 +229,12 @@ impl Context {
         self.received.lock().insert(number);
         Ok(())
     }
+}
+
+/// Returns whether a build keeps the extended attribute `name` of a file in the context. Other attributes belong to the
+/// client's host, or would have a meaning for overlayfs.
+pub fn is_context_xattr(name: &[u8]) -> bool {
+    name.starts_with(b"user.") && !name.starts_with(b"user.overlay.")
 }
 
 /// Returns default metadata for a directory that the client did not list.

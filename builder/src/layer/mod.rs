@@ -23,7 +23,7 @@ mod write;
 pub use archive::{TarFile, hash, read_archive};
 pub use cache_key::{KeyWriter, key_with_epoch};
 pub use chmod::Chmod;
-pub use context::{Context, ContextEntry, ContextKind, ContextLimits};
+pub use context::{Context, ContextEntry, ContextKind, ContextLimits, is_context_xattr};
 pub use files::{FileInfo, FileTree, dir_exists, resolve};
 pub use redact::redact_url;
 pub use select::{Selection, SourceItem, select, select_path};

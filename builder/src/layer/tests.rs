@@ -18,7 +18,15 @@ fn context(dir: &std::path::Path, paths: &[&str]) -> Context {
             None if path.ends_with('/') => (*path, ContextKind::Directory),
             None => (*path, ContextKind::File(path.len() as u64)),
         };
-        let entry = ContextEntry { path: path.into(), kind: kind.clone(), mode: 0o644, uid: 7, gid: 8, mtime: 100 };
+        let entry = ContextEntry {
+            path: path.into(),
+            kind: kind.clone(),
+            mode: 0o644,
+            uid: 7,
+            gid: 8,
+            mtime: 100,
+            xattrs: Vec::new(),
+        };
         context.add(number, entry).unwrap();
         if let ContextKind::File(size) = kind {
             context.receive(number, size, &mut path.as_bytes()).unwrap();
@@ -131,7 +139,7 @@ fn context_limits_file_count_and_path_bytes() {
         let mut context = Context::new(std::path::PathBuf::new());
         context.limits = ContextLimits::new(files, names);
         let (path, kind) = (b"a/b".to_vec(), ContextKind::Symlink(b"c".to_vec()));
-        context.add(0, ContextEntry { path, kind, mode: 0o777, uid: 0, gid: 0, mtime: 0 })
+        context.add(0, ContextEntry { path, kind, mode: 0o777, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new() })
     };
     // The implicit parent directory counts too.
     add(2, 5).unwrap();
@@ -239,7 +247,8 @@ fn add_follows_image_symlinks_without_escaping_root() {
     let added = |bytes: &[u8]| {
         let mut build_context = Context::new(from.path().to_owned());
         let kind = ContextKind::File(bytes.len() as u64);
-        let entry = ContextEntry { path: b"t.tar".to_vec(), kind, mode: 0o644, uid: 7, gid: 8, mtime: 0 };
+        let entry =
+            ContextEntry { path: b"t.tar".to_vec(), kind, mode: 0o644, uid: 7, gid: 8, mtime: 0, xattrs: Vec::new() };
         build_context.add(0, entry).unwrap();
         build_context.receive(0, bytes.len() as u64, &mut &bytes[..]).unwrap();
         let selection = selected(&build_context, &["t.tar"], false, &[]).unwrap();
@@ -293,7 +302,18 @@ fn cache_key_covers_names_and_modes_but_not_mtimes() {
         for (number, path) in (0..).zip(paths) {
             let kind = ContextKind::File(path.len() as u64);
             build_context
-                .add(number, ContextEntry { path: path.as_bytes().to_vec(), kind, mode, uid: 0, gid: 0, mtime })
+                .add(
+                    number,
+                    ContextEntry {
+                        path: path.as_bytes().to_vec(),
+                        kind,
+                        mode,
+                        uid: 0,
+                        gid: 0,
+                        mtime,
+                        xattrs: Vec::new(),
+                    },
+                )
                 .unwrap();
             build_context.receive(number, path.len() as u64, &mut path.as_bytes()).unwrap();
         }
@@ -320,7 +340,7 @@ fn context_rejects_invalid_paths_and_changed_files() {
     let mut build_context = context(dir.path(), &["f", "d/"]);
     let mut add = |path: &str, kind: ContextKind| {
         build_context
-            .add(9, ContextEntry { path: path.into(), kind, mode: 0, uid: 0, gid: 0, mtime: 0 })
+            .add(9, ContextEntry { path: path.into(), kind, mode: 0, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new() })
             .unwrap_err()
             .to_string()
     };

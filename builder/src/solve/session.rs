@@ -287,5 +287,6 @@ fn entry(file: wire::BuildFile) -> ContextEntry {
         Kind::Symlink => ContextKind::Symlink(file.target),
         Kind::HardLink => ContextKind::HardLink(file.target),
     };
-    ContextEntry { path: file.path, kind, mode: file.mode, uid: file.uid, gid: file.gid, mtime: file.mtime }
+    let xattrs = file.xattrs.into_iter().map(|xattr| (xattr.name, xattr.value)).collect();
+    ContextEntry { path: file.path, kind, mode: file.mode, uid: file.uid, gid: file.gid, mtime: file.mtime, xattrs }
 }

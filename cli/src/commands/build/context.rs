@@ -9,9 +9,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use api::image::{BuildFile, BuildFileKind};
+use api::image::{BuildFile, BuildFileKind, BuildFileXattr};
 use builder::dockerfile::{self, IGNORE_SIZE_LIMIT, IgnoreRules};
-use builder::layer::{ContextEntry, ContextKind, ContextLimits, TarFile, hash, read_archive};
+use builder::layer::{ContextEntry, ContextKind, ContextLimits, TarFile, hash, is_context_xattr, read_archive};
 use image::content::Spool;
 
 use crate::error::{Error, Result};
@@ -24,6 +24,9 @@ const MAX_SYMLINKS: usize = 8;
 
 /// The maximum directory depth of a build context. `COPY` has the same limit.
 const MAX_DEPTH: usize = 256;
+
+/// The maximum size of the extended attributes of one file. ext4 has the same limit.
+const MAX_XATTR_BYTES: usize = 4096;
 
 /// The name that error messages use for the anonymous temporary file.
 const SPOOL_NAME: &str = "the temporary file for the build context";
@@ -119,7 +122,8 @@ impl BuildContext {
             };
             let size = if let ContextKind::File(size) = kind { size } else { 0 };
             let (path, mode, uid, gid, mtime) = (file.path, file.mode, file.uid, file.gid, file.mtime);
-            files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime }, offset });
+            let xattrs = file.xattrs.into_iter().map(|xattr| (xattr.name, xattr.value)).collect();
+            files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime, xattrs }, offset });
             offset += size;
         }
         writer.flush().map_err(file_error("write", Path::new(SPOOL_NAME)))?;
@@ -269,7 +273,7 @@ fn archive_build_file(file: &TarFile) -> BuildFile {
         ContextKind::HardLink(target) => (BuildFileKind::HardLink, 0, target),
     };
     let (path, mode, uid, gid, mtime) = (entry.path, entry.mode, entry.uid, entry.gid, entry.mtime);
-    BuildFile { path, kind: kind.into(), mode, uid, gid, mtime, size, target }
+    BuildFile { path, kind: kind.into(), mode, uid, gid, mtime, size, target, xattrs: xattrs_to_send(entry.xattrs) }
 }
 
 fn walk(
@@ -331,7 +335,33 @@ fn build_file(full_path: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Re
         return Ok(None);
     };
     let (mode, mtime) = (metadata.mode() & 0o7777, metadata.mtime());
-    Ok(Some(BuildFile { path: path.to_vec(), kind: kind.into(), mode, uid: 0, gid: 0, mtime, size, target }))
+    let xattrs = xattrs_to_send(read_xattrs(full_path));
+    Ok(Some(BuildFile { path: path.to_vec(), kind: kind.into(), mode, uid: 0, gid: 0, mtime, size, target, xattrs }))
+}
+
+/// Reads the extended attributes of `path`, sorted by name. Skips those that are unreadable or too large to send.
+fn read_xattrs(path: &Path) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let (mut names, mut value) = ([0_u8; MAX_XATTR_BYTES], [0_u8; MAX_XATTR_BYTES]);
+    let length = rustix::fs::llistxattr(path, &mut names[..]).unwrap_or(0);
+    let read = |name: &[u8]| {
+        let length = rustix::fs::lgetxattr(path, name, &mut value[..]).ok()?;
+        Some((name.to_vec(), value[..length].to_vec()))
+    };
+    let names = names[..length].split(|byte| *byte == 0).filter(|name| is_context_xattr(name));
+    let mut xattrs: Vec<_> = names.filter_map(read).collect();
+    xattrs.sort();
+    xattrs
+}
+
+/// Selects the attributes that a build keeps, up to [`MAX_XATTR_BYTES`].
+fn xattrs_to_send(xattrs: Vec<(Vec<u8>, Vec<u8>)>) -> Vec<BuildFileXattr> {
+    let mut bytes = 0;
+    let fits = |xattr: &BuildFileXattr| {
+        bytes += xattr.name.len() + xattr.value.len();
+        bytes <= MAX_XATTR_BYTES
+    };
+    let kept = xattrs.into_iter().filter(|(name, _)| is_context_xattr(name));
+    kept.map(|(name, value)| BuildFileXattr { name, value }).take_while(fits).collect()
 }
 
 /// Passes the contents of `source` to `send` in chunks, and stops early if `send` returns `false`. `name` identifies
@@ -417,7 +447,8 @@ mod tests {
     #[test]
     fn hard_link_to_ignored_archive_file_keeps_its_contents() {
         let file = |path: &str, kind: ContextKind, offset: u64| {
-            let entry = ContextEntry { path: path.into(), kind, mode: 0o644, uid: 7, gid: 7, mtime: 0 };
+            let entry =
+                ContextEntry { path: path.into(), kind, mode: 0o644, uid: 7, gid: 7, mtime: 0, xattrs: Vec::new() };
             TarFile { entry, offset }
         };
         let link = |target: &str| ContextKind::HardLink(target.into());

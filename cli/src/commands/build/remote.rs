@@ -71,6 +71,7 @@ impl Remote {
                     uid: 0,
                     gid: 0,
                     mtime: file.modified.unwrap_or(0),
+                    xattrs: Vec::new(),
                 };
                 Ok(BuildContext::Archive { spool, files: vec![TarFile { entry, offset: 0 }] })
             }

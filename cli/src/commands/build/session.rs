@@ -30,7 +30,7 @@ use crate::registry;
 use crate::registry::tunnel::registry_dialer;
 
 /// The maximum number of files or digests per message.
-const BATCH_SIZE: usize = 1000;
+const BATCH_SIZE: usize = 250;
 
 /// The number of messages that can be queued for the daemon.
 const QUEUE_CAPACITY: usize = 8;
