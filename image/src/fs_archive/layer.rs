@@ -54,11 +54,14 @@ pub fn pack_layer(
     let mut packer = Packer::new(ids, out);
     packer.max_mtime = options.max_mtime;
     let mut own: BTreeSet<Vec<u8>> = MOUNT_POINTS.iter().map(|path| path.to_vec()).collect();
+    let lower = MergedRoot::new(lower.to_vec());
     for path in &options.mount_points {
+        // A mount on a symlink is made where the symlink leads.
+        let path = lower.canonicalize(path).unwrap_or_else(|_| path.clone());
         let parts: Vec<&[u8]> = path.split(|&b| b == b'/').filter(|part| !part.is_empty()).collect();
         own.extend((1..=parts.len()).map(|depth| parts[..depth].join(&b'/')));
     }
-    let mut writer = LayerPacker { packer, lower: MergedRoot::new(lower.to_vec()), mount_points: own };
+    let mut writer = LayerPacker { packer, lower, mount_points: own };
     writer.contents(&root, &mut Vec::new(), 0)?;
     writer.packer.finish()
 }

@@ -17,7 +17,7 @@ use super::merged::{Leaf, MergedDir, MergedEntry};
 use crate::error::{Error, Result};
 
 /// Maximum directory depth that is copied.
-const DEPTH_LIMIT: usize = 300;
+pub(super) const DEPTH_LIMIT: usize = 300;
 
 impl MergedRoot {
     /// Copies the contents of the image's directory `path` into the existing, empty directory `dst`, and gives `dst`
@@ -51,6 +51,20 @@ impl MergedRoot {
         let root = target.try_clone().map_err(|error| Error::io("open", dst.display(), error))?;
         TreeCopier { root, links: HashMap::new() }.directory(&source, &target, path, &mut Vec::new())?;
         Ok(true)
+    }
+
+    /// Gives the directory `dst` the owner, mode, xattrs and timestamps of the image's directory `path`.
+    ///
+    /// # Errors
+    /// Returns [`Error::NotFoundInRootfs`], [`Error::Rootfs`] if `path` is not a directory, or [`Error::Io`].
+    pub fn copy_attributes(&self, path: &str, dst: &Path) -> Result<()> {
+        let MergedEntry::Dir(source) = self.resolve(path)? else {
+            return Err(Error::Rootfs { path: path.to_owned(), reason: "not a directory".to_owned() });
+        };
+        let stat = source.stat(path)?;
+        rustix::fs::open(dst, super::merged::dir_flags(), Mode::empty())
+            .and_then(|target| copy_metadata(&source.fds[0], target, &stat))
+            .map_err(|error| Error::io("set the attributes of", dst.display(), error))
     }
 }
 
@@ -171,13 +185,17 @@ fn copy_special(leaf: &Leaf, target: &OwnedFd, name: &CStr) -> io::Result<()> {
 
 /// Copies the owner, mode, xattrs and timestamps of `source` to `target`. The owner is set first, because chown clears
 /// setuid bits and capabilities.
-fn copy_metadata(source: impl AsFd, target: impl AsFd, stat: &Stat) -> Result<(), Errno> {
+pub(super) fn copy_metadata(source: impl AsFd, target: impl AsFd, stat: &Stat) -> Result<(), Errno> {
     let (uid, gid) = owner(stat);
     rustix::fs::fchown(&target, uid, gid)?;
     rustix::fs::fchmod(&target, Mode::from_raw_mode(stat.st_mode & 0o7777))?;
     for key in xattr_names(|buffer| rustix::fs::flistxattr(&source, buffer))? {
         let value = read_xattr(|buffer| rustix::fs::fgetxattr(&source, key.as_slice(), buffer))?;
-        rustix::fs::fsetxattr(&target, key.as_slice(), &value, XattrFlags::empty())?;
+        match rustix::fs::fsetxattr(&target, key.as_slice(), &value, XattrFlags::empty()) {
+            // As in Docker, a volume on a file system without xattrs, such as NFS, still gets the files.
+            Err(Errno::NOTSUP) => {}
+            set => set?,
+        }
     }
     rustix::fs::futimens(&target, &times(stat))
 }

@@ -158,12 +158,12 @@ pub(super) fn resolve(layers: &[PathBuf], path: &str) -> Result<MergedEntry> {
 }
 
 /// Pushes the components of `path` onto the stack `todo` in reverse order, so that the first one is popped first.
-fn push_components(todo: &mut Vec<Vec<u8>>, path: &[u8]) {
+pub(super) fn push_components(todo: &mut Vec<Vec<u8>>, path: &[u8]) {
     let parts = path.rsplit(|&b| b == b'/').filter(|part| !matches!(*part, b"" | b"."));
     todo.extend(parts.map(<[u8]>::to_vec));
 }
 
-fn dir_flags() -> OFlags {
+pub(super) fn dir_flags() -> OFlags {
     OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC
 }
 

@@ -4,12 +4,14 @@
 //! directory descriptor with `O_NOFOLLOW`, so no path in an image can escape it.
 
 mod copy;
+mod create;
 mod merged;
 #[cfg(test)]
 mod tests;
 
 use std::fs::File;
 use std::io::Read;
+use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 
 use rustix::fs::{FileType, Mode, OFlags, Stat};
@@ -82,11 +84,13 @@ impl MergedRoot {
         let MergedEntry::Leaf(leaf) = self.resolve(path)? else {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "is a directory".to_owned() });
         };
-        if FileType::from_raw_mode(leaf.stat.st_mode) != FileType::RegularFile {
+        // Check the opened file, because a container could replace a file in a volume with a device.
+        let node = leaf.open_path(path)?;
+        if !rustix::fs::fstat(&node).is_ok_and(|stat| Metadata::from_stat(&stat).is_file) {
             return Err(Error::Rootfs { path: path.to_owned(), reason: "it is not a regular file".to_owned() });
         }
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let fd = rustix::fs::openat(&leaf.dir, &leaf.name, flags, Mode::empty())
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let fd = rustix::fs::open(format!("/proc/self/fd/{}", node.as_raw_fd()), flags, Mode::empty())
             .map_err(|error| Error::io("open", path, error))?;
         let mut bytes = Vec::new();
         File::from(fd)
