@@ -69,9 +69,14 @@ impl Paths {
     }
 
     /// Returns the directory of files that Orca mounts into a container: `hosts`, `hostname`, `resolv.conf` and
-    /// configs.
+    /// configs. Programs find their container's ID by looking for `containers/ID/hostname` in `/proc/self/mountinfo`.
     pub fn files(&self, id: ContainerId) -> PathBuf {
-        self.bundle(id).join("files")
+        self.bundle(id)
+    }
+
+    /// Returns the file whose existence records that a container's working directory and volumes were initialized.
+    pub fn initialized_marker(&self, id: ContainerId) -> PathBuf {
+        self.bundle(id).join("initialized")
     }
 
     /// Returns the unedited copy of a container's `resolv.conf`. It exists only while the container has its own network

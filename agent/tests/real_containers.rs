@@ -339,10 +339,8 @@ async fn create_and_start_errors(agent: &Agent) {
         relabel: None,
     };
     bad_bind.spec.mounts = vec![Mount { target: "/x".into(), read_only: false, source }];
-    let created = containers.create(bad_bind).await.unwrap();
-    let error = containers.start(created.id).await.unwrap_err().to_string();
+    let error = containers.create(bad_bind).await.unwrap_err().to_string();
     assert!(error.contains("/no/such/path"), "{error}");
-    containers.remove(created.id, false, false).await.unwrap();
 }
 
 async fn volumes(agent: &Agent) {

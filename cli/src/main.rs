@@ -47,11 +47,12 @@ fn main() -> ExitCode {
         );
     }));
     let mut args = std::env::args_os();
-    let _program = args.next();
+    let is_init = args.next().is_some_and(|program| program.as_encoded_bytes().ends_with(b"docker-init"));
     // Dispatch helper processes before starting any thread or runtime: a shim must be single-threaded.
     match args.next().as_deref().and_then(|word| word.to_str()) {
         Some("shim") => shim::main(args),
         Some("init") => shim::init_main(args),
+        Some("--") if is_init => shim::init_main(args),
         Some("env") => shim::env_main(args),
         Some("netd") => {
             logging::init_netd(daemon::NETD_LOG);

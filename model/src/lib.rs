@@ -7,6 +7,7 @@
 //! - [`event`]: events and their filters
 //! - [`ipam`]: requests to create a network, and the choice of its subnets
 //! - [`shim`]: the protocol between the agent and a shim
+//! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids
 //! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
 //!   [`filter`]
@@ -54,6 +55,7 @@ pub mod shim;
 pub mod size;
 mod slots;
 pub mod spelling;
+pub mod start_failure;
 mod task;
 mod time;
 pub mod time_spec;

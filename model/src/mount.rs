@@ -128,36 +128,27 @@ impl Relabel {
     }
 }
 
+/// Makes a path in a container absolute and removes `.`, `..` and extra slashes, without accessing any file system.
+#[must_use]
+pub fn clean_container_path(path: &str) -> String {
+    let mut names = Vec::new();
+    for name in path.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => drop(names.pop()),
+            name => names.push(name),
+        }
+    }
+    format!("/{}", names.join("/"))
+}
+
 /// Returns whether `option` is a supported tmpfs mount option other than `size` and `mode`.
 pub fn is_tmpfs_option(option: &str) -> bool {
-    const FLAGS: [&str; 24] = [
-        "defaults",
-        "mand",
-        "nomand",
-        "nostrictatime",
-        "private",
-        "rprivate",
-        "ro",
-        "rw",
-        "exec",
-        "noexec",
-        "suid",
-        "nosuid",
-        "dev",
-        "nodev",
-        "sync",
-        "async",
-        "dirsync",
-        "atime",
-        "noatime",
-        "diratime",
-        "nodiratime",
-        "relatime",
-        "norelatime",
-        "strictatime",
-    ];
+    const FLAGS: &str = "defaults ro rw exec noexec suid nosuid dev nodev sync async dirsync mand nomand atime noatime \
+        diratime nodiratime relatime norelatime strictatime nostrictatime private rprivate shared rshared slave rslave \
+        unbindable runbindable";
     match option.split_once('=') {
-        None => FLAGS.contains(&option),
+        None => FLAGS.split(' ').any(|flag| flag == option),
         Some((key, value)) => {
             let number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
             match key {

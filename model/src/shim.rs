@@ -82,7 +82,10 @@ pub struct ShimSpec {
     /// user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub group_add: Vec<u32>,
-    /// Create `process.cwd` in the container's filesystem if it does not exist, as Docker does.
+    /// Whether `process.env` has `TERM` only because the init process has a terminal. An exec does not inherit it then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub implicit_term: bool,
+    /// Create `process.cwd` if it does not exist once everything is mounted. External runtimes always do so.
     #[serde(default)]
     pub create_cwd: bool,
     /// The path of an external OCI runtime binary. `None` uses the built-in runtime.
@@ -348,14 +351,14 @@ pub enum ErrorClass {
 }
 
 impl ErrorClass {
-    /// Returns the exit code that the Docker CLI uses for this error: 127 if not found, 126 if not executable,
-    /// otherwise 125. See "Exit status" in the `docker run` reference.
+    /// Returns the exit code of a shim or an exec that fails with this error: 127 if the command was not found, 126 if
+    /// it cannot be invoked, otherwise 125.
     #[must_use]
     pub const fn exit_code(self) -> u8 {
         match self {
             Self::CommandNotFound => 127,
-            Self::CommandNotExecutable | Self::BadWorkingDirectory => 126,
-            Self::UnknownUser | Self::InvalidBundle | Self::Protocol | Self::WrongState | Self::Runtime => 125,
+            Self::CommandNotExecutable | Self::BadWorkingDirectory | Self::UnknownUser => 126,
+            Self::InvalidBundle | Self::Protocol | Self::WrongState | Self::Runtime => 125,
         }
     }
 }

@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
+use model::clean_container_path;
 use model::shim::ShimSpec;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cgroup::CgroupMode;
 use crate::error::{Result, ShimError};
-use crate::rootfs::normalize;
 
 const DEV_DIR: &str = "/dev";
 
@@ -69,6 +69,13 @@ impl MountView {
         self.options.iter().any(|own| own == option)
     }
 
+    /// Adds the option `mode` to a tmpfs that has none.
+    pub fn set_default_mode(&mut self, mode: u32) {
+        if self.is_of_type("tmpfs") && !self.options.iter().any(|option| option.starts_with("mode=")) {
+            self.options.push(format!("mode={mode:o}"));
+        }
+    }
+
     /// Returns whether this is a bind mount.
     #[must_use]
     pub fn is_bind(&self) -> bool {
@@ -98,7 +105,7 @@ impl MountView {
     #[must_use]
     pub fn replaces_dev(&self, spec: &ShimSpec) -> bool {
         let by_built_in = spec.runtime.is_none() && spec.users.is_none();
-        by_built_in && self.is_bind() && normalize(&self.destination) == DEV_DIR
+        by_built_in && self.is_bind() && clean_container_path(&self.destination) == DEV_DIR
     }
 }
 
@@ -228,11 +235,12 @@ impl ConfigView {
     }
 }
 
-/// Replaces the mount destinations in `config` with those of the resolved `mounts`.
-pub fn set_destinations(config: &mut Value, mounts: &[MountView]) {
+/// Replaces the mount destinations and options in `config` with those of the resolved `mounts`.
+pub fn update_mounts(config: &mut Value, mounts: &[MountView]) {
     for (entry, mount) in config.get_mut("mounts").and_then(Value::as_array_mut).into_iter().flatten().zip(mounts) {
-        if let Some(destination) = entry.get_mut("destination") {
-            *destination = json!(mount.destination);
+        if let Some(entry) = entry.as_object_mut() {
+            entry.insert("destination".into(), json!(mount.destination));
+            entry.insert("options".into(), json!(mount.options));
         }
     }
 }

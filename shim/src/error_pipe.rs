@@ -19,8 +19,6 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::error::{Result, ShimError};
 
-pub use cause::MOUNT_FAILED;
-
 /// The descriptor that receives log events from this process and its forks, or -1 to discard them.
 static CAUSES_FD: AtomicI32 = AtomicI32::new(-1);
 /// Messages are truncated to this many bytes, so that each write to the pipe is atomic.

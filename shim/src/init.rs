@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use nix::errno::Errno;
-use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
+use nix::sys::signal::{SigHandler, SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::unistd::{ForkResult, Pid, execvp, fork, getpgrp, setpgid};
 
 /// Runs the command in `args` as a child and returns its exit code.
@@ -42,6 +42,9 @@ fn exec_child(program: &CString, argv: &[CString], mask: &SigSet) -> ExitCode {
     // Signals are still blocked, so SIGTTOU cannot stop this background process. ENOTTY means that there is no
     // terminal.
     let _ = nix::unistd::tcsetpgrp(std::io::stdin(), getpgrp());
+    // Rust's runtime ignores SIGPIPE, and an ignored signal stays ignored across execve(2).
+    // SAFETY: SIG_DFL installs no handler.
+    let _ = unsafe { nix::sys::signal::signal(Signal::SIGPIPE, SigHandler::SigDfl) };
     let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(mask), None);
     let errno = match execvp(program, argv) {
         Err(errno) => errno,

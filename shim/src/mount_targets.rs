@@ -6,13 +6,14 @@
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use model::clean_container_path;
 use model::shim::ShimSpec;
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::config::{ConfigView, MountView};
 use crate::error::{Result, ShimError};
 use crate::file_kind::{DEVPTS, PROCFS, is_null_device, is_on_fs};
-use crate::rootfs::{KERNEL_DIRECTORIES, Rootfs, file_type, is_within, normalize};
+use crate::rootfs::{KERNEL_DIRECTORIES, Rootfs, file_type, is_within};
 
 /// The directory where the embedded runtime stages nested mounts before they are moved to their targets.
 pub const STAGING_DIRECTORY: &str = "/dev/.orca-mounts";
@@ -32,8 +33,9 @@ const REPLACEABLE_PROC_FILES: [&str; 11] = [
     "/proc/uptime",
 ];
 
-/// Replaces each mount destination with its resolved path and registers it in `root` as a planned mount. Also checks
-/// that masked and read-only paths contain no symlink.
+/// Replaces each mount destination with its resolved path and registers it in `root` as a planned mount. As with runc,
+/// a tmpfs without a mode gets that of the directory that it covers. Also checks that masked and read-only paths
+/// contain no symlink.
 ///
 /// # Errors
 /// Returns [`ShimError::MountTarget`] for the first target that cannot be resolved or is not allowed.
@@ -48,7 +50,7 @@ pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Res
         }
     }
     for mount in view.mounts_mut() {
-        let declared = normalize(&mount.destination);
+        let declared = clean_container_path(&mount.destination);
         let rejected = |reason: String| ShimError::MountTarget { target: declared.clone(), reason };
         let resolved = root.resolve(&declared).map_err(|error| rejected(error.to_string()))?;
         // Allow symlinks within sysfs, such as /sys/class/net/lo. They are common, and an image could mount on their
@@ -60,11 +62,14 @@ pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Res
         if let Some(reason) = violation(&resolved, mount, spec) {
             return Err(rejected(format!("{reason}; remove the mount or the image's VOLUME")));
         }
+        if let Some(mode) = mount.is_of_type("tmpfs").then(|| directory_mode(root, &resolved)).flatten() {
+            mount.set_default_mode(mode);
+        }
         root.plan_mount(&resolved, mount.is_bind().then_some(mount.source.as_path()));
         mount.destination = resolved;
     }
     // A volume mounted at /sys controls what the masked paths below it resolve to.
-    for target in view.protected_paths().map(|path| normalize(path)) {
+    for target in view.protected_paths().map(|path| clean_container_path(path)) {
         let reason = match root.resolve(&target) {
             Ok(resolved) if resolved == target => continue,
             Ok(resolved) => format!("it is a masked or read-only path, and a symlink redirects it to {resolved:?}"),
@@ -73,6 +78,11 @@ pub fn resolve(view: &mut ConfigView, root: &mut Rootfs, spec: &ShimSpec) -> Res
         return Err(ShimError::MountTarget { target, reason });
     }
     Ok(())
+}
+
+fn directory_mode(root: &Rootfs, path: &str) -> Option<u32> {
+    let mode = rustix::fs::fstat(root.lookup(path).ok()??).ok()?.st_mode;
+    (FileType::from_raw_mode(mode) == FileType::Directory).then_some(mode & 0o7777)
 }
 
 /// Returns whether `path` is reserved, meaning that a mount target must not reach it through a symlink. `/dev/shm` and

@@ -146,17 +146,18 @@ impl Rootfs {
         Ok(current)
     }
 
-    /// Creates the working directory `path` if it is missing, as Docker does.
+    /// Creates the working directory at the resolved `path` if it is missing. Other problems with the path are left for
+    /// chdir(2) to report, which also follows the symlinks in `/dev` and `/proc`.
     ///
     /// # Errors
-    /// Returns [`ShimError::WorkingDirectory`] if it cannot be resolved or created.
+    /// Returns [`ShimError::WorkingDirectory`] if the directory cannot be created.
     pub fn create_working_directory(&self, path: &str) -> Result<()> {
-        let to_error = |source| ShimError::WorkingDirectory { path: path.to_owned(), source };
-        let resolved = self.resolve(path).map_err(to_error)?;
-        if KERNEL_DIRECTORIES.iter().any(|directory| is_within(&resolved, directory)) {
+        if !matches!(self.open_resolved(path), Err(Errno::NOENT)) {
             return Ok(());
         }
-        self.create(&resolved, true).map(drop).map_err(to_error)
+        self.create(path, true)
+            .map(drop)
+            .map_err(|source| ShimError::WorkingDirectory { path: path.to_owned(), source })
     }
 }
 
@@ -189,20 +190,6 @@ fn components(path: &str) -> impl DoubleEndedIterator<Item = &str> {
     path.split('/').filter(|name| !matches!(*name, "" | "."))
 }
 
-/// Makes `path` absolute and removes `.`, `..` and repeated slashes, without accessing the file system.
-#[must_use]
-pub fn normalize(path: &str) -> String {
-    let mut names = Vec::new();
-    for name in components(path) {
-        if name == ".." {
-            names.pop();
-        } else {
-            names.push(name);
-        }
-    }
-    format!("/{}", names.join("/"))
-}
-
 /// Returns whether the normalized `path` is `directory` or is below it.
 #[must_use]
 pub fn is_within(path: &str, directory: &str) -> bool {
@@ -223,7 +210,7 @@ mod tests {
         symlink("/data/link", dir.path().join("into")).unwrap();
         symlink("../../etc/x", volume.path().join("link")).unwrap();
         let mut root = Rootfs::open(dir.path()).unwrap();
-        root.create_working_directory("/out/new/deep").unwrap();
+        root.create_working_directory(&root.resolve("/out/new/deep").unwrap()).unwrap();
         assert!(dir.path().join("new/deep").is_dir());
         assert_eq!(root.resolve("/loop").unwrap_err().raw_os_error(), Some(libc::ELOOP));
         assert_eq!(root.resolve(&"a/../".repeat(600)).unwrap_err().raw_os_error(), Some(libc::ENAMETOOLONG));

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::binds::PendingBinds;
 use crate::bundle::Bundle;
 use crate::cgroup::{Cgroup, CgroupMode};
-use crate::config::{ConfigView, HostInfo, label_mounts, replace_dev_bind, set_destinations};
+use crate::config::{ConfigView, HostInfo, label_mounts, replace_dev_bind, update_mounts};
 use crate::error::{Result, ShimError};
 use crate::log::Log;
 use crate::rootfs::Rootfs;
@@ -18,6 +18,7 @@ use crate::runtime::embedded::Embedded;
 use crate::runtime::external::{self, External};
 use crate::runtime::init_process::InitProcess;
 use crate::runtime::process::ExecTemplate;
+use crate::runtime::rootfs_setup::RootfsSetup;
 use crate::serve::{Supervisor, SupervisorParts, create_stdio, send_report};
 use crate::{daemonize, mount_targets, namespaces, overlay, selinux, shared_namespaces, user_database, userns};
 
@@ -116,10 +117,6 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     // A killed shim may have left the directory behind.
     let _ = std::fs::remove_dir_all(&state_dir);
     let mut rootfs = Rootfs::open(&root)?;
-    if spec.create_cwd {
-        let create = || rootfs.create_working_directory(view.cwd());
-        users.as_ref().map_or_else(create, |users| users.as_root(create))?;
-    }
     drop(users);
     mount_targets::resolve(&mut view, &mut rootfs, &spec)?;
     binds.set_targets(view.mounts())?;
@@ -191,17 +188,23 @@ fn prepare_runtime(
     user_database::ensure_home(&mut env, view.uid(), &rootfs);
     config["process"]["env"] = json!(env);
     config["root"]["path"] = json!(view.root(bundle.path()).to_string_lossy());
-    set_destinations(&mut config, view.mounts());
+    update_mounts(&mut config, view.mounts());
     // Hooks receive this directory as the bundle path, which by convention is named after the container.
     let dir = state_dir.join("bundle").join(&spec.container_id);
-    let template = ExecTemplate { config: source.clone(), group_add: spec.group_add.clone() };
+    let template = ExecTemplate {
+        config: source.clone(),
+        rootfs: view.root(bundle.path()),
+        group_add: spec.group_add.clone(),
+        implicit_term: spec.implicit_term,
+    };
     let runtime: Box<dyn Runtime> = if let Some(program) = &spec.runtime {
         config["process"]["cwd"] = json!(external::check_process(&rootfs, view.cwd(), view.additional_gids())?);
         Box::new(External::new(program, &spec.container_id, &dir, state_dir, template))
     } else {
         label_mounts(&mut config);
         replace_dev_bind(&mut config, spec);
-        let first = InitProcess::take(&mut config, view.mounts(), spec, systemd_cgroups)
+        let setup = RootfsSetup::take(&mut config, view, &rootfs, spec)?;
+        let first = InitProcess::take(&mut config, setup, systemd_cgroups)
             .map_err(|error| ShimError::Json { path: source, source: error })?;
         Box::new(Embedded::new(spec, dir.clone(), state_dir.to_owned(), first, template))
     };

@@ -4,12 +4,15 @@
 mod command;
 mod confine;
 mod descriptors;
+mod devices;
 pub mod embedded;
 mod exec;
 pub mod external;
 pub mod init_process;
 mod nested_mounts;
 pub mod process;
+pub mod rootfs_setup;
+mod sysctls;
 mod systemd_cgroups;
 
 use std::os::fd::OwnedFd;

@@ -57,6 +57,7 @@ fn bundle_files_and_reports_match_golden_files() {
         state_dir: "/run/s".into(),
         start_immediately: true,
         group_add: vec![44],
+        implicit_term: false,
         create_cwd: true,
         runtime: None,
         shared_shm: None,

@@ -90,9 +90,12 @@ fn assert_launch_fails(mut sandbox: Sandbox, class: ErrorClass, code: i32, text:
 fn exec_failures_use_docker_exit_codes() {
     assert_launch_fails(Sandbox::new(&["nothing-here"]), ErrorClass::CommandNotFound, 127, "nothing-here");
     assert_launch_fails(Sandbox::new(&["/bin/none"]), ErrorClass::CommandNotFound, 127, "/bin/none");
-    assert_launch_fails(Sandbox::new(&["plain"]), ErrorClass::CommandNotExecutable, 126, "permission denied");
+    assert_launch_fails(Sandbox::new(&["plain"]), ErrorClass::CommandNotFound, 127, "not found in $PATH");
+    assert_launch_fails(Sandbox::new(&["/bin/plain"]), ErrorClass::CommandNotExecutable, 126, "permission denied");
     assert_launch_fails(Sandbox::new(&["/bin"]), ErrorClass::CommandNotExecutable, 126, "is a directory");
-    assert_launch_fails(Sandbox::new(&["garbage"]), ErrorClass::CommandNotExecutable, 126, "Exec format");
+    // As with runc, a file that only execve(2) rejects is a container that starts and fails.
+    let mut sandbox = Sandbox::new(&["garbage"]);
+    assert_eq!(sandbox.run().exit_code, 1);
 }
 
 #[test]

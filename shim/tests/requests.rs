@@ -56,7 +56,8 @@ fn exec_inherits_seccomp_filter_and_oom_score() {
     assert!(err.contains("not permitted"), "{err}");
     let mut privileged = exec(&["mkdir", "/tmp/x"]);
     privileged.privileged = true;
-    assert_eq!(run(&sandbox, privileged).2, Reply::ExecExit { exit_code: 0 });
+    // As in Docker, a privileged exec only has more capabilities.
+    assert_eq!(run(&sandbox, privileged).2, Reply::ExecExit { exit_code: 1 });
 }
 
 #[test]
@@ -64,12 +65,14 @@ fn failed_execs_are_classified_and_reaped() {
     let sandbox = sleeper();
     for (args, class) in [
         (&["nothing"][..], ErrorClass::CommandNotFound),
-        (&["plain"], ErrorClass::CommandNotExecutable),
-        (&["garbage"], ErrorClass::CommandNotExecutable),
+        (&["plain"], ErrorClass::CommandNotFound),
+        (&["/bin/plain"], ErrorClass::CommandNotExecutable),
     ] {
         let (_, _, last) = run(&sandbox, exec(args));
         assert!(matches!(&last, Reply::Error(failure) if failure.class == class), "{args:?}: {last:?}");
     }
+    let (_, error, last) = run(&sandbox, exec(&["garbage"]));
+    assert_eq!((error.as_str(), last), ("exec /bin/garbage: exec format error\n", Reply::ExecExit { exit_code: 1 }));
     let mut request = exec(&["true"]);
     request.cwd = Some("/not/there".into());
     assert!(matches!(run(&sandbox, request).2, Reply::Error(Failure { class: ErrorClass::BadWorkingDirectory, .. })));

@@ -15,6 +15,8 @@ use super::protocol::{HelperError, RootfsSource, StoppedMount};
 
 /// The maximum number of bytes to read from a file in `/proc/<PID>`.
 const PROC_MAX: usize = 64 << 10;
+/// The maximum number of directories created and dangling symlinks followed for one mount point.
+const MAX_CREATE_STEPS: usize = 256;
 
 /// An opened container root filesystem, with its ID mappings.
 pub struct Rootfs {
@@ -261,26 +263,41 @@ fn open_in_root(root: &OwnedFd, path: &str) -> Result<OwnedFd, Errno> {
     openat2(root, if path.is_empty() { "." } else { path }, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules)
 }
 
-/// Opens the mount point for `target`. If the container has never run, creates the mount point as the runtime would.
+/// Opens the mount point for `target`. If the container has never run, creates the mount point as the runtime would,
+/// which for a dangling symlink is where the symlink leads.
 fn mount_point(root: &OwnedFd, source: &OwnedFd, target: &str) -> Result<OwnedFd, Errno> {
-    match open_in_root(root, target) {
-        Err(Errno::NOENT) => {}
-        found => return found,
-    }
     let is_dir = FileType::from_raw_mode(rustix::fs::fstat(source)?.st_mode) == FileType::Directory;
-    let names: Vec<&str> = target.split('/').filter(|name| !name.is_empty() && *name != ".").collect();
-    for (index, name) in names.iter().enumerate() {
-        let above = open_in_root(root, &names[..index].join("/"))?;
-        let made = if index + 1 == names.len() && !is_dir {
-            let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
-            openat(&above, *name, flags, Mode::from_raw_mode(0o644)).map(drop)
-        } else {
-            rustix::fs::mkdirat(&above, *name, Mode::from_raw_mode(0o755))
-        };
-        match made {
-            Ok(()) | Err(Errno::EXIST) => {}
-            Err(errno) => return Err(errno),
+    let mut target = target.to_owned();
+    for _ in 0..MAX_CREATE_STEPS {
+        match open_in_root(root, &target) {
+            Err(Errno::NOENT) => target = create_first_missing(root, &target, is_dir)?,
+            found => return found,
         }
     }
-    open_in_root(root, target)
+    Err(Errno::NAMETOOLONG)
+}
+
+/// Creates the first missing component of `target`, and returns `target`. If that component is a dangling symlink,
+/// returns `target` with the symlink expanded instead.
+fn create_first_missing(root: &OwnedFd, target: &str, is_dir: bool) -> Result<String, Errno> {
+    let names: Vec<&str> = target.split('/').filter(|name| !name.is_empty() && *name != ".").collect();
+    let index = (0..names.len()).find(|index| open_in_root(root, &names[..=*index].join("/")).is_err());
+    let Some(index) = index else { return Ok(target.to_owned()) };
+    let (parent, name, rest) = (names[..index].join("/"), names[index], names[index + 1..].join("/"));
+    let above = open_in_root(root, &parent)?;
+    if let Ok(link) = rustix::fs::readlinkat(&above, name, Vec::new()) {
+        let link = link.into_string().map_err(|_| Errno::ILSEQ)?;
+        let base = if link.starts_with('/') { "" } else { &parent };
+        return Ok(format!("{base}/{link}/{rest}").trim_end_matches('/').to_owned());
+    }
+    let made = if rest.is_empty() && !is_dir {
+        let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
+        openat(&above, name, flags, Mode::from_raw_mode(0o644)).map(drop)
+    } else {
+        rustix::fs::mkdirat(&above, name, Mode::from_raw_mode(0o755))
+    };
+    match made {
+        Ok(()) | Err(Errno::EXIST) => Ok(target.to_owned()),
+        Err(errno) => Err(errno),
+    }
 }

@@ -98,7 +98,8 @@ pub fn resolve(spec: &ContainerSpec, host: &BTreeSet<&'static str>) -> Result<BT
         }
         set.insert(name);
     }
-    for name in drop.iter().filter(|name| **name != "ALL") {
+    // As in Docker, a capability that is both added and dropped is added, unless all are added.
+    for name in drop.iter().filter(|name| add.contains("ALL") || !add.contains(*name)) {
         set.remove(name);
     }
     Ok(set)
@@ -135,6 +136,7 @@ mod tests {
         assert_eq!(count(&["NET_ADMIN", "cap_sys_time"], &["CAP_MKNOD"]), 15);
         assert_eq!(count(&["ALL"], &["SYS_ADMIN"]), 40);
         assert_eq!(count(&["NET_BIND_SERVICE"], &["all"]), 1);
+        assert_eq!(count(&["NET_ADMIN"], &["NET_ADMIN"]), 15);
         assert!(resolve(&spec(&["FLY"], &[]), &host).is_err());
         let bounded: BTreeSet<_> = host.into_iter().filter(|name| *name != "SYS_RESOURCE").collect();
         assert!(resolve(&spec(&["SYS_RESOURCE"], &[]), &bounded).is_err());

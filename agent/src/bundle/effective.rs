@@ -1,12 +1,9 @@
 //! Discards the settings that have no effect on this host. Like dockerd, Orca warns about them and runs the container, so
 //! that one Compose file works on hosts with different kernels.
 
-use model::{BlockIo, ContainerSpec, IpcMode, MountSource};
+use model::{BlockIo, ContainerSpec, IpcMode};
 
 use super::{HostInfo, UNCONFINED};
-
-/// The tmpfs options that libcontainer parses but does not apply.
-const UNAPPLIED_TMPFS_OPTIONS: [&str; 4] = ["sync", "dirsync", "mand", "lazytime"];
 
 /// A setting that has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +37,6 @@ impl EffectiveSpec {
         log.other_limits(&mut spec, host);
         log.security(&mut spec, host);
         log.namespaces(&mut spec);
-        log.tmpfs_options(&mut spec);
         Self { spec, discarded: log.0 }
     }
 }
@@ -125,16 +121,6 @@ impl DiscardLog {
         if let Some(name) = spec.sysctls.remove("kernel.domainname") {
             // The runtime sets this sysctl only through the `domainname` field.
             spec.domainname = Some(name);
-        }
-    }
-
-    fn tmpfs_options(&mut self, spec: &mut ContainerSpec) {
-        let is_built_in = spec.runtime.is_none();
-        for mount in spec.mounts.iter_mut().filter(|_| is_built_in) {
-            let MountSource::Tmpfs { options, .. } = &mut mount.source else { continue };
-            for option in options.extract_if(.., |option| UNAPPLIED_TMPFS_OPTIONS.contains(&option.as_str())) {
-                self.add("tmpfs option", &mount.target, format!("the built-in runtime does not apply {option}"));
-            }
         }
     }
 }

@@ -51,8 +51,13 @@ pub fn environment(input: &BundleInput<'_>) -> Vec<String> {
     variables.into_iter().map(|(key, value)| format!("{key}={value}")).collect()
 }
 
-/// Returns the spec's working directory, else the image's, else `/`. A relative path is resolved from `/`.
+/// Returns whether the environment has `TERM` only because the container has a terminal.
+pub fn has_implicit_term(spec: &ContainerSpec, image: &RunConfig) -> bool {
+    spec.tty && !spec.env.contains_key("TERM") && image.env_value("TERM").is_none()
+}
+
+/// Returns the spec's working directory, else the image's, else `/`, as an absolute path without `.` or `..`.
 pub fn working_dir(spec: &ContainerSpec, image: &RunConfig) -> String {
-    let chosen = spec.working_dir.as_deref().unwrap_or(&image.working_dir);
-    if chosen.starts_with('/') { chosen.into() } else { format!("/{chosen}") }
+    let own = spec.working_dir.as_deref().filter(|path| !path.is_empty());
+    model::clean_container_path(own.unwrap_or(&image.working_dir))
 }

@@ -51,7 +51,7 @@ pub use block_io::{DeviceNumbers, devices as limited_devices};
 pub use commit_config::commit_run_config;
 pub use devices::HostDevice;
 pub use effective::{Discarded, EffectiveSpec};
-pub use environment::{args, environment};
+pub use environment::{args, environment, has_implicit_term, working_dir};
 pub use mounts::MountPoint;
 pub use resources::parse_cpuset;
 pub use validate::{check, check_ipc_shareable, ipc_namespace_owner, pid_namespace_owner};
@@ -323,17 +323,16 @@ fn apply_cdi_env(mut env: Vec<String>, edits: &[String]) -> Vec<String> {
 
 /// Builds the process's capability sets.
 ///
-/// For root, the bounding, permitted and effective sets are equal. Other users get only the bounding set, which is what
-/// execve(2) would leave them. The inheritable and ambient sets are always empty.
+/// As in Docker, the bounding, permitted and effective sets are equal for every user. execve(2) then leaves a user
+/// other than root only the bounding set, because the inheritable and ambient sets are always empty.
 fn process_capabilities(input: &BundleInput<'_>) -> Result<oci_spec::runtime::LinuxCapabilities> {
     let names = capabilities::resolve(input.spec, &input.host.capabilities)?;
     let parse = |name: &&str| name.parse::<Capability>().ok();
     let set: Capabilities = names.iter().filter_map(parse).collect();
-    let held = if input.user.uid == 0 { set.clone() } else { Capabilities::new() };
     Ok(LinuxCapabilitiesBuilder::default()
-        .bounding(set)
-        .permitted(held.clone())
-        .effective(held)
+        .bounding(set.clone())
+        .permitted(set.clone())
+        .effective(set)
         .inheritable(Capabilities::new())
         .ambient(Capabilities::new())
         .build()?)

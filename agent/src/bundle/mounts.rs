@@ -147,7 +147,7 @@ fn ipc_mounts(input: &BundleInput<'_>) -> Vec<KernelMount> {
     match input.spec.ipc {
         IpcMode::None => vec![queues()],
         IpcMode::Private | IpcMode::Shareable => {
-            let size = input.spec.shm_size.unwrap_or(SHM_SIZE);
+            let size = input.spec.shm_size.filter(|size| *size > 0).unwrap_or(SHM_SIZE);
             let options = format!("nosuid,noexec,nodev,mode=1777,size={size}");
             vec![queues(), kernel_mount("/dev/shm", "tmpfs", "shm", &options)]
         }

@@ -328,10 +328,6 @@ fn settings_that_the_host_cannot_apply_are_discarded() {
         (spec.privileged, spec.security.labels) = (true, vec!["type:x".into()]);
     });
     discarded(&v1, "ipc none", |spec| (spec.ipc, spec.shm_size) = (IpcMode::None, Some(1)));
-    discarded(&v1, "dirsync", |spec| {
-        let source = model::MountSource::Tmpfs { size: None, mode: None, options: vec!["dirsync".into()] };
-        spec.mounts = vec![model::Mount { target: "/t".into(), read_only: false, source }];
-    });
 }
 
 #[test]

@@ -17,7 +17,7 @@ use super::links::resolve_links;
 use super::state::{Entry, State};
 use super::{ContainerManagerInner, CreateContainer, CreatedContainer, name_generator, volumes_from};
 use crate::health::Check;
-use crate::mounts::{VolumeRecord, Volumes};
+use crate::mounts::{VolumeRecord, Volumes, image_volumes};
 use crate::record::{BUILD_LABEL, ContainerRecord, TaskRef, VolumeUse};
 use crate::task::{DesiredState, HookCounts, PersistedState, Policy, StateMachine};
 use crate::worker::first_revision;
@@ -90,6 +90,7 @@ impl ContainerManagerInner {
         warnings.extend(volumes_from::warnings(&mounts, crate::mounts::has_selinux()));
         record.spec.mounts = mounts;
         let machine = StateMachine::new(apply_image_config(&mut record, &image)?, DesiredState::Created);
+        self.executor.check_paths(&record.spec, image.clone()).await?;
         let registered = match self.executor.store_payloads(&record, contents).await {
             Ok(()) => self.register(record, name, machine, &image.config.config).await,
             Err(error) => Err(error),
@@ -98,8 +99,8 @@ impl ContainerManagerInner {
             self.executor.discard_payloads(id).await;
         }
         let record = registered?;
-        if let Err(error) = self.executor.populate_volumes(&record, image).await {
-            warnings.push(format!("failed to populate the container's volumes from the image: {error}"));
+        if let Err(error) = self.executor.initialize(&record, image).await {
+            warnings.push(format!("{error}; this is tried again when the container starts"));
         }
         self.event_log.record_container(&record, "create", &[]);
         self.notify_changed(id, false);
@@ -285,19 +286,17 @@ fn required_volumes(
         };
         wanted.push((mount.target.clone(), volume));
     }
-    let mounted: BTreeSet<&str> = record.spec.mounts.iter().map(|mount| mount.target.trim_end_matches('/')).collect();
-    for target in run.volumes.keys().filter(|target| !mounted.contains(target.trim_end_matches('/'))) {
-        check_image_volume(&record.spec.image, target)?;
-        wanted.push((target.clone(), anonymous(target, &VolumeSpec::default())?));
+    for target in image_volumes(&record.spec, run) {
+        check_image_volume(&record.spec.image, &target)?;
+        let volume = anonymous(&target, &VolumeSpec::default())?;
+        wanted.push((target, volume));
     }
     Ok(wanted)
 }
 
 /// Rejects a `VOLUME` of `image` that would replace `/dev` or `/sys` with files from the image.
 fn check_image_volume(image: &str, target: &str) -> Result<()> {
-    // `clean` preserves a trailing `/` or `/.`, so always add the same suffix.
-    let cleaned = crate::archive::path::clean(format!("{target}/").as_bytes());
-    if !matches!(&cleaned[..], b"/dev/" | b"/sys/") {
+    if !matches!(model::clean_container_path(target).as_str(), "/dev" | "/sys") {
         return Ok(());
     }
     let reason = format!("image {image} cannot declare a volume on /dev or /sys; remove the VOLUME from the image");

@@ -8,6 +8,7 @@ use model::event::EventType;
 
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::ports::has_dynamic_ports;
+use super::shared_volumes::Sharers;
 use super::start_order::Boot;
 use super::state::Entry;
 use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_from};
@@ -185,6 +186,7 @@ impl ContainerManagerInner {
             entry.record.clone()
         };
         self.db.save_with_volumes(&record, &self.executor.volumes().for_container(&record));
+        self.await_volume_sharers(id, Sharers::Dependencies).await;
         self.executor.prepare(&record, image.clone()).await?;
         if self.executor.detects_systemd(&record).await?
             && let Some(entry) = self.state.lock().entries.get_mut(&id)
@@ -231,6 +233,9 @@ impl ContainerManagerInner {
     async fn run(self: Arc<Self>, id: ContainerId, generation: u64) {
         self.await_payloads(id).await;
         self.await_start_order(id).await;
+        if generation == 1 {
+            self.await_volume_sharers(id, Sharers::All).await;
+        }
         self.await_owners(id).await;
         self.await_port_release(id, generation).await;
         let addressed = match self.await_addresses(id).await {

@@ -16,6 +16,7 @@ mod networks;
 mod ops;
 mod ports;
 mod shared_namespaces;
+mod shared_volumes;
 mod start_order;
 mod state;
 mod static_ip;

@@ -108,7 +108,7 @@ impl Entry {
         let started = matches!(event, Event::Started { .. });
         let remove_failed = matches!(event, Event::RemoveFailed(_));
         let failure = match &event {
-            Event::StartFailed { code, error, .. } => Some((*code, error.clone())),
+            Event::StartFailed { error, .. } => Some((model::start_failure::client_exit_code(error), error.clone())),
             Event::PrepareFailed(error) | Event::RemoveFailed(error) => Some((125, error.clone())),
             _ => None,
         };

@@ -4,29 +4,34 @@
 use model::{ContainerId, Mount, MountSource, VolumeSpec};
 
 use super::state::State;
-use crate::record::{ContainerRecord, VolumeUse};
+use crate::record::{BUILD_LABEL, ContainerRecord, VolumeUse};
 use crate::{Error, Result};
 
 /// Returns the mounts of `record`, with each [`MountSource::VolumesOf`] replaced by the mounts of the named container.
-/// If targets conflict, the container's own mount or the earlier mount wins.
+/// If targets conflict, the container's own mount wins, and then that of the last container.
 ///
 /// Also returns the inherited anonymous volumes. As in Docker, these are removed with the last container that uses
 /// them. A service's anonymous volumes are excluded, because they pass to the next container in the slot.
 ///
 /// # Errors
-/// Returns [`Error::NoSuchContainer`].
+/// Returns [`Error::NoSuchContainer`], or [`Error::Spec`] if two of its own mounts have the same cleaned target.
 pub fn mounts(state: &State, record: &ContainerRecord) -> Result<(Vec<Mount>, Vec<VolumeUse>)> {
     let is_inherited = |mount: &&Mount| matches!(mount.source, MountSource::VolumesOf { .. });
     let mut mounts: Vec<Mount> = record.spec.mounts.iter().filter(|mount| !is_inherited(mount)).cloned().collect();
-    // Strip trailing slashes, as Docker does.
-    mounts.iter_mut().for_each(|mount| mount.target.truncate(mount.target.trim_end_matches('/').len().max(1)));
+    for mount in &mut mounts {
+        mount.target = model::clean_container_path(&mount.target);
+    }
+    // In a `RUN` instruction, the last mount on a target wins.
+    if !record.labels.contains_key(BUILD_LABEL) {
+        check_duplicates(&mounts)?;
+    }
     let mut anonymous = Vec::new();
-    for mount in record.spec.mounts.iter().filter(is_inherited) {
+    for mount in record.spec.mounts.iter().filter(is_inherited).rev() {
         let MountSource::VolumesOf { container } = &mount.source else { continue };
         let from = &state.get(find(state, record, container)?)?.record;
         let both_standalone = record.task.is_none() && from.task.is_none();
         for mut inherited in inheritable_mounts(from) {
-            if mounts.iter().any(|own| own.target == inherited.target.trim_end_matches('/')) {
+            if mounts.iter().any(|own| own.target == inherited.target) {
                 continue;
             }
             let anonymous_volume =
@@ -37,6 +42,19 @@ pub fn mounts(state: &State, record: &ContainerRecord) -> Result<(Vec<Mount>, Ve
         }
     }
     Ok((mounts, anonymous))
+}
+
+fn check_duplicates(mounts: &[Mount]) -> Result<()> {
+    let mut targets = std::collections::BTreeSet::new();
+    // Docker lets a tmpfs cover a mount of another type in some cases, so leave those to the runtime.
+    let mut mounts = mounts.iter().filter(|mount| !matches!(mount.source, MountSource::Tmpfs { .. }));
+    match mounts.find(|mount| !targets.insert(&mount.target)) {
+        None => Ok(()),
+        Some(mount) => {
+            let reason = "duplicate mount point: remove one of the mounts".into();
+            Err(Error::Spec { key: "mount target", value: mount.target.clone(), reason })
+        }
+    }
 }
 
 /// Returns the `--volumes-from` entries in `mounts`, in Docker's format `CONTAINER[:ro]`.
@@ -58,20 +76,21 @@ fn find(state: &State, record: &ContainerRecord, container: &str) -> Result<Cont
     newest.map(|other| other.id).ok_or_else(|| Error::NoSuchContainer(format!("container of service {service}")))
 }
 
-/// Returns the mounts that other containers can inherit: volumes, bind mounts and image mounts.
+/// Returns the mounts that other containers can inherit: volumes, bind mounts and image mounts. As in Docker,
+/// an inherited volume is never populated.
 fn inheritable_mounts(record: &ContainerRecord) -> Vec<Mount> {
-    let named = |name: &str, no_copy: bool, subpath: Option<String>| MountSource::Volume {
+    let named = |name: &str, subpath: Option<String>| MountSource::Volume {
         name: Some(name.to_owned()),
-        no_copy,
+        no_copy: true,
         subpath,
         spec: VolumeSpec::default(),
     };
     let mut found = Vec::new();
     for mount in &record.spec.mounts {
         let source = match &mount.source {
-            MountSource::Volume { no_copy, subpath, .. } => {
+            MountSource::Volume { subpath, .. } => {
                 let Some(volume) = record.volumes.iter().find(|volume| volume.target == mount.target) else { continue };
-                named(&volume.name, *no_copy, subpath.clone())
+                named(&volume.name, subpath.clone())
             }
             MountSource::Bind { .. } | MountSource::Image { .. } => mount.source.clone(),
             MountSource::Tmpfs { .. } | MountSource::VolumesOf { .. } => continue,
@@ -80,11 +99,7 @@ fn inheritable_mounts(record: &ContainerRecord) -> Vec<Mount> {
     }
     let of_image = record.volumes.iter().filter(|volume| !found.iter().any(|mount| mount.target == volume.target));
     let of_image: Vec<Mount> = of_image
-        .map(|volume| Mount {
-            target: volume.target.clone(),
-            read_only: false,
-            source: named(&volume.name, false, None),
-        })
+        .map(|volume| Mount { target: volume.target.clone(), read_only: false, source: named(&volume.name, None) })
         .collect();
     found.extend(of_image);
     found

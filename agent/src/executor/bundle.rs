@@ -31,6 +31,8 @@ impl Executor {
     /// Writes the OCI bundle for one run of a container. Blocks the calling thread.
     pub(super) fn write_bundle(&self, record: &ContainerRecord, peers: NamespaceOwners, generation: u64) -> Result<()> {
         let image = self.images.get(&record.image_id)?;
+        // The first attempt may have failed or been interrupted.
+        self.initialize_once(record, &image)?;
         let lower = self.container_layers(record, &image)?;
         if let Some(labels) = bundle::labels(&record.spec, record.id, &self.host) {
             mounts::label_layers(&labels, &lower, &self.paths.upper(record.id))?;
@@ -73,17 +75,6 @@ impl Executor {
         Ok(layers)
     }
 
-    pub(super) fn lower_dirs(&self, image: &Image) -> Result<Vec<PathBuf>> {
-        let lower = self.images.prepare(image, &self.unpacker)?;
-        if !lower.is_empty() {
-            return Ok(lower);
-        }
-        // overlayfs needs at least one lower directory, even if the image has no layers.
-        let empty = self.paths.data().join("empty-layer");
-        fs::create_dir_all(&empty).map_err(Error::io("create", &empty))?;
-        Ok(vec![empty])
-    }
-
     fn runtime_config(
         &self,
         record: &ContainerRecord,
@@ -96,12 +87,6 @@ impl Executor {
         let spec = &record.spec;
         // An administrator may have unloaded the profile since it was last checked.
         bundle::apparmor_profile(spec, &self.host).map_or(Ok(()), super::apparmor::ensure_loaded)?;
-        let database = mounts::user_database(root)?;
-        let user = database.resolve(spec.user.as_deref().unwrap_or(&run.user))?;
-        let groups = spec.group_add.iter().map(|group| database.resolve_group(group));
-        let mut groups = groups.collect::<std::result::Result<Vec<u32>, _>>()?;
-        let edits = cdi::edits(&spec.device_requests, &self.host.cdi)?;
-        groups.extend(&edits.groups);
         let host_network = record.network == NetworkMode::Host;
         let netns_owner = record.network.is_shared().then(|| self.networks.netns_owner(record.id)).flatten();
         let hostname = match &netns_owner {
@@ -116,10 +101,6 @@ impl Executor {
         };
         let contents = self.contents.borrow().clone();
         let map = bundle::userns::id_map(spec, &self.host);
-        if let Some(map) = map {
-            let gids = user.additional_gids.iter().chain(&groups).chain([&user.gid]);
-            bundle::userns::check_ids(map, user.uid, gids.copied())?;
-        }
         let images = mounts::Images { store: &self.images, unpacker: &self.unpacker };
         let sources = MountContext {
             paths: &self.paths,
@@ -134,10 +115,19 @@ impl Executor {
             map,
         };
         let mut mounts = mounts::prepare_all(record, &names, &sources)?;
+        let user = spec.user.as_deref().unwrap_or(&run.user);
+        let (user, mut groups) = mounts::resolve_user(root, &mounts, user, &spec.group_add)?;
+        let edits = cdi::edits(&spec.device_requests, &self.host.cdi)?;
+        groups.extend(&edits.groups);
+        if let Some(map) = map {
+            let gids = user.additional_gids.iter().chain(&groups).chain([&user.gid]);
+            bundle::userns::check_ids(map, user.uid, gids.copied())?;
+        }
         let mut args = record.args.clone();
-        if record.spec.init {
+        // As in Docker, there is no init in a PID namespace that already has one.
+        if spec.init && spec.pid == model::PidMode::Private {
             mounts.push(mounts::init(&self.paths)?);
-            args.splice(0..0, [mounts::INIT, "init"].map(String::from));
+            args.splice(0..0, [mounts::INIT, "--"].map(String::from));
         }
         mounts.extend(cdi::mounts(&edits)?);
         let mut devices = devices::devices(&record.spec)?;
@@ -239,6 +229,7 @@ impl Executor {
             state_dir: self.paths.shim_state(record.id),
             start_immediately: false,
             group_add: Vec::new(),
+            implicit_term: bundle::has_implicit_term(&record.spec, &image.config.config),
             create_cwd: true,
             runtime: self.runtime(record)?,
             users: None,

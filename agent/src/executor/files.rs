@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use image::MergedRoot;
-use image::store::Image;
+use model::ContainerId;
 use model::shim::LOCK_FILE;
-use model::{ContainerId, MountSource};
 use tokio::sync::Mutex;
 
 use super::Executor;
@@ -13,7 +12,7 @@ use crate::Result;
 use crate::archive::{RootfsSource, StoppedMount};
 use crate::mounts::{self, MountContext, SecretPayloads};
 use crate::offload::{blocking, on_dedicated_thread};
-use crate::record::{ContainerRecord, VolumeUse};
+use crate::record::ContainerRecord;
 
 impl Executor {
     /// Returns the lock that is held while a container starts or its writable layer is modified.
@@ -47,37 +46,6 @@ impl Executor {
         if let Err(error) = blocking("removing secrets and configs", remove).await {
             tracing::warn!(container = %id.short(), %error, "failed to remove the files of a container whose creation failed");
         }
-    }
-
-    /// Populates a new container's empty volumes with the image's files at their mount targets.
-    ///
-    /// As in Docker, this happens at creation, so that other containers can use the volumes before this container runs.
-    /// Volumes that are separate filesystems are only mounted and populated when the container starts.
-    ///
-    /// # Errors
-    /// Fails if a layer is corrupt or the disk is full.
-    pub async fn populate_volumes(self: &Arc<Self>, record: &ContainerRecord, image: Image) -> Result<()> {
-        let skips_copy = |mount: &model::Mount| match &mount.source {
-            MountSource::Volume { no_copy, subpath, .. } => *no_copy || subpath.is_some(),
-            _ => false,
-        };
-        let mut wanted = record.volumes.clone();
-        wanted.retain(|volume| {
-            let is_skipped = record.spec.mounts.iter().any(|mount| mount.target == volume.target && skips_copy(mount));
-            !is_skipped && self.volumes.directory(&volume.name).is_some()
-        });
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let executor = self.clone();
-        blocking("populating volumes", move || {
-            let root = MergedRoot::new(executor.lower_dirs(&image)?);
-            let fill = |VolumeUse { name, target, .. }: &VolumeUse| {
-                executor.volumes.source(name, Some((&root, target.as_str())), "").map(drop)
-            };
-            wanted.iter().try_for_each(fill)
-        })
-        .await
     }
 
     /// Releases a container's references to shared mounts after a run, and unmounts those that are no longer used.

@@ -5,6 +5,7 @@
 //! - `shim`: starting, watching and cleaning up shims
 //! - `recover`: recovery of the previous daemon's containers
 //! - `files`: access to the files of stopped containers
+//! - `initialize`: creates a new container's working directory and populates its volumes
 //! - `init_layer`: hides the image's files at the paths that the runtime uses
 
 pub(crate) mod apparmor;
@@ -14,6 +15,7 @@ mod devices;
 mod files;
 pub(crate) mod host;
 mod init_layer;
+mod initialize;
 mod log_server;
 mod recover;
 mod shim;
@@ -223,22 +225,27 @@ impl Executor {
         self.image(reference).await
     }
 
-    /// Unpacks a container's layers and creates its directories.
+    /// Unpacks a container's layers and creates its directories. Also [initializes](Self::initialize) the container
+    /// of a task, which has no earlier create step.
     ///
     /// # Errors
     /// Fails if a layer is corrupt, the disk is full, or the spec is invalid.
-    pub async fn prepare(&self, record: &ContainerRecord, image: Image) -> Result<()> {
+    pub async fn prepare(self: &Arc<Self>, record: &ContainerRecord, image: Image) -> Result<()> {
         // Standalone containers were already validated when they were created.
         if record.task.is_some() {
             self.check(&record.spec, &record.network).await?;
         }
-        let (images, unpacker) = (self.images.clone(), self.unpacker.clone());
-        let id = record.id;
-        let (paths, spec) = (self.paths.clone(), record.spec.clone());
+        let (executor, record) = (self.clone(), record.clone());
         on_dedicated_thread("preparing a container", move || {
-            check_bind_sources(&spec)?;
-            images.prepare(&image, &unpacker)?;
-            create_dirs(&paths, id)
+            check_bind_sources(&record.spec)?;
+            executor.images.prepare(&image, &executor.unpacker)?;
+            create_dirs(&executor.paths, record.id)?;
+            if record.task.is_some()
+                && let Err(error) = executor.initialize_once(&record, &image)
+            {
+                tracing::warn!(container = %record.name, %error, "failed to initialize the container; retrying at start");
+            }
+            Ok(())
         })
         .await
     }

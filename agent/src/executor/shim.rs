@@ -15,12 +15,10 @@ use super::Executor;
 use crate::bundle::NamespaceOwners;
 use crate::offload::{blocking, on_dedicated_thread};
 use crate::record::ContainerRecord;
-use crate::shim_client::{self, ShimClientError};
+use crate::shim_client;
 use crate::task::Exit;
 use crate::{Error, Result, clock};
 
-/// Docker's exit code for a container that failed to start for a reason other than its command.
-const NOT_STARTED: i32 = 125;
 /// The maximum size of a shim's startup report, in bytes.
 const REPORT_MAX: u64 = 64 << 10;
 
@@ -37,19 +35,20 @@ pub struct StartedRun {
 /// A failure to start a container.
 #[derive(Debug)]
 pub struct StartFailure {
-    /// Docker's exit code: 125, 126 or 127.
+    /// The exit code that the container records: 126, 127 or 128.
     pub code: i32,
     pub message: String,
 }
 
 impl From<Error> for StartFailure {
     fn from(error: Error) -> Self {
-        let code = match &error {
-            Error::ShimClient(ShimClientError::Refused(failure)) => i32::from(failure.class.exit_code()),
-            Error::Start { code, .. } => *code,
-            _ => NOT_STARTED,
-        };
-        Self { code, message: error.to_string() }
+        error.to_string().into()
+    }
+}
+
+impl From<String> for StartFailure {
+    fn from(message: String) -> Self {
+        Self { code: model::start_failure::container_exit_code(&message), message }
     }
 }
 
@@ -144,9 +143,7 @@ impl Executor {
                 Error::Shim { container: id.short(), what: "started the container without a start request".into() }
                     .into()
             }
-            Ok(Report::Failed(failure)) => {
-                StartFailure { code: i32::from(failure.class.exit_code()), message: failure.message }
-            }
+            Ok(Report::Failed(failure)) => failure.message.into(),
             Err(error) => error.into(),
         };
         tokio::spawn(async move { child.wait().await });

@@ -3,6 +3,7 @@
 //! - [`Volumes`]: the node's volumes, of the types that `driver` supports
 //! - [`RefCountedMounts`]: reference-counted mounts on the host
 //! - [`etc_files`]: writes `hosts`, `hostname` and `resolv.conf`, from the pure `hosts_file` and `resolv_conf`
+//! - `populate`: copies files from the image into empty volumes
 //! - `secrets`: writes secret and config files
 //! - `templated`: renders templated secrets and configs
 //! - [`prepare_all`]: prepares all mounts of a container as [`MountPoint`]s for its bundle
@@ -11,6 +12,7 @@ mod driver;
 pub mod etc_files;
 mod hosts_file;
 mod init;
+mod populate;
 mod prepare;
 mod refcount;
 mod relabel;
@@ -22,11 +24,12 @@ mod user_database;
 mod volumes;
 
 pub use init::{INIT, init};
+pub use populate::{VolumeCopy, image_volumes, volume_copies};
 pub use prepare::{Images, MountContext, payloads_exist, prepare_all, prepare_persistent, store_payloads};
 pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};
 pub use secrets::{SecretPayloads, mount_secrets};
-pub use user_database::user_database;
+pub use user_database::{resolve_user, user_database};
 pub use volumes::{VolumeRecord, Volumes, anonymous_name};
 
 #[allow(unused_imports)] // used by the doc links above

@@ -15,7 +15,7 @@ use super::secrets::{SecretPayloads, fix_ownership, write_payload};
 use super::{Volumes, relabel, spec_mounts, templated, user_database};
 use crate::bundle::{MountPoint, selinux};
 use crate::paths::Paths;
-use crate::record::{ContainerRecord, VolumeUse};
+use crate::record::ContainerRecord;
 use crate::templating::TemplateContext;
 use crate::{Error, Result};
 
@@ -55,15 +55,6 @@ impl MountContext<'_> {
     /// Returns whether the mounts are for running the container, as opposed to only accessing its files.
     pub(super) fn for_run(&self, record: &ContainerRecord) -> bool {
         self.holder == record.id.to_string()
-    }
-
-    /// Returns the root filesystem and the path in it from which to populate `volume` if the volume is empty.
-    ///
-    /// Returns `None` if the volume is a host directory and the container has a user namespace, because that directory
-    /// uses host IDs rather than container IDs.
-    pub(super) fn populate_from<'s>(&'s self, volume: &'s VolumeUse) -> Option<(&'s MergedRoot, &'s str)> {
-        let is_hosts = self.map.is_some() && self.volumes.is_host_path(&volume.name);
-        (!is_hosts).then_some((self.root, volume.target.as_str()))
     }
 
     /// Maps a container UID and GID to host IDs.
@@ -126,7 +117,7 @@ fn declared_mounts(record: &ContainerRecord, context: &MountContext<'_>) -> Resu
     }
     for volume in &record.volumes {
         if !mounts.iter().any(|mount| mount.target == volume.target) {
-            let source = context.volumes.source(&volume.name, context.populate_from(volume), context.holder)?;
+            let source = context.volumes.source(&volume.name, context.holder)?;
             relabel_shared(record, &source, context)?;
             points.push(bind(&volume.target, source, false, Propagation::Rprivate));
         }

@@ -25,11 +25,10 @@ pub fn prepare_mount(
     sources: &MountContext<'_>,
 ) -> Result<MountPoint> {
     match &mount.source {
-        MountSource::Volume { no_copy, subpath, .. } => {
+        MountSource::Volume { subpath, .. } => {
             let volume = record.volumes.iter().find(|volume| volume.target == mount.target);
             let volume = volume.ok_or_else(|| Error::NoSuchVolume(mount.target.clone()))?;
-            let fill = sources.populate_from(volume).filter(|_| !no_copy && subpath.is_none());
-            let source = sources.volumes.source(&volume.name, fill, sources.holder)?;
+            let source = sources.volumes.source(&volume.name, sources.holder)?;
             relabel_shared(record, &source, sources)?;
             let source = match subpath {
                 Some(subpath) => mount_subpath(record, index, &source, subpath, &volume.name, sources)?,
@@ -104,20 +103,27 @@ fn read_only(path: &str, recursive: Recursive, kernel: (u32, u32)) -> Result<&'s
 }
 
 fn tmpfs(mount: &Mount, size: Option<u64>, mode: Option<u32>, options: &[String]) -> MountPoint {
-    let has_option = |name: &str| options.iter().any(|option| option == name);
-    let mut all: Vec<String> = Vec::new();
-    for (set, lift) in [("nosuid", "suid"), ("nodev", "dev"), ("noexec", "exec")] {
-        if !has_option(lift) {
-            all.push(set.into());
-        }
-    }
-    all.push(format!("mode={:o}", mode.unwrap_or(0o1777)));
+    let mut all: Vec<String> = ["nosuid", "nodev", "noexec"].map(String::from).into();
+    all.extend(mode.map(|mode| format!("mode={mode:o}")));
     all.extend(size.map(|size| format!("size={size}")));
-    // Every new mount is private, and `ro` or `rw` follows.
-    let is_implied = |option: &str| matches!(option, "ro" | "rw" | "defaults" | "private" | "rprivate");
-    all.extend(options.iter().filter(|option| !is_implied(option)).cloned());
+    for option in options.iter().filter(|option| !matches!(option.as_str(), "ro" | "rw" | "defaults")) {
+        // The last of two contradicting options wins.
+        all.retain(|earlier| tmpfs_setting(earlier) != tmpfs_setting(option));
+        all.push(option.clone());
+    }
+    // These only cancel a default.
+    all.retain(|option| !matches!(option.as_str(), "suid" | "dev" | "exec"));
     all.push(if mount.read_only { "ro".into() } else { "rw".into() });
     MountPoint { target: mount.target.clone(), kind: "tmpfs", source: "tmpfs".into(), options: all }
+}
+
+/// Returns the name that a tmpfs option shares with the options that contradict it.
+fn tmpfs_setting(option: &str) -> &str {
+    match option.split_once('=').map_or(option, |(name, _)| name) {
+        "async" => "sync",
+        "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" | "unbindable" | "runbindable" => "shared",
+        name => name.strip_prefix("no").unwrap_or(name),
+    }
 }
 
 /// Mounts an image's files, holding the mount under the name `sources.holder`, and returns the mount point.
@@ -149,11 +155,7 @@ fn mount_subpath(
 ) -> Result<PathBuf> {
     let subpath_error =
         |errno| Error::Volume { name: name.into(), reason: format!("cannot open subpath {subpath:?}: {errno}") };
-    let root = rustix::fs::open(base, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
-        .map_err(Error::io("open", base))?;
-    let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    let found: OwnedFd =
-        openat2(&root, subpath, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules).map_err(subpath_error)?;
+    let found = open_subpath(base, subpath).map_err(subpath_error)?;
     let is_file = match rustix::fs::fstat(&found).map_err(subpath_error)?.st_mode & libc::S_IFMT {
         libc::S_IFDIR => false,
         libc::S_IFREG => true,
@@ -174,6 +176,13 @@ fn mount_subpath(
     };
     held.acquire(&point, sources.holder, mount)?;
     Ok(point)
+}
+
+/// Opens `subpath` below `base` with `O_PATH`. Fails with `EXDEV` if the path or a symlink in it leads outside.
+pub(super) fn open_subpath(base: &Path, subpath: &str) -> rustix::io::Result<OwnedFd> {
+    let base = rustix::fs::open(base, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+    let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+    openat2(&base, subpath, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules)
 }
 
 #[cfg(test)]

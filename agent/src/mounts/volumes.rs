@@ -1,12 +1,10 @@
-//! The node's volumes. Each is stored in `<DATA>/volumes/<NAME>/_data`, created on first use, and populated from the
-//! image while it is empty.
+//! The node's volumes. Each is stored in `<DATA>/volumes/<NAME>/_data`, which is created on first use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use image::MergedRoot;
 use model::{Timestamp, VolumeSpec, check_object_name};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use parking_lot::Mutex;
@@ -177,78 +175,41 @@ impl Volumes {
         left.max_by_key(|record| (record.created_at, &record.name)).map(|record| record.name.clone())
     }
 
-    /// Returns the directory to mount for a volume, creating it if necessary.
-    ///
-    /// `fill` is an image's root filesystem and a path in it, from which the volume is populated if it is empty. A
-    /// volume that is a separate filesystem stays mounted until the name `holder` is released.
-    pub fn source(&self, name: &str, fill: Option<(&MergedRoot, &str)>, holder: &str) -> Result<PathBuf> {
-        let filling = self.volume_locks.get(name.to_owned());
-        let _alone = filling.lock();
+    /// Returns the directory to mount for a volume, creating it if necessary. A volume that is a separate filesystem
+    /// stays mounted until the name `holder` is released.
+    pub fn source(&self, name: &str, holder: &str) -> Result<PathBuf> {
+        self.with_source(name, holder, |path, _| Ok(path.to_owned()))
+    }
+
+    /// Runs `work` on the directory of a volume, while no other container can mount or populate the volume. For a plain
+    /// volume, `work` also gets an unused path on the same filesystem.
+    pub(super) fn with_source<T>(
+        &self,
+        name: &str,
+        holder: &str,
+        work: impl FnOnce(&Path, Option<&Path>) -> Result<T>,
+    ) -> Result<T> {
+        let lock = self.volume_locks.get(name.to_owned());
+        let _alone = lock.lock();
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
         let data = self.mountpoint(name);
         match Driver::from_spec(name, &record.spec)? {
-            Driver::Path(path) if path.exists() => {
-                if let Some((image, target)) = fill.filter(|_| path.is_dir() && is_empty(&path)) {
-                    // Resolve symlinks first, because the copy does not follow a symlink at its destination.
-                    let dir = fs::canonicalize(&path).map_err(Error::io("resolve", &path))?;
-                    populate_in_place(image, target, &dir)?;
+            Driver::Path(path) => match rustix::fs::access(&path, rustix::fs::Access::EXISTS) {
+                Ok(()) => work(&path, None),
+                Err(errno) => {
+                    let reason = format!("cannot open device {}: {errno}", path.display());
+                    Err(Error::Volume { name: name.into(), reason })
                 }
-                return Ok(path);
-            }
-            Driver::Path(path) => {
-                let reason = format!("device {} does not exist", path.display());
-                return Err(Error::Volume { name: name.into(), reason });
-            }
+            },
             Driver::Mounted(system) => {
                 self.mounts.acquire(&data, holder, |point| mount_on(point, &system))?;
+                work(&data, None)
             }
-            Driver::Directory => {}
+            Driver::Directory => {
+                make_dir(&data)?;
+                work(&data, Some(&self.root.join(name).join(STAGING_DIR)))
+            }
         }
-        if let Some((image, path)) = fill.filter(|_| is_empty(&data)) {
-            self.populate(name, image, path)?;
-        }
-        make_dir(&data)?;
-        Ok(data)
-    }
-
-    /// Populates a volume from the image. Files are copied to a staging directory and then moved, so that a crash does
-    /// not leave a half-populated volume.
-    fn populate(&self, name: &str, image: &MergedRoot, path: &str) -> Result<()> {
-        let (data, filling) = (self.mountpoint(name), self.root.join(name).join(STAGING_DIR));
-        remove_tree(&filling)?;
-        make_dir(&filling)?;
-        let is_mounted =
-            matches!(self.get(name).map(|record| Driver::from_spec(name, &record.spec)), Some(Ok(Driver::Mounted(_))));
-        if is_mounted {
-            // The staging directory is on another filesystem, so copy directly.
-            remove_tree(&filling)?;
-            return populate_in_place(image, path, &data);
-        }
-        let copied = match image.copy_tree(path, &filling) {
-            // The image has a file instead of a directory at the mount target, so there is nothing to copy.
-            Err(image::Error::Rootfs { .. }) => false,
-            done => done?,
-        };
-        if !copied {
-            return remove_tree(&filling);
-        }
-        if !data.exists() {
-            return fs::rename(&filling, &data).map_err(Error::io("move into place", &data));
-        }
-        // The empty data directory may already be mounted, so move the entries into it instead of replacing it.
-        for entry in fs::read_dir(&filling).map_err(Error::io("read", &filling))? {
-            let entry = entry.map_err(Error::io("read", &filling))?;
-            let target = data.join(entry.file_name());
-            fs::rename(entry.path(), &target).map_err(Error::io("move into place", &target))?;
-        }
-        let stat = rustix::fs::stat(&filling).map_err(Error::io("inspect", &filling))?;
-        let copy_owner = || -> std::io::Result<()> {
-            std::os::unix::fs::chown(&data, Some(stat.st_uid), Some(stat.st_gid))?;
-            rustix::fs::chmod(&data, rustix::fs::Mode::from_raw_mode(stat.st_mode & 0o7777))?;
-            Ok(())
-        };
-        copy_owner().map_err(Error::io("set the owner of", &data))?;
-        remove_tree(&filling)
     }
 
     /// Unregisters volumes that were created for a container whose creation failed. They have nothing on disk yet.
@@ -315,25 +276,11 @@ pub fn anonymous_name() -> Result<String> {
     Ok(random::bits256()?.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-fn is_empty(dir: &Path) -> bool {
-    fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none())
-}
-
-/// Copies the image's files at `path` directly into the empty directory `dir`. As in Docker, an interruption leaves the
-/// directory half-populated.
-fn populate_in_place(image: &MergedRoot, path: &str, dir: &Path) -> Result<()> {
-    match image.copy_tree(path, dir) {
-        // The image has a file instead of a directory at the mount target, so there is nothing to copy.
-        Err(image::Error::Rootfs { .. }) => Ok(()),
-        done => Ok(done.map(drop)?),
-    }
-}
-
-fn make_dir(dir: &Path) -> Result<()> {
+pub(super) fn make_dir(dir: &Path) -> Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o755).create(dir).map_err(Error::io("create", dir))
 }
 
-fn remove_tree(dir: &Path) -> Result<()> {
+pub(super) fn remove_tree(dir: &Path) -> Result<()> {
     Ok(image::fs_archive::remove_directory(dir)?)
 }
 
@@ -366,45 +313,6 @@ mod tests {
     use model::ServiceId;
 
     use super::*;
-
-    #[test]
-    fn new_volume_is_populated_once() {
-        let dir = tempfile::tempdir().unwrap();
-        let layer = dir.path().join("layer");
-        fs::create_dir_all(layer.join("srv/sub")).unwrap();
-        fs::write(layer.join("srv/file"), "from the image").unwrap();
-        std::os::unix::fs::chown(layer.join("srv"), Some(12), Some(34)).unwrap();
-        let image = MergedRoot::new(vec![layer]);
-        let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
-        volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
-        let source = volumes.source("data", Some((&image, "/srv")), "test").unwrap();
-        assert_eq!(fs::read_to_string(source.join("file")).unwrap(), "from the image");
-        assert_eq!(rustix::fs::stat(&source).unwrap().st_uid, 12);
-        fs::write(source.join("file"), "changed").unwrap();
-        volumes.source("data", Some((&image, "/srv")), "test").unwrap();
-        assert_eq!(fs::read_to_string(source.join("file")).unwrap(), "changed");
-        // An existing empty volume is populated in place on first use.
-        volumes.create(Some("early".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
-        let early = volumes.source("early", None, "test").unwrap();
-        let inode = rustix::fs::stat(&early).unwrap().st_ino;
-        volumes.source("early", Some((&image, "/srv")), "test").unwrap();
-        assert!(early.join("sub").is_dir());
-        let stat = rustix::fs::stat(&early).unwrap();
-        assert_eq!((stat.st_ino, stat.st_gid), (inode, 34));
-        // A volume that binds a host directory is also populated, but only while it is empty.
-        let host = dir.path().join("host");
-        fs::create_dir(&host).unwrap();
-        let driver_opts = [("o", "bind"), ("device", host.to_str().unwrap())];
-        let driver_opts = driver_opts.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        let spec = VolumeSpec { driver_opts, ..VolumeSpec::default() };
-        volumes.create(Some("bound".into()), spec, Timestamp(1)).unwrap();
-        for _ in 0..2 {
-            assert_eq!(volumes.source("bound", Some((&image, "/srv")), "test").unwrap(), host);
-            assert!(host.join("file").exists());
-            let _ = fs::remove_dir(host.join("sub"));
-        }
-        assert!(!host.join("sub").exists());
-    }
 
     /// A FUSE filesystem whose server never responds (fuse(4)). Closing the descriptor aborts it.
     struct HungFuse {
@@ -445,9 +353,9 @@ mod tests {
         create("plain", BTreeMap::new());
         create("memory", [("type".to_owned(), "tmpfs".to_owned())].into());
         let uses = |holder: &'static str| {
-            let (volumes, layer) = (volumes.clone(), dir.path().join("layer"));
+            let volumes = volumes.clone();
             std::thread::spawn(move || {
-                volumes.source("silent", Some((&MergedRoot::new(vec![layer]), "/srv")), holder).is_ok()
+                volumes.with_source("silent", holder, |path, _| Ok(fs::read_dir(path).is_ok())).is_ok()
             })
         };
         let waiting = [uses("one"), uses("two")];
@@ -457,7 +365,7 @@ mod tests {
         let (done, others) = std::sync::mpsc::channel();
         let free = volumes.clone();
         std::thread::spawn(move || {
-            let sources = ["plain", "memory"].map(|name| free.source(name, None, "other").is_ok());
+            let sources = ["plain", "memory"].map(|name| free.source(name, "other").is_ok());
             free.clean_up();
             free.mounts().release("other");
             // Release a holder that has exited. Unmounting does not contact the server.
@@ -504,7 +412,7 @@ mod tests {
         let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
         let make = |number: u8| {
             volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
-            let data = volumes.source("data", None, "one").unwrap();
+            let data = volumes.source("data", "one").unwrap();
             fs::write(data.join("file"), [number]).unwrap();
             data.join("file")
         };

@@ -1,15 +1,13 @@
 //! The `Exec` RPC, which runs a process in a running container.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 
 use api::node as wire;
 use api::node::exec_input;
 use api::node::stream_output::Output;
-use model::shim::{CONFIG_FILE, ExecRequest};
+use model::shim::ExecRequest;
 use model::{ContainerId, ContainerPhase};
-use oci_spec::runtime::Spec;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -45,9 +43,8 @@ pub async fn exec(
     let (detach, tty) = (start.detach, start.tty);
     let bundle = service.containers().bundle(id);
     let tracker = ExecTracker::create(service, id, &start.args)?;
-    let own = if tty { environment(&bundle).await } else { Vec::new() };
     let pipes = service.pipe_broker.redeem(&start.pipes_ticket);
-    let (session, _) = shim_client::exec_with(&bundle, exec_request(start, &own)?, pipes).await.map_err(Error::from)?;
+    let (session, _) = shim_client::exec_with(&bundle, exec_request(start)?, pipes).await.map_err(Error::from)?;
     tracker.started();
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     // This cannot fail, because the channel is new and empty.
@@ -160,16 +157,9 @@ fn parse_input(message: wire::ExecInput) -> Option<Input> {
     }
 }
 
-/// Returns the environment of the container's main process, or an empty list if it cannot be read.
-async fn environment(bundle: &Path) -> Vec<String> {
-    let config = tokio::fs::read(bundle.join(CONFIG_FILE)).await.ok();
-    let config = config.and_then(|bytes| serde_json::from_slice::<Spec>(&bytes).ok());
-    config.and_then(|config| config.process().as_ref()?.env().clone()).unwrap_or_default()
-}
-
 /// Builds the shim's exec request. The shim takes any unspecified environment, user or working directory from the
-/// container. `own` is the container's environment. With a TTY, `TERM` defaults to `xterm` unless `own` sets it.
-fn exec_request(start: wire::ExecStart, own: &[String]) -> Result<ExecRequest, Status> {
+/// container.
+fn exec_request(start: wire::ExecStart) -> Result<ExecRequest, Status> {
     let wire::ExecStart {
         container: _,
         args,
@@ -185,10 +175,6 @@ fn exec_request(start: wire::ExecStart, own: &[String]) -> Result<ExecRequest, S
     } = start;
     if args.first().is_none_or(String::is_empty) {
         return Err(Status::invalid_argument("no command specified"));
-    }
-    let mut env = env;
-    if tty && !own.iter().any(|entry| entry.starts_with("TERM=")) {
-        env.entry("TERM".into()).or_insert_with(|| "xterm".into());
     }
     Ok(ExecRequest {
         args,
@@ -216,28 +202,24 @@ mod tests {
 
     #[test]
     fn exec_requires_a_command() {
-        assert!(exec_request(start(&[]), &[]).is_err());
-        assert!(exec_request(start(&[""]), &[]).is_err());
+        assert!(exec_request(start(&[])).is_err());
+        assert!(exec_request(start(&[""])).is_err());
     }
 
     #[test]
     fn unset_exec_options_are_inherited_from_the_container() {
-        let request = exec_request(wire::ExecStart { user: Some(String::new()), ..start(&["sh"]) }, &[]).unwrap();
+        let request = exec_request(wire::ExecStart { user: Some(String::new()), ..start(&["sh"]) }).unwrap();
         assert_eq!((request.user, request.cwd, request.env), (None, None, Vec::<String>::new()));
     }
 
     #[test]
-    fn tty_sets_term_and_size() {
+    fn tty_sets_size() {
         let size = Some(wire::TerminalSize { rows: 24, columns: 80 });
         let with_terminal = || wire::ExecStart { tty: true, size, detach: true, stdin: true, ..start(&["sh"]) };
-        let request = exec_request(with_terminal(), &["TERMINFO=/usr/share/terminfo".into()]).unwrap();
-        assert_eq!(request.env, ["TERM=xterm"]);
-        // The container's own `TERM` is not overridden.
-        let own = ["TERM=screen-256color".to_owned()];
-        assert_eq!(exec_request(with_terminal(), &own).unwrap().env, Vec::<String>::new());
+        let request = exec_request(with_terminal()).unwrap();
         assert_eq!(request.terminal_size.unwrap().cols, 80);
         assert!(!request.stdin);
         let size = Some(wire::TerminalSize { rows: 24, columns: 80_000 });
-        assert!(exec_request(wire::ExecStart { tty: true, size, ..start(&["sh"]) }, &[]).is_err());
+        assert!(exec_request(wire::ExecStart { tty: true, size, ..start(&["sh"]) }).is_err());
     }
 }

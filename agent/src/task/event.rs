@@ -48,7 +48,7 @@ pub enum Event {
     StartFailed {
         /// The number of the run.
         generation: u64,
-        /// Docker's exit code for the failure: 125, 126 or 127.
+        /// The exit code that the container records: 126, 127 or 128.
         code: i32,
         error: String,
     },

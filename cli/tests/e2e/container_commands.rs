@@ -195,5 +195,5 @@ fn exec_has_same_confinement_as_init_process() {
         assert_eq!(node.ok(&["exec", &name, "sh", "-c", show_confinement]), first, "{extra:?}");
     }
     let all = node.ok(&["exec", "--privileged", "c3", "sh", "-c", show_confinement]);
-    assert!(all.contains("Seccomp:\t0") && !all.contains("CapEff:\t0000000000000000"), "{all}");
+    assert!(all.contains("Seccomp:\t2") && !all.contains("CapEff:\t0000000000000000"), "{all}");
 }

@@ -235,7 +235,6 @@ fn unsupported_run_flags_fail_with_specific_errors() {
         (&["--sysctl", "vm.swappiness=1"], "whole host"),
         (&["--network", "host", "--sysctl", "net.core.somaxconn=1"], "the host's"),
         (&["--uts", "host", "--hostname", "x"], "hostname"),
-        (&["--ipc", "host", "--shm-size", "1m"], "shm_size"),
         (&["--cpuset-cpus", "4000"], "available on this node: 0"),
         (&["--cpus", "1", "--cpu-quota", "5000"], "cpu_quota"),
         (&["--blkio-weight", "3"], "10 to 1000"),

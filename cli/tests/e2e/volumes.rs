@@ -56,7 +56,7 @@ fn volume_with_mount_options_is_mounted_only_while_in_use() {
     assert!(error.contains("addr="), "{error}");
     node.fails(1, &["volume", "create", "-d", "rexray", "plug"]);
     node.ok(&["volume", "create", "-o", "type=ext4", "-o", "device=/no/such/disk", "broken"]);
-    let error = node.fails(125, &["run", "--rm", "-v", "broken:/b", "busybox", "true"]);
+    let error = node.fails(127, &["run", "--rm", "-v", "broken:/b", "busybox", "true"]);
     assert!(error.contains("mount"), "{error}");
 }
 
@@ -77,10 +77,10 @@ fn volume_and_image_mounts_support_subpaths() {
         let mount = format!("source=data,target=/p,volume-subpath={subpath}");
         assert_eq!(node.ok(&["run", "--rm", "--mount", &mount, "busybox", "cat", file]), "part\n");
     }
-    for (subpath, reason) in [("out/etc", "out/etc"), ("../..", ".."), ("nothing", "nothing")] {
+    for (subpath, code) in [("out/etc", 125), ("../..", 125), ("nothing", 127)] {
         let mount = format!("source=data,target=/p,volume-subpath={subpath}");
-        let error = node.fails(125, &["run", "--rm", "--mount", &mount, "busybox", "true"]);
-        assert!(error.contains(reason), "{error}");
+        let error = node.fails(code, &["run", "--rm", "--mount", &mount, "busybox", "true"]);
+        assert!(error.contains(subpath), "{error}");
     }
     // Mount an image with one layer, and an image with two.
     node.ok(&["run", "--name", "more", "busybox", "sh", "-c", "echo second > /etc/second"]);

@@ -4,8 +4,6 @@ use nix::errno::Errno;
 
 /// Separates an event's message and its `name=value` fields. `Debug` output escapes tabs.
 pub const SEPARATOR: char = '\t';
-/// The start of the message for a failed mount.
-pub const MOUNT_FAILED: &str = "cannot mount ";
 /// The highest error number on Linux, `EHWPOISON`.
 const ERRNO_MAX: i32 = 133;
 
@@ -20,7 +18,14 @@ pub fn describe(events: &[&str]) -> Option<String> {
     if let Some((_, mount)) = message.split_once("Mount { destination: \"") {
         let target = mount.split_once("\", ").map_or(mount, |(target, _)| target);
         let reason = errno.or_else(|| Some(mount.rsplit_once("}: ")?.1)).unwrap_or("unknown error");
-        return Some(format!("{MOUNT_FAILED}{target}: {reason}"));
+        return Some(format!("cannot mount {target}: {reason}"));
+    }
+    if let Some((_, limit)) = events.first()?.split_once("typ: Rlimit") {
+        let name = limit.split(',').next()?.to_lowercase();
+        let reason = errno.unwrap_or("unknown error");
+        return Some(format!(
+            "cannot set ulimit {name}: {reason}; it may exceed the limit of the daemon or the kernel"
+        ));
     }
     let is_plain = |field: &&str| {
         field.split_once('=').is_some_and(|(_, value)| value.starts_with('"') || !value.contains(['(', '{']))
@@ -61,6 +66,10 @@ mod tests {
             (&[mount], "cannot mount /etc/localtime: io error"),
             (&[masked], "failed to mask path=\"/proc/keys\": Operation not permitted"),
             (&["failed to set rlimit\terr=Other(Unknown)\trlimit=PosixRlimit { hard: 1 }"], "failed to set rlimit"),
+            (
+                &["failed to set rlimit\terr=Nix(EPERM)\trlimit=PosixRlimit { typ: RlimitNofile, hard: 1 }"],
+                "cannot set ulimit nofile: Operation not permitted; it may exceed the limit of the daemon or the kernel",
+            ),
         ] {
             assert_eq!(describe(events).as_deref(), Some(expected));
         }

@@ -29,18 +29,11 @@ pub fn find(process: &Process) -> Result<PathBuf, (ErrorClass, String)> {
     }
     let env = process.env().as_deref().unwrap_or(&[]);
     let path = env.iter().rev().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or(DEFAULT_PATH);
-    let mut denied = None;
-    for dir in path.split(':').filter(|dir| !dir.is_empty()) {
-        let candidate = Path::new(dir).join(name);
-        match check_executable(&candidate) {
-            Ok(()) => return Ok(candidate),
-            Err(error @ (ErrorClass::CommandNotExecutable, _)) => denied = denied.or(Some(error)),
-            Err(_) => {}
-        }
-    }
-    Err(denied.unwrap_or_else(|| {
-        (ErrorClass::CommandNotFound, format!("exec: {name:?}: executable file not found in $PATH"))
-    }))
+    // As in Go's `exec.LookPath`, a file that is not executable does not count as found.
+    let mut candidates = path.split(':').filter(|dir| !dir.is_empty()).map(|dir| Path::new(dir).join(name));
+    candidates
+        .find(|candidate| check_executable(candidate).is_ok())
+        .ok_or_else(|| (ErrorClass::CommandNotFound, format!("exec: {name:?}: executable file not found in $PATH")))
 }
 
 fn check_executable(path: &Path) -> Result<(), (ErrorClass, String)> {
@@ -58,21 +51,25 @@ fn check_executable(path: &Path) -> Result<(), (ErrorClass, String)> {
     Ok(())
 }
 
-/// Executes the command of `process` with its environment. Returns only on failure, after reporting the error on the
-/// pipe `report`.
-pub fn execute(process: &Process, report: RawFd) -> ErrorClass {
+/// Executes the command of `process` with its environment. Returns only on failure, with the exit code for the process.
+///
+/// A command that cannot be found is reported on the pipe `report`. As with runc, a command that the kernel rejects
+/// counts as started: the reason goes to its standard error, and it exits with 1.
+pub fn execute(process: &Process, report: RawFd) -> u8 {
     set_environment(process.env().as_deref().unwrap_or_default());
-    let (class, message) = match find(process) {
+    match find(process) {
         Ok(path) => {
             let errno = exec_path(&path, process.args().as_deref().unwrap_or(&[]));
-            let class =
-                if errno == Errno::ENOENT { ErrorClass::CommandNotFound } else { ErrorClass::CommandNotExecutable };
-            (class, format!("exec: {path:?}: {}", errno.desc()))
+            let line = format!("exec {}: {}\n", path.display(), errno.desc().to_lowercase());
+            // The exit code still reports the failure.
+            let _ = rustix::io::write(std::io::stderr(), line.as_bytes());
+            1
         }
-        Err(error) => error,
-    };
-    error_pipe::fail(report, class, &message);
-    class
+        Err((class, message)) => {
+            error_pipe::fail(report, class, &message);
+            class.exit_code()
+        }
+    }
 }
 
 fn exec_path(path: &Path, args: &[String]) -> Errno {

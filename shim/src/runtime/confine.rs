@@ -13,6 +13,7 @@ use nix::unistd::{Gid, Uid, chdir};
 use oci_spec::runtime::{LinuxSeccomp, Process};
 
 use super::descriptors::close_all_except;
+use crate::file_kind::{DEVPTS, is_on_fs};
 
 /// The reason why a process cannot execute its command, as written to the error pipe.
 pub type LaunchError = (ErrorClass, String);
@@ -33,9 +34,9 @@ pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[
     // SAFETY: guaranteed by the caller.
     unsafe { close_all_except(keep) }.map_err(|error| launch_error("close file descriptors", &error))?;
     let (user, cwd) = (process.user(), process.cwd());
-    let bad_cwd = |reason: &str| {
-        (ErrorClass::BadWorkingDirectory, format!("cannot enter working directory {}: {reason}", cwd.display()))
-    };
+    if process.terminal() == Some(true) {
+        chown_terminal(user.uid()).map_err(|errno| launch_error("set the owner of the terminal", &errno.desc()))?;
+    }
     if let Some(umask) = user.umask() {
         nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(umask));
     }
@@ -56,14 +57,49 @@ pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[
             .map_err(|error| launch_error("set capabilities", &error))?;
     }
     if entered.is_err() {
-        chdir(cwd).map_err(|errno| bad_cwd(errno.desc()))?;
+        chdir(cwd).map_err(|errno| bad_cwd(process, errno.desc()))?;
     }
-    // In a shared PID namespace, /proc/PID/root and /proc/PID/cwd of other processes can still point outside the
-    // rootfs.
-    if !cwd_is_inside_root().map_err(|errno| bad_cwd(errno.desc()))? {
-        return Err(bad_cwd("it is outside the container's root file system"));
-    }
+    check_working_directory(process)?;
     load_filter(late)
+}
+
+/// Enters the working directory again if its mount has been replaced since [`confine`], as the `binds` module does.
+///
+/// # Errors
+/// Fails if the directory cannot be entered or is outside the root directory.
+pub fn reenter_working_directory(process: &Process) -> Result<(), LaunchError> {
+    // The seccomp filter may deny getcwd(2).
+    if cwd_is_inside_root().unwrap_or(true) {
+        return Ok(());
+    }
+    chdir(process.cwd()).map_err(|errno| bad_cwd(process, errno.desc()))?;
+    check_working_directory(process)
+}
+
+/// In a shared PID namespace, /proc/PID/root and /proc/PID/cwd of other processes can point outside the rootfs.
+fn check_working_directory(process: &Process) -> Result<(), LaunchError> {
+    match cwd_is_inside_root() {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(bad_cwd(process, "it is outside the container's root file system")),
+        Err(errno) => Err(bad_cwd(process, errno.desc())),
+    }
+}
+
+fn bad_cwd(process: &Process, reason: &str) -> LaunchError {
+    (ErrorClass::BadWorkingDirectory, format!("cannot enter working directory {}: {reason}", process.cwd().display()))
+}
+
+/// Gives the terminal on standard input to `uid`, so that the process can reopen it. The group stays `tty`.
+fn chown_terminal(uid: u32) -> nix::Result<()> {
+    let terminal = std::io::stdin();
+    // The container controls /dev/ptmx, so an exec may have opened something else.
+    if !is_on_fs(&terminal, DEVPTS) {
+        return Ok(());
+    }
+    match rustix::fs::fchown(&terminal, Some(rustix::fs::Uid::from_raw(uid)), None) {
+        Ok(()) | Err(rustix::io::Errno::ROFS) => Ok(()),
+        Err(errno) => Err(Errno::from_raw(errno.raw_os_error())),
+    }
 }
 
 /// Returns whether the working directory is inside the root directory.

@@ -11,7 +11,7 @@ use libcontainer::container::{Container, ContainerStatus, State};
 use libcontainer::error::LibcontainerError;
 use libcontainer::hooks::run_hooks;
 use libcontainer::syscall::syscall::SyscallType;
-use model::shim::{ErrorClass, ExecRequest, IdMap, IdRange, ShimSpec};
+use model::shim::{ExecRequest, IdMap, IdRange, ShimSpec};
 use nix::sched::CloneFlags;
 use oci_spec::runtime::{Hook, LinuxIdMapping, LinuxNamespaceType, Spec};
 
@@ -153,10 +153,10 @@ impl Runtime for Embedded {
                 Ok(Launched { pid: self.init_pid()?, terminal, error_pipe })
             }
             Err(error) => {
+                // libcontainer's own error only lists the stages that failed, so prefer the cause from the pipe.
                 // The failed process may still hold the pipe open, but it has already written its error.
                 error_pipe.poll();
                 Err(match error_pipe.failure() {
-                    Some((ErrorClass::Runtime, cause)) => with_cause(error, cause),
                     Some((class, message)) => ShimError::Process { class, message },
                     None => error,
                 })
@@ -185,7 +185,7 @@ impl Runtime for Embedded {
             namespaces: namespace_flags(&spec),
             procs_files: Cgroup::from_path(&self.cgroup)?.procs_files().collect(),
             process: &process,
-            seccomp: seccomp.filter(|_| !request.privileged),
+            seccomp,
             terminal_size: request.terminal_size,
             error_pipe: write.as_raw_fd(),
         };
@@ -208,16 +208,6 @@ impl Runtime for Embedded {
             _ => Ok(()),
         }
     }
-}
-
-/// Combines the error from creating a container with the `cause` that libcontainer logged.
-fn with_cause(error: ShimError, cause: String) -> ShimError {
-    let summary = match error {
-        ShimError::Runtime { message, .. } => message,
-        other => other.to_string(),
-    };
-    let is_complete = cause.starts_with(error_pipe::MOUNT_FAILED) || summary.contains(&cause);
-    ShimError::Runtime { action: "create", message: if is_complete { cause } else { format!("{summary}: {cause}") } }
 }
 
 /// Runs each hook in turn. A failure is logged and does not stop the remaining hooks.
@@ -258,20 +248,5 @@ fn clone_flag(kind: LinuxNamespaceType) -> CloneFlags {
         LinuxNamespaceType::Network => CloneFlags::CLONE_NEWNET,
         // CLONE_NEWTIME from linux/sched.h, which nix does not define.
         LinuxNamespaceType::Time => CloneFlags::from_bits_retain(0x80),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn create_error_does_not_repeat_its_prefix() {
-        let message = |cause: &str| {
-            let error = ShimError::Runtime { action: "create", message: "init failed".into() };
-            with_cause(error, cause.into()).to_string()
-        };
-        assert_eq!(message("no memory"), "the runtime cannot create the container: init failed: no memory");
-        assert_eq!(message("cannot mount /a: busy"), "the runtime cannot create the container: cannot mount /a: busy");
     }
 }

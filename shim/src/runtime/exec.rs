@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use libcontainer::syscall::syscall::create_syscall;
 use libcontainer::{apparmor, tty};
-use model::shim::{ErrorClass, TerminalSize};
+use model::shim::TerminalSize;
 use nix::sched::{CloneFlags, setns};
 use nix::unistd::{ForkResult, Gid, Uid, fork};
 use oci_spec::runtime::{LinuxSeccomp, Process};
@@ -76,9 +76,9 @@ impl ExecLauncher<'_> {
         // SAFETY: the shim is single-threaded, so the child may allocate and is not limited to async-signal-safe calls.
         let forked = unsafe { fork() };
         if let Ok(ForkResult::Child) = forked {
-            let class = self.run_child(&pidfd, io);
+            let code = self.run_child(&pidfd, io);
             // SAFETY: _exit(2) terminates the child without running the shim's destructors.
-            unsafe { libc::_exit(i32::from(class.exit_code())) }
+            unsafe { libc::_exit(i32::from(code)) }
         }
         let back = if has_pid_ns { setns(&shim_pid_ns, CloneFlags::CLONE_NEWPID) } else { Ok(()) };
         let pid = match forked.map_err(ShimError::system("fork"))? {
@@ -92,12 +92,12 @@ impl ExecLauncher<'_> {
         Ok((pid, console))
     }
 
-    fn run_child(&self, pidfd: &OwnedFd, io: ChildIo) -> ErrorClass {
+    fn run_child(&self, pidfd: &OwnedFd, io: ChildIo) -> u8 {
         match self.prepare(pidfd, io) {
             Ok(()) => execute(self.process, self.error_pipe),
             Err((class, message)) => {
                 error_pipe::fail(self.error_pipe, class, &message);
-                class
+                class.exit_code()
             }
         }
     }
@@ -121,7 +121,7 @@ impl ExecLauncher<'_> {
         let syscall = create_syscall();
         nix::unistd::setsid().map_err(|errno| launch_error("create a session", &errno))?;
         for rlimit in self.process.rlimits().iter().flatten() {
-            syscall.set_rlimit(rlimit).map_err(|error| launch_error("set a resource limit", &error))?;
+            syscall.set_rlimit(rlimit).map_err(|error| launch_error(&format!("set {}", rlimit.typ()), &error))?;
         }
         let others = self.namespaces - CloneFlags::CLONE_NEWPID;
         if !others.is_empty() {

@@ -298,7 +298,7 @@ mod tests {
         let program = dir.path().join("stuck");
         std::fs::write(&program, "#!/bin/sh\nsleep 1000\n").unwrap();
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let template = ExecTemplate { config: PathBuf::new(), group_add: Vec::new() };
+        let template = ExecTemplate::default();
         let mut runtime = External::new(&program, "id", dir.path(), dir.path(), template);
         runtime.timeout = Duration::from_millis(200);
         let error = runtime.run("create", runtime.command()).unwrap_err().to_string();

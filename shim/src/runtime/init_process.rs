@@ -9,39 +9,32 @@ use std::os::fd::RawFd;
 use std::rc::Rc;
 
 use libcontainer::workload::{Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError};
-use model::shim::{ErrorClass, ShimSpec};
 use oci_spec::runtime::{LinuxSeccomp, Process, Spec};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::command::{environment, execute, find};
-use super::confine::{LaunchError, confine, launch_error};
+use super::confine::{LaunchError, confine, launch_error, reenter_working_directory};
 use super::descriptors::ShimDescriptors;
-use super::nested_mounts::NestedMounts;
+use super::rootfs_setup::RootfsSetup;
 use super::systemd_cgroups::SystemdCgroups;
-use crate::config::MountView;
 use crate::error_pipe;
 
 /// The settings of the init process that the shim applies instead of libcontainer.
 pub struct InitProcess {
     process: Process,
     seccomp: Option<LinuxSeccomp>,
-    nested: NestedMounts,
+    setup: RootfsSetup,
     cgroups: SystemdCgroups,
 }
 
 impl InitProcess {
-    /// Moves the init process's settings out of `config`. `mounts` are the resolved mounts of `config`, and
-    /// `cgroups` the files through which the process joins the cgroups that libcontainer skips.
+    /// Moves the init process's settings out of `config`. `setup` runs before they are applied, and `cgroups` are
+    /// the files through which the process joins the cgroups that libcontainer skips.
     ///
     /// # Errors
     /// Fails if `process` or `linux.seccomp` is malformed.
-    pub fn take(
-        config: &mut Value,
-        mounts: &[MountView],
-        spec: &ShimSpec,
-        cgroups: Vec<std::fs::File>,
-    ) -> serde_json::Result<Self> {
+    pub fn take(config: &mut Value, setup: RootfsSetup, cgroups: Vec<std::fs::File>) -> serde_json::Result<Self> {
         let process = Process::deserialize(&config["process"])?;
         let seccomp = config["linux"].as_object_mut().and_then(|linux| linux.remove("seccomp"));
         let seccomp = serde_json::from_value(seccomp.unwrap_or_default())?;
@@ -55,7 +48,7 @@ impl InitProcess {
             rest.remove("capabilities");
         }
         let cgroups = SystemdCgroups::take(config, cgroups);
-        Ok(Self { process, seccomp, cgroups, nested: NestedMounts::stage(config, mounts, spec) })
+        Ok(Self { process, seccomp, setup, cgroups })
     }
 }
 
@@ -71,9 +64,9 @@ pub struct InitExecutor {
 
 impl InitExecutor {
     fn prepare(&self) -> Result<(), LaunchError> {
-        let InitProcess { process, seccomp, nested, cgroups } = self.init_process.as_ref();
+        let InitProcess { process, seccomp, setup, cgroups } = self.init_process.as_ref();
         cgroups.join().map_err(|error| launch_error("enter the container's cgroups", &error))?;
-        nested.attach().map_err(|error| (ErrorClass::Runtime, error.to_string()))?;
+        setup.apply().map_err(|error| (error.class(), error.to_string()))?;
         let keep: Vec<RawFd> = self.inherited.new_sockets().chain([self.error_pipe]).collect();
         // SAFETY: this is libcontainer's forked init process. It only uses its sockets until it executes or exits.
         unsafe { confine(process, seccomp.as_ref(), &keep) }?;
@@ -96,8 +89,15 @@ impl Executor for InitExecutor {
     }
 
     fn exec(&self, _: &Spec) -> Result<(), ExecutorError> {
-        let class = execute(&self.init_process.process, self.error_pipe);
+        let process = &self.init_process.process;
+        let code = match reenter_working_directory(process) {
+            Ok(()) => execute(process, self.error_pipe),
+            Err((class, message)) => {
+                error_pipe::fail(self.error_pipe, class, &message);
+                class.exit_code()
+            }
+        };
         // SAFETY: _exit(2) ends this forked process without running the parent's destructors.
-        unsafe { libc::_exit(i32::from(class.exit_code())) }
+        unsafe { libc::_exit(i32::from(code)) }
     }
 }

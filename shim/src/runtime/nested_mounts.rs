@@ -4,15 +4,17 @@
 //! was validated (CVE-2021-30465). libcontainer therefore creates these mounts in a staging directory in the
 //! container's private `/dev`. The init process then moves each mount to its target by file descriptor, without
 //! following symlinks.
+//!
+//! Mounts on a standard device are staged too, because libcontainer fails if it cannot create the node.
 
 use std::io;
-use std::path::Path;
 
 use model::shim::ShimSpec;
 use rustix::fs::FileType;
 use rustix::mount::{MoveMountFlags, move_mount};
 use serde_json::{Value, json};
 
+use super::devices::DEFAULT_DEVICES;
 use crate::config::MountView;
 use crate::error::{Result, ShimError};
 use crate::mount_targets::STAGING_DIRECTORY;
@@ -41,7 +43,7 @@ impl NestedMounts {
                     && is_within(target, &outer.destination)
             };
             let is_covered = || mounts[index + 1..].iter().any(|later| is_within(target, &later.destination));
-            if !mounts[..index].iter().any(encloses) {
+            if !mounts[..index].iter().any(encloses) && !DEFAULT_DEVICES.contains(&target.as_str()) {
                 entries.push(entry);
             } else if !is_covered() {
                 entry["destination"] = json!(staged_path(targets.len()));
@@ -57,13 +59,12 @@ impl NestedMounts {
     ///
     /// # Errors
     /// Fails if a target now contains a symlink, or cannot be created.
-    pub fn attach(&self) -> Result<()> {
+    pub fn attach(&self, root: &Rootfs) -> Result<()> {
         if self.0.is_empty() {
             return Ok(());
         }
-        let root = Rootfs::open(Path::new("/"))?;
         for (index, target) in self.0.iter().enumerate() {
-            move_to_target(&root, &staged_path(index), target)
+            move_to_target(root, &staged_path(index), target)
                 .map_err(|error| ShimError::MountTarget { target: target.clone(), reason: error.to_string() })?;
         }
         std::fs::remove_dir(STAGING_DIRECTORY).map_err(ShimError::io("remove", STAGING_DIRECTORY))

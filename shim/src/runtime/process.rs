@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use model::shim::ExecRequest;
+use model::user::ExecUser;
 use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilitiesBuilder, Process, Spec};
 
 use crate::error::{Result, ShimError};
@@ -10,11 +11,16 @@ use crate::rootfs::Rootfs;
 use crate::user_database;
 
 /// The base settings for every exec in a container.
+#[derive(Default)]
 pub struct ExecTemplate {
     /// The agent's `config.json`, without the shim's changes.
     pub config: PathBuf,
+    /// The container's root file system in the shim's mount namespace, without the container's mounts.
+    pub rootfs: PathBuf,
     /// The supplementary groups that every user of the container has.
     pub group_add: Vec<u32>,
+    /// Whether the `TERM` in `config` belongs to the terminal of the init process.
+    pub implicit_term: bool,
 }
 
 /// A process to start in a running container.
@@ -38,27 +44,44 @@ impl ExecTemplate {
             message: format!("{}: {error}", self.config.display()),
         })?;
         let root = Rootfs::open(Path::new(&format!("/proc/{init}/root")))?;
-        let process = exec_process(&spec, request, &root, &self.group_add)?;
+        let process = exec_process(&spec, request, &root, self)?;
         Ok(ExecPlan { spec, root, process })
+    }
+
+    /// Resolves the user `name`. As in Docker, the files of the root file system decide, even if mounts cover them. The
+    /// `mounted` view supplies the names that those files lack.
+    fn resolve_user(&self, name: &str, mounted: &Rootfs) -> Result<ExecUser> {
+        let own = user_database::read(&Rootfs::open(&self.rootfs)?)?.resolve(name);
+        own.or_else(|_| Ok(user_database::read(mounted)?.resolve(name)?))
+    }
+
+    /// Returns the container's environment `env` with the changes of `request`. A terminal implies `TERM=xterm`.
+    fn environment(&self, mut env: Vec<String>, request: &ExecRequest) -> Vec<String> {
+        let is_term = |entry: &String| entry.starts_with("TERM=");
+        env.retain(|entry| !(self.implicit_term && is_term(entry)));
+        if request.terminal && !env.iter().any(is_term) {
+            env.push("TERM=xterm".into());
+        }
+        for entry in &request.env {
+            let name = entry.split_once('=').map_or(entry.as_str(), |(name, _)| name);
+            env.retain(|old| old.split_once('=').map_or(old.as_str(), |(old, _)| old) != name);
+            env.push(entry.clone());
+        }
+        env
     }
 }
 
-fn exec_process(spec: &Spec, request: &ExecRequest, root: &Rootfs, group_add: &[u32]) -> Result<Process> {
+fn exec_process(spec: &Spec, request: &ExecRequest, root: &Rootfs, template: &ExecTemplate) -> Result<Process> {
     let none = || ShimError::Runtime { action: "exec in", message: "config.json has no process".to_owned() };
     let mut process = spec.process().clone().ok_or_else(none)?;
-    let mut env = process.env().clone().unwrap_or_default();
-    for entry in &request.env {
-        let name = entry.split_once('=').map_or(entry.as_str(), |(name, _)| name);
-        env.retain(|old| old.split_once('=').map_or(old.as_str(), |(old, _)| old) != name);
-        env.push(entry.clone());
-    }
+    let mut env = template.environment(process.env().clone().unwrap_or_default(), request);
     let user = process.user_mut();
     let mut gids = user.additional_gids().clone().unwrap_or_default();
     // If the request names no user, reuse the container's numeric IDs, even if its passwd file has changed.
     if let Some(requested) = &request.user {
-        let resolved = user_database::read(root)?.resolve(requested)?;
+        let resolved = template.resolve_user(requested, root)?;
         user.set_uid(resolved.uid).set_gid(resolved.gid);
-        gids = [resolved.additional_gids.as_slice(), group_add].concat();
+        gids = [resolved.additional_gids.as_slice(), &template.group_add].concat();
     }
     gids.extend(&request.additional_gids);
     gids.sort_unstable();
@@ -80,6 +103,10 @@ fn exec_process(spec: &Spec, request: &ExecRequest, root: &Rootfs, group_add: &[
     }
     process.set_args(Some(request.args.clone())).set_env(Some(env)).set_terminal(Some(request.terminal));
     if let Some(cwd) = &request.cwd {
+        if !cwd.starts_with('/') {
+            let source = std::io::Error::other("it must be an absolute path");
+            return Err(ShimError::WorkingDirectory { path: cwd.clone(), source });
+        }
         process.set_cwd(PathBuf::from(cwd));
     }
     if request.no_new_privileges.is_some() {

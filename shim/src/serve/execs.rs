@@ -9,13 +9,16 @@ use model::shim::{ExecRequest, Reply, StdinMode};
 use super::clients::Role;
 use super::splice::{Splicer, unread_bytes};
 use super::streams::{ReadOutcome, StdinSink, connect, create_stdio, read};
-use super::{DRAIN_GRACE, Phase, READ_CHUNK, Supervisor};
+use super::{Phase, READ_CHUNK, Supervisor};
 use crate::error::{Result, ShimError};
 use crate::error_pipe::{LaunchStatus, Reader};
 use crate::log::Stream;
 use crate::runtime::ProcessIo;
 use crate::terminal;
 
+/// How long to keep reading what the background processes of an exited exec write to its output, as in Docker. A later
+/// write fails with `EPIPE`.
+const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
 /// How long to keep reading an exited exec's output if its client is slow.
 const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest pipe capacity that an unprivileged process can set (pipe(7)).
@@ -181,7 +184,7 @@ impl Supervisor {
     pub(super) fn on_exec_exit(&mut self, pid: i32, code: u8) -> bool {
         let Some(exec) = self.execs.iter_mut().find(|exec| exec.pid == pid && exec.is_alive()) else { return false };
         let at = Instant::now();
-        exec.exited = Some(ExecExit { code, at, deadline: at + DRAIN_GRACE });
+        exec.exited = Some(ExecExit { code, at, deadline: at + BACKGROUND_GRACE });
         exec.splicer = None;
         exec.stdin = None;
         let id = exec.id;
@@ -203,7 +206,7 @@ impl Supervisor {
             let slow = exec.client.is_some_and(|client| behind.contains(&client));
             let Some(ended) = &mut exec.exited else { continue };
             if slow && now < ended.at + SLOW_CLIENT_TIMEOUT {
-                ended.deadline = now + DRAIN_GRACE;
+                ended.deadline = ended.deadline.max(now + super::DRAIN_GRACE);
             } else if now >= ended.deadline {
                 exec.stdout = None;
                 exec.stderr = None;

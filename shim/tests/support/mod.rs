@@ -73,6 +73,7 @@ impl Sandbox {
             state_dir: "state".into(),
             start_immediately: true,
             group_add: Vec::new(),
+            implicit_term: false,
             create_cwd: false,
             runtime: None,
             shared_shm: None,

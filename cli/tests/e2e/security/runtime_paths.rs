@@ -31,23 +31,23 @@ fn working_directory_and_command_cannot_reach_the_host() {
     node.ok(&["run", "-d", "--name", "box", "links:1", "sleep", "1000"]);
 
     // Only the shim's error pipe and libcontainer's sockets are open, and they are not directories.
-    let not_a_directory = |code, args: &[&str]| {
-        let error = node.fails(code, args);
-        assert!(error.contains(CLOSED) || error.contains("Not a directory"), "{args:?}: {error}");
+    let not_a_directory = |args: &[&str]| {
+        let output = node.orca(args);
+        let error = String::from_utf8_lossy(&output.stderr).to_lowercase();
+        assert!(!output.status.success(), "{args:?}");
+        assert!(error.contains("no such file or directory") || error.contains("not a directory"), "{args:?}: {error}");
     };
     for fd in fds {
         let (own, init) = (format!("/proc/self/fd/{fd}"), format!("/proc/1/fd/{fd}"));
-        not_a_directory(126, &["run", "--rm", "-w", &own, "links:1", "true"]);
-        not_a_directory(126, &["exec", "-w", &own, "box", "true"]);
-        not_a_directory(127, &["run", "--rm", "links:1", &format!("{init}/{up}"), "--version"]);
-        not_a_directory(127, &["exec", "box", &format!("/host{fd}"), "--version"]);
-        let script = node.orca(&["exec", "box", &format!("/script{fd}")]);
-        let error = String::from_utf8_lossy(&script.stderr);
-        assert!(error.contains(CLOSED) || error.contains("Not a directory"), "{fd}: {error}");
+        not_a_directory(&["run", "--rm", "-w", &own, "links:1", "true"]);
+        not_a_directory(&["exec", "-w", &own, "box", "true"]);
+        not_a_directory(&["run", "--rm", "links:1", &format!("{init}/{up}"), "--version"]);
+        not_a_directory(&["exec", "box", &format!("/host{fd}"), "--version"]);
+        not_a_directory(&["exec", "box", &format!("/script{fd}")]);
     }
     for cwd in ["/link", "/dev/fd/3", "/proc/thread-self/fd/3"] {
-        assert_rejected(&node, 126, &["run", "--rm", "-w", cwd, "links:1", "true"], CLOSED);
-        assert_rejected(&node, 126, &["run", "--rm", "--runtime=runc", "-w", cwd, "links:1", "true"], OUTSIDE);
+        assert_rejected(&node, 127, &["run", "--rm", "-w", cwd, "links:1", "true"], CLOSED);
+        assert_rejected(&node, 125, &["run", "--rm", "--runtime=runc", "-w", cwd, "links:1", "true"], OUTSIDE);
     }
     node.file("context/Dockerfile", "FROM links:1\nWORKDIR /link\nRUN true\n");
     let build = node.orca(&["build", "context"]);
@@ -57,7 +57,7 @@ fn working_directory_and_command_cannot_reach_the_host() {
     // In the host's PID namespace, the `/proc` links of other processes can be followed. The runtime catches this only
     // by checking the resulting working directory.
     let test_root = format!("/proc/{}/root", std::process::id());
-    assert_rejected(&node, 126, &["run", "--rm", "--pid=host", "-w", &test_root, "links:1", "true"], OUTSIDE);
+    assert_rejected(&node, 125, &["run", "--rm", "--pid=host", "-w", &test_root, "links:1", "true"], OUTSIDE);
     node.ok(&["run", "-d", "--name", "shared", "--pid=host", "links:1", "sleep", "1000"]);
     assert_rejected(&node, 126, &["exec", "-w", &test_root, "shared", "true"], OUTSIDE);
 

@@ -31,13 +31,13 @@ fn run_exec_and_health_checks_agree_on_the_user() {
         }
         for user in ["4294967295", "2147483648", "0:4294967295", "big"] {
             assert_rejected(&node, 125, &["run", "--rm", runtime, "-u", user, "users:1", "true"], RANGE);
-            assert_rejected(&node, 125, &["exec", "-u", user, name, "true"], RANGE);
+            assert_rejected(&node, 126, &["exec", "-u", user, name, "true"], RANGE);
         }
     }
     assert_eq!(identity_of(&["exec", "-u", "1000:1002", "embedded"]), "1000 1002 / 99 1002 / /\n");
     assert_rejected(
         &node,
-        125,
+        126,
         &["exec", "-u", "1000:1002", "external", "true"],
         "a group of this name with another id",
     );

@@ -27,7 +27,7 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         None => ContainerSpec::default(),
     };
     let directory = Path::new(&container.log_path).parent().unwrap_or(Path::new(""));
-    let file = |name: &str| directory.join("files").join(name).display().to_string();
+    let file = |name: &str| directory.join(name).display().to_string();
     let (size_rw, size_root_fs) = container.size_rw.zip(container.size_root_fs).unzip();
     // tmpfs mounts are listed in HostConfig instead.
     let mounts = container.mounts.iter().filter(|mount| mount.kind != "tmpfs");

@@ -1,0 +1,97 @@
+//! The changes to a container's files that Docker makes once, when it creates the container.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use image::MergedRoot;
+use image::store::Image;
+use model::{ContainerSpec, MountSource};
+
+use super::Executor;
+use crate::mounts::{image_volumes, volume_copies};
+use crate::offload::on_dedicated_thread;
+use crate::record::ContainerRecord;
+use crate::{Error, Result, bundle};
+
+impl Executor {
+    /// Checks the paths in the spec of a new container against the host and the image.
+    ///
+    /// # Errors
+    /// Fails if the source of a bind mount is missing, or the image has a file at the working directory or at the
+    /// target of a volume.
+    pub async fn check_paths(self: &Arc<Self>, spec: &ContainerSpec, image: Image) -> Result<()> {
+        let run = &image.config.config;
+        let mut directories = vec![("working directory", bundle::working_dir(spec, run))];
+        directories.retain(|(_, path)| path != "/");
+        directories.extend(image_volumes(spec, run).into_iter().map(|target| ("VOLUME", target)));
+        for mount in &spec.mounts {
+            // A subpath or a host path may be a file.
+            if let MountSource::Volume { name, no_copy: false, subpath: None, spec } = &mount.source
+                && spec.driver_opts.is_empty()
+                && !name.as_ref().is_some_and(|name| self.volumes.is_host_path(name))
+            {
+                directories.push(("volume target", mount.target.clone()));
+            }
+        }
+        if directories.is_empty() && spec.mounts.is_empty() {
+            return Ok(());
+        }
+        let (executor, spec) = (self.clone(), spec.clone());
+        on_dedicated_thread("checking a container's paths", move || {
+            super::check_bind_sources(&spec)?;
+            let root = MergedRoot::new(executor.images.prepare(&image, &executor.unpacker)?);
+            let is_file = |path: &str| root.metadata(path).is_ok_and(|found| found.is_some_and(|found| !found.is_dir));
+            match directories.into_iter().find(|(_, path)| is_file(path)) {
+                None => Ok(()),
+                Some((key, value)) => {
+                    let reason = format!("it is not a directory in image {}; choose another path", spec.image);
+                    Err(Error::Spec { key, value, reason })
+                }
+            }
+        })
+        .await
+    }
+
+    /// Creates a container's working directory and then populates its empty volumes. Does nothing once it has
+    /// succeeded, so a start does not undo what containers have done to a volume since.
+    ///
+    /// # Errors
+    /// Fails if a layer is corrupt, a volume cannot be mounted, or the disk is full.
+    pub async fn initialize(self: &Arc<Self>, record: &ContainerRecord, image: Image) -> Result<()> {
+        if !needs_initialization(record, &image) {
+            return Ok(());
+        }
+        let (executor, record) = (self.clone(), record.clone());
+        on_dedicated_thread("populating volumes", move || executor.initialize_once(&record, &image)).await
+    }
+
+    /// The blocking form of [`initialize`](Self::initialize).
+    pub(super) fn initialize_once(&self, record: &ContainerRecord, image: &Image) -> Result<()> {
+        let marker = self.paths.initialized_marker(record.id);
+        if !needs_initialization(record, image) || marker.exists() {
+            return Ok(());
+        }
+        let mut layers = self.container_layers(record, image)?;
+        layers.insert(0, self.paths.upper(record.id));
+        let root = MergedRoot::new(layers);
+        let cwd = bundle::working_dir(&record.spec, &image.config.config);
+        let resolved = root.canonicalize(cwd.as_bytes())?;
+        // The runtime mounts kernel file systems on these directories.
+        if !matches!(resolved.split(|byte| *byte == b'/').nth(1), Some(b"dev" | b"proc" | b"sys")) {
+            root.create_directory(&cwd)?;
+        }
+        // A host directory has host IDs, so it cannot take the files of a container with a user namespace.
+        let is_remapped = bundle::userns::id_map(&record.spec, &self.host).is_some();
+        let holder = format!("populate-{}", record.id);
+        let populated = volume_copies(record)
+            .filter(|copy| !(is_remapped && self.volumes.is_host_path(copy.volume)))
+            .try_for_each(|copy| self.volumes.populate(copy, &root, &holder));
+        self.volumes.mounts().release(&holder);
+        populated?;
+        File::create(&marker).map(drop).map_err(Error::io("create", &marker))
+    }
+}
+
+fn needs_initialization(record: &ContainerRecord, image: &Image) -> bool {
+    !record.volumes.is_empty() || bundle::working_dir(&record.spec, &image.config.config) != "/"
+}
