@@ -22,6 +22,24 @@ use_image() {
   quiet docker import -c 'CMD ["sh"]' "$archive" "$1"
 }
 
+# edit_image NAME SCRIPT [OPTION...]: runs the script in a copy of busybox's files, and imports them as the image NAME.
+# The options are those of `docker import`.
+edit_image() {
+  local root
+  root=$(mktemp -d -p .)
+  tar xpf "$COMPAT_CACHE/images/busybox.tar" -C "$root"
+  (cd "$root" && sh -ec "$2" >&2 && tar c --xattrs .) | quiet docker import "${@:3}" - "$1"
+  rm -rf "$root"
+}
+
+# mentions PATTERN COMMAND...: runs the command, and prints its exit code and the first match in its output.
+mentions() {
+  local output
+  output=$("${@:2}" 2>&1)
+  echo "exit $?: $(grep -oiE -- "$1" <<<"$output" | head -n 1 | tr '[:upper:]' '[:lower:]')"
+  echo "$output" >&2
+}
+
 # build_image NAME: builds the Dockerfile on standard input, with the current directory as the context.
 build_image() { quiet docker build -q -t "$1" -f - .; }
 
