@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use image::Unpacker;
 use model::event::EventType;
-use model::{Assignments, IpSubnet, NodeDescription, NodeId};
+use model::ipam::LocalNetworkConfig;
+use model::{Assignments, NodeDescription, NodeId};
 use net::netlink::netns;
 use net::plan::NodeKey;
 use tokio::sync::watch;
@@ -24,7 +25,7 @@ use crate::keyed_lock::KeyedLocks;
 use crate::lease::Lease;
 use crate::managers::{CurrentId, ManagerEndpoints};
 use crate::mounts::{Volumes, mount_secrets};
-use crate::network::{DriftReporter, NetworkController};
+use crate::network::{DriftReporter, NetworkController, default_network};
 use crate::node::Node;
 use crate::offload::blocking;
 use crate::paths::Paths;
@@ -46,9 +47,8 @@ pub struct AgentConfig {
     pub unpacker: Unpacker,
     /// Builds the commands that start helper processes.
     pub programs: Arc<dyn Reexec>,
-    /// The subnet of the default bridge network for standalone containers. Another subnet is chosen if the host already
-    /// uses this subnet.
-    pub bridge_subnet: IpSubnet,
+    /// The address pools of local networks, and the settings of the default network.
+    pub networks: LocalNetworkConfig,
     /// The node's logging configuration.
     pub logging: Logging,
     /// The paths of additional OCI runtimes, keyed by runtime name.
@@ -64,9 +64,6 @@ pub struct AgentConfig {
     /// The generic resources that services can reserve on this node, as a count per kind.
     pub generic: BTreeMap<String, u64>,
 }
-
-/// The default for [`AgentConfig::bridge_subnet`]. It lies outside the address pools of both Docker and the cluster.
-pub const BRIDGE_SUBNET: &str = "172.30.0.0/16";
 
 /// A running agent.
 pub struct Agent {
@@ -94,7 +91,7 @@ impl Agent {
             session,
             unpacker,
             programs,
-            bridge_subnet,
+            networks,
             logging,
             runtimes,
             users,
@@ -105,7 +102,7 @@ impl Agent {
         } = config;
         let paths = Paths::new(&data_dir, &run_dir);
         let (opening, own_paths) = (paths.clone(), paths.clone());
-        let (identity, images, (db, contents)) = blocking("opening the data directory", move || {
+        let (identity, images, (db, mut contents)) = blocking("opening the data directory", move || {
             let identity = Identity::open(opening.data())?;
             crate::directories::create(&opening)?;
             for dir in opening.namespace_dirs() {
@@ -136,11 +133,13 @@ impl Agent {
         let repairs = DriftReporter::new(identity.id, events.clone());
         let current_id = CurrentId { local: identity.id, managers: managers.clone() };
         let node_id = current_id.get();
+        let default_network = default_network(identity.id, &networks, &paths, &mut contents)?;
+        db.save_network(&default_network);
         let networks = NetworkController::new(
             (identity.id, node_id),
             paths.clone(),
             programs.clone(),
-            crate::network::bridge_subnet(identity.id, bridge_subnet, &contents),
+            (networks, default_network),
             contents.networks,
             contents.local_networks,
             repairs,

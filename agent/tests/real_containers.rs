@@ -107,7 +107,7 @@ impl Node {
             session: tokio::sync::watch::channel(SessionStatus::default()).0,
             unpacker: Unpacker::InProcess,
             programs: self.programs.clone(),
-            bridge_subnet: "172.30.0.0/16".parse().unwrap(),
+            networks: Default::default(),
             logging: agent::Logging { default: model::LogConfig::default(), journal: "/nonexistent/journal".into() },
             runtimes: Default::default(),
             users: None,

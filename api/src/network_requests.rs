@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use model::ipam::{CreateNetwork, Families, IpamRequest};
-use model::{IpSubnet, ServiceId, Timestamp};
+use model::ipam::{CreateNetwork, Families, IpamRequest, UsedSubnet};
+use model::{IpSubnet, NetworkSpec, ServiceId, Timestamp};
 use tonic::Status;
 
 use crate::network as wire;
@@ -34,7 +34,11 @@ impl wire::CreateRequest {
             ranges,
             gateways,
             auxiliary,
+            cluster_subnets,
         } = self;
+        let (texts, owners): (Vec<String>, Vec<String>) = cluster_subnets.into_iter().unzip();
+        let used = |(subnet, name)| UsedSubnet { owner: format!("network {name}"), subnet };
+        let cluster_subnets = parse_all::<IpSubnet>(&texts, "subnet")?.into_iter().zip(owners).map(used).collect();
         let address = |(name, text): (String, String)| {
             let address = parse_all(std::slice::from_ref(&text), "auxiliary address")?.into_iter().next();
             Ok::<_, Status>(address.map(|address| (name, address)))
@@ -47,7 +51,31 @@ impl wire::CreateRequest {
             auxiliary: auxiliary.into_iter().flatten().collect(),
         };
         let families = Families { ipv4: ipv4.unwrap_or(true), ipv6 };
-        Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam })
+        Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam, cluster_subnets })
+    }
+}
+
+impl From<NetworkSpec> for wire::CreateRequest {
+    fn from(spec: NetworkSpec) -> Self {
+        fn texts<T: ToString>(all: &[T]) -> Vec<String> {
+            all.iter().map(ToString::to_string).collect()
+        }
+        let NetworkSpec { name, labels, stack: _, internal, attachable, subnets, driver, options, ipam } = spec;
+        Self {
+            name,
+            driver,
+            options,
+            labels,
+            internal,
+            attachable,
+            ipv6: ipam.ipv6,
+            ipv4: Some(!ipam.no_ipv4),
+            subnets: texts(&subnets),
+            ranges: texts(&ipam.ranges),
+            gateways: texts(&ipam.gateways),
+            auxiliary: ipam.auxiliary.into_iter().map(|(name, address)| (name, address.to_string())).collect(),
+            cluster_subnets: BTreeMap::new(),
+        }
     }
 }
 

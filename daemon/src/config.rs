@@ -16,6 +16,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The directory for sockets and other state that need not survive a reboot.
     pub run_dir: PathBuf,
+    /// The address pools of local networks, and the settings of the default network.
+    pub networks: model::ipam::LocalNetworkConfig,
     /// The default logging configuration for containers.
     pub logging: Logging,
     /// The image registry settings.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use agent::server::{ImagesService, NodeParts, NodeService};
-use agent::{Agent, AgentConfig, BRIDGE_SUBNET};
+use agent::{Agent, AgentConfig};
 use builder::BuilderService;
 use futures::TryStreamExt;
 use image::Unpacker;
@@ -58,6 +58,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     let Config {
         data_dir,
         run_dir,
+        networks,
         logging,
         registries,
         runtimes,
@@ -92,7 +93,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         session: channels.status.clone(),
         unpacker: Unpacker::Child(program.clone()),
         programs: Arc::new(SelfExec::new(sealed)),
-        bridge_subnet: BRIDGE_SUBNET.parse().map_err(failed("parse the subnet of the default bridge network"))?,
+        networks,
         logging,
         runtimes,
         users,

@@ -20,7 +20,8 @@ pub struct NetworkSpec {
     pub internal: bool,
     /// Whether standalone containers may attach to the network.
     pub attachable: bool,
-    /// The requested subnets, at most one per address family. Missing subnets are allocated automatically.
+    /// The requested subnets. Only a local macvlan or ipvlan network can have several per address family. Missing
+    /// subnets are allocated automatically.
     pub subnets: Vec<IpSubnet>,
     /// The network driver. `overlay` networks (the default) are routed. `macvlan` and `ipvlan` networks
     /// use an interface of the node.
@@ -161,7 +162,7 @@ pub struct LocalNetwork {
     /// The value of `--attachable`. It has no effect, because standalone containers can always attach to a local
     /// network.
     pub attachable: bool,
-    /// The network's subnets, one per address family.
+    /// The network's subnets. A bridge network has at most one per address family.
     pub pools: Vec<AddressRange>,
 }
 

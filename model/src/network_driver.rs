@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint_options::is_valid_interface_name;
+use crate::logging::parse_go_bool;
 
 const MTU: &str = "com.docker.network.driver.mtu";
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
@@ -16,6 +17,7 @@ const MACVLAN_MODE: &str = "macvlan_mode";
 const IPVLAN_MODE: &str = "ipvlan_mode";
 const IPVLAN_FLAG: &str = "ipvlan_flag";
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
+const DEFAULT_BRIDGE: &str = "com.docker.network.bridge.default_bridge";
 const ENCRYPTED: &str = "encrypted";
 
 /// The mechanism that connects containers to a network.
@@ -104,9 +106,11 @@ pub struct DriverOptions {
     pub disable_masquerade: bool,
     /// The default host address for published ports.
     pub host_binding: Option<IpAddr>,
+    /// The keys of the options that have no effect. Docker accepts any key, so callers only warn about them.
+    pub ignored: Vec<String>,
 }
 
-/// The error returned for an unsupported or invalid network driver option.
+/// The error returned for an invalid network driver option.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("option {key}={value} is not supported: {reason}")]
 pub struct DriverOptionError {
@@ -128,7 +132,7 @@ impl DriverOptions {
     /// Parses the options of a network driver. An empty `driver` is the managers' default, `overlay`.
     ///
     /// # Errors
-    /// Returns an error that names the first option that is invalid or would have no effect.
+    /// Returns an error that names the first option that has an invalid value.
     pub fn parse(driver: &str, options: &BTreeMap<String, String>) -> Result<Self, DriverOptionError> {
         let mut parsed = Self::default();
         if driver == "bridge" {
@@ -154,8 +158,20 @@ impl DriverOptions {
         }
     }
 
+    /// Returns the options of a node's default network, as Docker lists them.
+    pub fn of_default_bridge(mtu: u32, icc: bool, masquerade: bool, host_binding: IpAddr) -> BTreeMap<String, String> {
+        let options = [
+            (DEFAULT_BRIDGE, true.to_string()),
+            (MTU, mtu.to_string()),
+            (ICC, icc.to_string()),
+            (MASQUERADE, masquerade.to_string()),
+            (HOST_BINDING, host_binding.to_string()),
+        ];
+        options.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+
     fn set_option(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
-        let flag = || value.parse::<bool>().map_err(|_| "expected true or false");
+        let flag = || parse_go_bool(value).ok_or("expected true or false");
         if let NetworkDriver::Macvlan { parent, mode } = &mut self.link {
             match key {
                 PARENT if is_valid_interface_name(value) => value.clone_into(parent),
@@ -169,8 +185,7 @@ impl DriverOptions {
                         _ => return Err("expected bridge, private, vepa or passthru"),
                     }
                 }
-                MTU => return Err("macvlan interfaces inherit the MTU of their parent"),
-                _ => return Err("the macvlan driver supports only the options parent and macvlan_mode"),
+                _ => self.ignored.push(key.to_owned()),
             }
             return Ok(());
         }
@@ -186,12 +201,12 @@ impl DriverOptions {
                 (IPVLAN_FLAG, "private") => *flag = IpvlanFlag::Private,
                 (IPVLAN_FLAG, "vepa") => *flag = IpvlanFlag::Vepa,
                 (IPVLAN_FLAG, _) => return Err("expected bridge, private or vepa"),
-                (MTU, _) => return Err("ipvlan interfaces inherit the MTU of their parent"),
-                _ => return Err("the ipvlan driver supports only the options parent, ipvlan_mode and ipvlan_flag"),
+                _ => self.ignored.push(key.to_owned()),
             }
             return Ok(());
         }
         match key {
+            MTU if value == "0" => self.mtu = None,
             MTU => {
                 let mtu = value.parse().ok().filter(|mtu| (68..=65_535).contains(mtu));
                 self.mtu = Some(mtu.ok_or("expected a number from 68 to 65535")?);
@@ -200,7 +215,8 @@ impl DriverOptions {
             MASQUERADE => self.disable_masquerade = !flag()?,
             HOST_BINDING => {
                 let address = value.parse().ok().filter(IpAddr::is_ipv4);
-                self.host_binding = Some(address.ok_or("expected an IPv4 address")?);
+                // As in Docker, 0.0.0.0 is the default, which also publishes ports on IPv6.
+                self.host_binding = Some(address.ok_or("expected an IPv4 address")?).filter(|it| !it.is_unspecified());
             }
             BRIDGE_NAME if is_valid_interface_name(value) => {
                 // As in Docker, an overlay network ignores this option.
@@ -211,7 +227,9 @@ impl DriverOptions {
             // Traffic between nodes is always encrypted. Docker also ignores the value of this option.
             ENCRYPTED => {}
             BRIDGE_NAME => return Err("expected an interface name of 1 to 15 letters, digits, '-', '_' or '.'"),
-            _ => return Err("this option has no effect in Orca"),
+            // Docker marks its default network with this option.
+            DEFAULT_BRIDGE => {}
+            _ => self.ignored.push(key.to_owned()),
         }
         Ok(())
     }
@@ -235,22 +253,23 @@ mod tests {
             disable_icc: true,
             disable_masquerade: true,
             host_binding: Some([127, 0, 0, 1].into()),
+            ignored: Vec::new(),
         };
         assert_eq!(parsed, Ok(expected));
         for encrypted in ["", "true", "false"] {
             let no_op = [(ICC, "true"), (MASQUERADE, "true"), (BRIDGE_NAME, "br7"), (ENCRYPTED, encrypted)];
             assert_eq!(parse("overlay", &no_op), Ok(DriverOptions::default()));
         }
-        for (key, value) in [
-            (MTU, "7"),
-            (ICC, "yes"),
-            (HOST_BINDING, "::1"),
-            (BRIDGE_NAME, "a bridge"),
-            ("com.docker.network.bridge.trusted_host_interfaces", "eth0"),
-            ("parent", "eth0"),
-        ] {
+        for (key, value) in [(MTU, "7"), (ICC, "yes"), (HOST_BINDING, "::1"), (BRIDGE_NAME, "a bridge")] {
             assert!(parse("", &[(key, value)]).unwrap_err().to_string().contains(key), "{key}");
         }
+    }
+
+    #[test]
+    fn unknown_options_are_reported_as_ignored() {
+        assert_eq!(parse("", &[("colour", "red"), (ICC, "1"), (PARENT, "eth0")]).unwrap().ignored, ["colour", PARENT]);
+        assert_eq!(parse("macvlan", &[(PARENT, "eth0"), (MTU, "1400")]).unwrap().ignored, [MTU]);
+        assert_eq!(parse("ipvlan", &[(PARENT, "eth0"), (MACVLAN_MODE, "vepa")]).unwrap().ignored, [MACVLAN_MODE]);
     }
 
     #[test]
@@ -270,10 +289,8 @@ mod tests {
             ("ipvlan", &[][..], "parent=eth0"),
             ("ipvlan", &[(PARENT, "eth0"), (IPVLAN_MODE, "l4")], "ipvlan_mode"),
             ("ipvlan", &[(PARENT, "eth0"), (IPVLAN_FLAG, "odd")], "ipvlan_flag"),
-            ("ipvlan", &[(PARENT, "eth0"), (MACVLAN_MODE, "bridge")], "macvlan_mode"),
             ("macvlan", &[][..], "parent=eth0"),
             ("macvlan", &[(PARENT, "eth0"), (MACVLAN_MODE, "odd")], "macvlan_mode"),
-            ("macvlan", &[(PARENT, "eth0"), (MTU, "1400")], "mtu"),
         ] {
             assert!(link(driver, options).unwrap_err().to_string().contains(expected_text), "{expected_text}");
         }

@@ -15,6 +15,7 @@ use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_fro
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
 use crate::health::Check;
+use crate::network::HeldAddresses;
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::shim_client::ShimClientError;
 use crate::task::{Action, ContainerState, DesiredState, Event, StateMachine};
@@ -202,7 +203,7 @@ impl ContainerManagerInner {
     /// last run, a network may have been recreated or a port taken.
     fn refresh_addresses(&self, id: ContainerId) -> Option<Result<ContainerRecord>> {
         let mut state = self.state.lock();
-        let held = state.entries.held_addresses(id);
+        let held = HeldAddresses { is_starting: true, ..state.entries.held_addresses(id) };
         let entry = state.entries.get_mut(&id)?;
         let attachments = match self.executor.networks().allocate_addresses(&entry.record, &held) {
             Ok(attachments) => attachments,

@@ -155,6 +155,10 @@ impl ContainerIndex {
         let addresses = self.index.iter().take_while(|(key, _)| matches!(key, IndexKey::Address { .. }));
         addresses.for_each(|(key, id)| add(key, *id));
         self.checked_out_keys().iter().for_each(|key| add(key, self.checked_out));
+        for on in self.with_key(&IndexKey::StaticIp).flat_map(|entry| entry.record.network.attachments()) {
+            let addresses = on.ipv4_address.into_iter().chain(on.ipv6_address);
+            held.requested.extend(addresses.map(|address| (on.network.clone(), address)));
+        }
         held
     }
 }

@@ -13,24 +13,27 @@ use crate::record::{ContainerRecord, ContainerView};
 use crate::task::ContainerState;
 use crate::{Error, Result};
 
-/// How long `network create` waits for the network to be set up in the kernel. The network is valid even if that fails.
-const BRIDGE_SETUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long creating or removing a network waits for the kernel to follow. The change completes even after that.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ContainerManager {
-    /// Creates a local-scope network. The network is on disk when this returns.
+    /// Creates a local-scope network, and returns it with warnings for the user. The network is on disk and its gateway
+    /// address exists when this returns.
     ///
     /// # Errors
     /// See [`Networks::create`](crate::network::Networks::create).
-    pub async fn create_network(&self, request: CreateNetwork) -> Result<LocalNetwork> {
-        let network = self.shared.executor.networks().create(request)?;
+    pub async fn create_network(&self, request: CreateNetwork) -> Result<(LocalNetwork, Vec<String>)> {
+        let (network, warnings) = self.shared.executor.networks().create(request)?;
         if let Err(error) = self.shared.db.create_network(&network).await {
             self.shared.executor.networks().remove_local(network.id);
+            // The database retries a failed write.
+            self.shared.db.delete_network(network.id);
             return Err(error);
         }
         // As in Docker, the bridge exists on return, so that a script can add routes and firewall rules for it.
-        self.shared.executor.networks().wait_attempted(BRIDGE_SETUP_TIMEOUT).await;
+        self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
         self.shared.emit_network_event("create", network.id, &network.name, None);
-        Ok(network)
+        Ok((network, warnings))
     }
 
     /// Removes a local-scope network and returns its name.
@@ -45,16 +48,18 @@ impl ContainerManager {
             return Err(Error::PredefinedNetwork(name));
         }
         if view.assigned {
-            let reason = "the network belongs to a project: use `orca down` to remove it with the project".into();
+            let reason =
+                "this is a cluster network: remove it on a manager, or with the stack or project that it belongs to"
+                    .into();
             return Err(Error::Network { name, reason });
         }
-        self.remove_network_if_unused(&view, running_on)?;
+        self.remove_network_if_unused(&view)?;
         self.shared.db.flush().await?;
+        self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
         Ok(name)
     }
 
-    /// Removes the local-scope networks that match `wanted` and have no containers, running or stopped. Returns their
-    /// names.
+    /// Removes the local-scope networks that match `wanted` and have no running containers. Returns their names.
     ///
     /// # Errors
     /// Returns [`Error::Database`] if the change cannot be saved.
@@ -64,24 +69,21 @@ impl ContainerManager {
             if view.is_predefined() || view.assigned || !wanted(&view.network) {
                 continue;
             }
-            if self.remove_network_if_unused(&view, users).is_ok() {
+            if self.remove_network_if_unused(&view).is_ok() {
                 removed.push(view.network.name);
             }
         }
         self.shared.db.flush().await?;
+        self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
         removed.sort();
         Ok(removed)
     }
 
-    /// Removes a network unless `users` reports containers on it. Holds the container state lock, so that no container
-    /// can connect in between.
-    fn remove_network_if_unused(
-        &self,
-        view: &NetworkView,
-        users: impl Fn(&State, &NetworkView) -> Vec<String>,
-    ) -> Result<()> {
+    /// Removes a network unless containers are running on it. Holds the container state lock, so that no container can
+    /// connect in between.
+    fn remove_network_if_unused(&self, view: &NetworkView) -> Result<()> {
         let state = self.shared.state.lock();
-        let containers = users(&state, view);
+        let containers = running_on(&state, view);
         if !containers.is_empty() {
             return Err(Error::NetworkInUse { name: view.network.name.clone(), containers });
         }
@@ -150,7 +152,7 @@ impl ContainerManager {
     }
 
     /// Applies a network change to a container's record and, if the container is running, to the kernel and its `/etc`
-    /// files. The record is rolled back if the kernel update fails.
+    /// files. The change is rolled back if any step fails.
     async fn change_networks(
         &self,
         id: ContainerId,
@@ -172,18 +174,12 @@ impl ContainerManager {
             }
             (before, record)
         };
-        if let Err(error) = networks.reconnect(&record).await {
-            if let Some(entry) = shared.state.lock().entries.get_mut(&id) {
-                entry.record.network = before.network;
-                entry.record.attachments = before.attachments;
-            }
+        let runs = matches!(shared.state.lock().get(id)?.machine.state(), ContainerState::Running { .. });
+        if let Err(error) = shared.commit_networks(&before, &record, runs).await {
+            shared.restore_networks(&before).await;
             return Err(error);
         }
-        let saved = shared.state.lock().get(id)?.record.clone();
-        shared.db.create_container(&saved, &[]).await?;
-        let runs = matches!(shared.state.lock().get(id)?.machine.state(), ContainerState::Running { .. });
         if runs {
-            shared.executor.update_network_files(&before, &record).await?;
             let removed = before
                 .attachments
                 .iter()
@@ -209,6 +205,27 @@ impl ContainerManager {
 }
 
 impl ContainerManagerInner {
+    /// Applies a container's changed attachments to the kernel, the database and, if it `runs`, its `/etc` files.
+    async fn commit_networks(&self, before: &ContainerRecord, after: &ContainerRecord, runs: bool) -> Result<()> {
+        self.executor.networks().reconnect(after).await?;
+        let saved = self.state.lock().get(after.id)?.record.clone();
+        self.db.create_container(&saved, &[]).await?;
+        if runs { self.executor.update_network_files(before, after).await } else { Ok(()) }
+    }
+
+    /// Undoes the steps of a failed [`Self::commit_networks`].
+    async fn restore_networks(&self, before: &ContainerRecord) {
+        if let Some(entry) = self.state.lock().entries.get_mut(&before.id) {
+            entry.record.network.clone_from(&before.network);
+            entry.record.attachments.clone_from(&before.attachments);
+            // The database retries a failed write, so the change must be overwritten.
+            self.db.save_container(&entry.record);
+        }
+        if let Err(error) = self.executor.networks().reconnect(before).await {
+            tracing::warn!(container = %before.name, %error, "failed to restore the container's networks");
+        }
+    }
+
     /// Emits a network event. If `name` is empty, the network's name is looked up.
     fn emit_network_event(&self, action: &str, id: NetworkId, name: &str, container: Option<ContainerId>) {
         let name = match name {
@@ -235,13 +252,4 @@ fn is_attached(record: &ContainerRecord, view: &NetworkView) -> bool {
 fn running_on(state: &State, view: &NetworkView) -> Vec<String> {
     let running = state.entries.values().filter(|entry| entry.machine.is_active() && is_attached(&entry.record, view));
     running.map(|entry| entry.record.name.clone()).collect()
-}
-
-fn users(state: &State, view: &NetworkView) -> Vec<String> {
-    state
-        .entries
-        .values()
-        .filter(|entry| is_attached(&entry.record, view))
-        .map(|entry| entry.record.name.clone())
-        .collect()
 }

@@ -14,9 +14,12 @@ pub fn view(entry: &Entry, paths: &Paths, networks: &NetworkController) -> Conta
     let Entry { record, machine, .. } = entry;
     let monitor = machine.monitor().or(entry.last_monitor.as_ref());
     let spec = |name: &str| record.network.attachments().iter().find(|spec| spec.network == name);
-    let attachments = record.attachments.iter().map(|attachment| {
+    let attachments = record.attachments.iter().enumerate().map(|(index, attachment)| {
         let network = networks.network_plan(attachment.network);
-        let name = network.as_ref().map_or_else(|| attachment.network.to_string(), |network| network.name.clone());
+        // The network of a stopped container may have been removed.
+        let requested = || record.network.attachments().get(index).map(|spec| spec.network.clone());
+        let name = network.as_ref().map(|network| network.name.clone()).or_else(requested);
+        let name = name.unwrap_or_else(|| attachment.network.to_string());
         let is_ipvlan =
             network.as_ref().is_some_and(|network| matches!(network.link, model::NetworkDriver::Ipvlan { .. }));
         AttachmentView {

@@ -144,6 +144,11 @@ impl Db {
         self.writer.write_durably(vec![(Key::local_network(network.id), Some(codec::local_network(network)))]).await
     }
 
+    /// Queues a write of a local-scope network.
+    pub fn save_network(&self, network: &LocalNetwork) {
+        self.writer.write(vec![(Key::local_network(network.id), Some(codec::local_network(network)))]);
+    }
+
     /// Queues the deletion of a local-scope network.
     pub fn delete_network(&self, id: NetworkId) {
         self.writer.write(vec![(Key::local_network(id), None)]);

@@ -23,12 +23,37 @@ use crate::{Error, Result};
 pub struct HeldAddresses {
     /// Addresses in use, which cannot be assigned to another container.
     pub used: Vec<(NetworkId, IpAddr)>,
-    /// Addresses of stopped containers. They are reassigned only if requested explicitly or if no other address is
-    /// free.
+    /// Addresses of stopped containers. On a swarm network, they are reassigned only if requested explicitly or if no
+    /// other address is free.
     pub stopped: Vec<(NetworkId, IpAddr)>,
+    /// Static addresses that containers request, each with the name of its network. On a local network, they are
+    /// assigned to another container only if no other address is free.
+    pub requested: Vec<(String, IpAddr)>,
     /// Whether the requesting container is currently using its addresses, as opposed to only remembering them from an
     /// earlier run.
     pub is_using_own: bool,
+    /// Whether the requesting container is about to start.
+    pub is_starting: bool,
+}
+
+impl HeldAddresses {
+    /// Returns the addresses of a swarm network that are in use, and those to assign last.
+    fn on_swarm(&self, network: &ResolvedNetwork) -> (Vec<IpAddr>, Vec<IpAddr>) {
+        (addresses_on(&self.used, &network.id), addresses_on(&self.stopped, &network.id))
+    }
+
+    /// Returns the addresses of a local network that are in use, and those to assign last. As in Docker, containers
+    /// compete for addresses only while they run, so any other container gets a placeholder.
+    fn on_local(&self, network: &ResolvedNetwork) -> (Vec<IpAddr>, Vec<IpAddr>) {
+        if !self.is_starting && !self.is_using_own {
+            return Default::default();
+        }
+        (addresses_on(&self.used, &network.id), addresses_on(&self.requested, &network.name))
+    }
+}
+
+fn addresses_on<N: PartialEq>(all: &[(N, IpAddr)], network: &N) -> Vec<IpAddr> {
+    all.iter().filter(|(on, _)| on == network).map(|(_, address)| *address).collect()
 }
 
 impl NetworkController {
@@ -81,12 +106,10 @@ impl NetworkController {
                     .into(),
             ));
         }
-        let of_network = |all: &[(NetworkId, IpAddr)]| -> Vec<IpAddr> {
-            all.iter().filter(|(on, _)| *on == network.id).map(|(_, address)| *address).collect()
-        };
-        let (mut used, stopped) = (of_network(&held.used), of_network(&held.stopped));
-        used.extend(network.reserved.iter().copied());
         let (node, assigned) = (self.node(), self.assignments());
+        let is_local = !assigned.networks.contains_key(&network.id);
+        let (mut used, avoided) = if is_local { held.on_local(network) } else { held.on_swarm(network) };
+        used.extend(network.reserved.iter().copied());
         let services = assigned.endpoints.values().flat_map(|endpoint| &endpoint.networks);
         used.extend(services.filter(|on| on.network == network.id).flat_map(|on| on.vips.iter().copied()));
         let kept = record.attachments.iter().find(|attachment| attachment.network == network.id);
@@ -111,25 +134,25 @@ impl NetworkController {
                 Family::V4 => spec.ipv4_address,
                 Family::V6 => spec.ipv6_address,
             };
-            match (network.subnet_and_blocks(family), fixed) {
-                (Some((subnet, blocks)), fixed) => {
-                    let kept = kept.iter().copied().find(|address| Family::of(*address) == family);
-                    // On `bridge`, derive a task's address from its ID. Every node has the same `bridge` subnet, and a
-                    // published port can only balance across distinct addresses.
-                    let task = record.task.filter(|_| network.id == self.bridge.id);
-                    let kept = kept.or_else(|| subnet.nth(task?.task.bits() % subnet.size()));
-                    let mut used = used.clone();
-                    used.extend(network.fixed.iter().filter(|_| fixed.is_none()));
-                    let chosen = choose(subnet, &blocks, (&used, &stopped), fixed, kept);
-                    addresses.push(chosen.map_err(|error| fail(error.to_string()))?);
-                }
-                (None, Some(address)) => {
-                    return Err(fail(format!(
-                        "the network has no subnet in the address family of static address {address}"
-                    )));
-                }
-                (None, None) => {}
-            }
+            let (subnets, blocks) = network.subnets_and_blocks(family);
+            let Some(first) = subnets.first() else {
+                let Some(address) = fixed else { continue };
+                return Err(fail(format!(
+                    "the network has no subnet in the address family of static address {address}"
+                )));
+            };
+            // On a local network, every start takes the lowest free address.
+            let kept = kept.iter().copied().find(|address| Family::of(*address) == family);
+            let kept = kept.filter(|_| !is_local || held.is_using_own);
+            // On `bridge`, derive a swarm task's address from its ID. Every node has the same `bridge` subnet, and a
+            // published port can only balance across distinct addresses.
+            let task = record.task.filter(|_| network.id == self.bridge.id && !spec.local);
+            let range = blocks.first().unwrap_or(first);
+            let kept = kept.or_else(|| range.nth(task?.task.bits() % range.size()));
+            let mut used = used.clone();
+            used.extend(network.fixed.iter().filter(|_| fixed.is_none()));
+            let chosen = choose(&subnets, &blocks, (&used, &avoided), fixed, kept);
+            addresses.push(chosen.map_err(|error| fail(error.to_string()))?);
         }
         if addresses.is_empty() {
             return Err(fail("the network has no subnet".into()));
@@ -161,26 +184,25 @@ fn address_in_use_message(holder: &str, address: IpAddr) -> String {
     )
 }
 
-/// Chooses an address in `subnet`: `fixed` if given, else `kept` (the previous address) if it is still available, else
-/// a free one. Addresses of stopped containers are used as a last resort.
+/// Chooses an address in `subnets`: `fixed` if given, else `kept` (the previous address) if it is still available, else
+/// a free one. The addresses in `avoided` are used as a last resort.
 fn choose(
-    subnet: IpSubnet,
+    subnets: &[IpSubnet],
     blocks: &[IpSubnet],
-    (used, stopped): (&[IpAddr], &[IpAddr]),
+    (used, avoided): (&[IpAddr], &[IpAddr]),
     fixed: Option<IpAddr>,
     kept: Option<IpAddr>,
 ) -> std::result::Result<IpAddr, ip_allocator::AllocationError> {
     let wanted = fixed.or(kept.filter(|address| !used.contains(address)));
-    let choose_excluding = |others: &[IpAddr], wanted| {
-        ip_allocator::allocate(&[subnet], blocks, &others.iter().copied().collect(), wanted)
-    };
+    let choose_excluding =
+        |others: &[IpAddr], wanted| ip_allocator::allocate(subnets, blocks, &others.iter().copied().collect(), wanted);
     let chosen = wanted.map(|address| choose_excluding(used.contains(&address).then_some(address).as_slice(), wanted));
     // If the previous address is no longer valid, for example because the subnet changed, fall back to a free one. A
     // static address has no fallback.
     if let Some(chosen) = chosen.filter(|chosen| chosen.is_ok() || fixed.is_some()) {
         return chosen;
     }
-    choose_excluding(&[used, stopped].concat(), None).or_else(|_| choose_excluding(used, None))
+    choose_excluding(&[used, avoided].concat(), None).or_else(|_| choose_excluding(used, None))
 }
 
 #[cfg(test)]
@@ -194,7 +216,7 @@ mod tests {
         let used = [address(1)];
         let chosen = |stopped: std::ops::Range<u8>, fixed: Option<u8>, kept: Option<u8>| {
             let stopped: Vec<IpAddr> = stopped.map(address).collect();
-            choose(subnet, &[subnet], (&used, &stopped), fixed.map(address), kept.map(address)).ok()
+            choose(&[subnet], &[subnet], (&used, &stopped), fixed.map(address), kept.map(address)).ok()
         };
         assert_eq!(chosen(2..6, None, None), Some(address(6)));
         assert_eq!(chosen(2..7, None, None), Some(address(2)), "no other address is free");

@@ -9,6 +9,7 @@ use model::{ContainerId, IpSubnet, NetworkAssignment, NetworkId};
 use net::Overlap;
 use net::plan::{MAX_BACKENDS, NetworkPlan};
 
+use super::address_space::host_address_in;
 use super::plan::{self, Inputs};
 use super::resolved::ResolvedNetwork;
 use super::{BRIDGE, NetworkController};
@@ -68,7 +69,9 @@ fn labeled_subnets(network: &ResolvedNetwork) -> Vec<(IpSubnet, String)> {
 /// Returns advice on resolving an overlap of this network's subnet.
 fn advice(network: &str) -> &'static str {
     match network {
-        BRIDGE => "use another network with --network, or restart the daemon, which then chooses another subnet",
+        BRIDGE => {
+            "use another network with --network, or restart the daemon, which then chooses another subnet unless --bip is set"
+        }
         _ => "recreate the network, or give it a different subnet",
     }
 }
@@ -105,6 +108,7 @@ impl NetworkController {
         let mut all = overlapping_local(inputs);
         let networks = plan::networks(&Inputs { excluded: &all, ..*inputs });
         let found = self.kernel.new_overlaps(&networks);
+        let found = found.and_then(|found| self.harmful_overlaps(inputs, found));
         let found = found.unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to check networks for overlaps with host subnets");
             Vec::new()
@@ -122,6 +126,18 @@ impl NetworkController {
         };
         all.extend(self.kernel.bridge_name_conflicts(&networks).unwrap_or_default().into_iter().map(name_in_use));
         all
+    }
+
+    /// Drops the overlaps that Docker tolerates: a local network may hide a route of the host, as long as its subnet
+    /// contains none of the host's addresses and routers.
+    fn harmful_overlaps(&self, inputs: &Inputs<'_>, mut found: Vec<Overlap>) -> Result<Vec<Overlap>, net::Error> {
+        let is_local =
+            |overlap: &Overlap| overlap.network == inputs.bridge.id || inputs.local.contains_key(&overlap.network);
+        if found.iter().any(is_local) {
+            let host = net::netlink::host_subnets(&self.key)?;
+            found.retain(|overlap| !is_local(overlap) || host_address_in(overlap.subnet, &host).is_some());
+        }
+        Ok(found)
     }
 
     /// Returns the subnets that the host and its local networks use, each with its owner, so that the managers can

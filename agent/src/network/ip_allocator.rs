@@ -9,12 +9,10 @@ use model::IpSubnet;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AllocationError {
     /// All addresses in the node's address blocks are in use.
-    #[error(
-        "all addresses in the node's address blocks are in use; remove containers, or give the network a larger subnet"
-    )]
-    Exhausted,
+    #[error("no available {0} addresses on this network's address pools; stop containers, or use a larger subnet")]
+    Exhausted(&'static str),
     /// The requested static address is already in use.
-    #[error("address {0} is in use")]
+    #[error("Address already in use: {0}")]
     InUse(IpAddr),
     /// The requested static address is outside the subnets, or is a network or broadcast address.
     #[error("address {0} is not a usable address of the network's subnets")]
@@ -48,7 +46,8 @@ pub fn allocate(
         };
     }
     let mut candidates = blocks.iter().flat_map(|block| (0..block.size()).map_while(|offset| block.nth(offset)));
-    candidates.find(|address| usable(address) && !used.contains(address)).ok_or(AllocationError::Exhausted)
+    let family = if subnets.iter().all(IpSubnet::is_ipv4) { "IPv4" } else { "IPv6" };
+    candidates.find(|address| usable(address) && !used.contains(address)).ok_or(AllocationError::Exhausted(family))
 }
 
 /// Returns the node's gateway address in `subnet`: the first free, usable address of the node's blocks in that subnet.
@@ -78,7 +77,7 @@ mod tests {
             given.push(address.to_string());
         }
         assert_eq!(given, ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.252", "10.0.0.253", "10.0.0.254"]);
-        assert_eq!(allocate(&subnets, &blocks, &used, None), Err(AllocationError::Exhausted));
+        assert_eq!(allocate(&subnets, &blocks, &used, None), Err(AllocationError::Exhausted("IPv4")));
     }
 
     #[test]
@@ -102,7 +101,7 @@ mod tests {
             match allocate(&subnets, &subnets, &used, None) {
                 Ok(address) => prop_assert!(subnets[0].contains(address) && !used.contains(&address)),
                 Err(error) => {
-                    prop_assert_eq!(error, AllocationError::Exhausted);
+                    prop_assert_eq!(error, AllocationError::Exhausted("IPv4"));
                     prop_assert!(used.len() >= 254);
                 }
             }

@@ -1,16 +1,14 @@
 //! Local-scope networks, and connecting or disconnecting running containers.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::ipam::{self, CreateNetwork, UsedSubnet};
-use model::{AddressRange, DriverOptions, IpSubnet, LocalNetwork, NetworkDriver, NetworkId, NodeId};
-use net::plan::NodeKey;
+use model::ipam::{self, CreateNetwork, Families, IpamRequest, UsedSubnet};
+use model::{AddressRange, AttachmentSpec, DriverOptions, LocalNetwork, NetworkDriver, NetworkId};
 
+use super::address_space::{address_space, host_address_in, minimal_network, used_by};
 use super::resolved::ResolvedNetwork;
 use super::{BRIDGE, NetworkController, predefined_id};
-use crate::db::LoadedState;
 use crate::record::ContainerRecord;
 use crate::{Error, Result, clock, random};
 
@@ -36,9 +34,6 @@ impl NetworkView {
 /// Drivers whose networks use a host interface as their parent.
 const PARENT_DRIVERS: [&str; 2] = ["macvlan", "ipvlan"];
 
-/// Length of a node's IPv6 ULA prefix, enough for 65,536 subnets.
-const ULA_PREFIX: u8 = 48;
-
 /// Names and drivers of the networks that exist on every node.
 const PREDEFINED: [(&str, &str); 3] = [(BRIDGE, "bridge"), ("host", "host"), ("none", "null")];
 
@@ -50,8 +45,10 @@ impl NetworkController {
             (state.local.clone(), state.assigned.clone())
         };
         let predefined = PREDEFINED.map(|(name, driver)| {
-            let pools = if name == BRIDGE { self.address_pools(self.bridge.id) } else { Vec::new() };
-            let network = minimal_network(predefined_id(name, self.local_id), name, pools);
+            let network = match name {
+                BRIDGE => self.default_network.clone(),
+                _ => minimal_network(predefined_id(name, self.local_id), name, Vec::new()),
+            };
             NetworkView { network, driver, assigned: false }
         });
         let own = own.values().map(|network| NetworkView {
@@ -99,13 +96,26 @@ impl NetworkController {
         }
     }
 
-    /// Creates a local network. The caller must persist it.
+    /// Returns `spec` with the network's name in place of an ID prefix. An unknown network is left as it is.
+    pub(super) fn expand_id_prefix(&self, spec: &AttachmentSpec) -> Result<AttachmentSpec> {
+        if self.get_by_name(&spec.network, true).is_some() {
+            return Ok(spec.clone());
+        }
+        match self.find(&spec.network) {
+            Ok(view) => Ok(AttachmentSpec { network: view.network.name, ..spec.clone() }),
+            Err(Error::NoSuchNetwork(_)) => Ok(spec.clone()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Creates a local network, and returns it with warnings for the user. The caller must persist it.
     ///
     /// # Errors
     /// Returns [`Error::NetworkExists`] if the name is taken, or [`Error::Network`] if the options are invalid or the
     /// subnet overlaps another.
-    pub fn create(&self, request: CreateNetwork) -> Result<LocalNetwork> {
-        let CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam } = request;
+    pub fn create(&self, request: CreateNetwork) -> Result<(LocalNetwork, Vec<String>)> {
+        let CreateNetwork { name, driver, mut options, labels, internal, attachable, families, ipam, cluster_subnets } =
+            request;
         model::check_object_name("network", &name)?;
         let invalid = |reason: String| Error::Network { name: name.clone(), reason };
         check_driver(&driver).map_err(|reason| invalid(reason.into()))?;
@@ -113,22 +123,57 @@ impl NetworkController {
             return Err(invalid(net::Error::NoIpv6.to_string()));
         }
         let driver = if PARENT_DRIVERS.contains(&driver.as_str()) { driver } else { String::new() };
+        for (key, value) in self.config.default_options.iter().filter(|_| driver.is_empty()) {
+            options.entry(key.clone()).or_insert_with(|| value.clone());
+        }
         let link = DriverOptions::parse_local(&driver, &options).map_err(|error| invalid(error.to_string()))?.link;
-        // A macvlan or ipvlan network uses the subnet of the host's network, so that overlap is expected.
-        let foreign = if link.parent().is_some() { Vec::new() } else { net::netlink::host_subnets(&self.key)? };
         let id = NetworkId::from_random(random::bits128()?);
         let _one_at_a_time = self.creating.lock();
         let list = self.list();
         if list.iter().any(|view| view.network.name == name) || name == "default" {
             return Err(Error::NetworkExists(name));
         }
-        let pools = ipam::pools(families, &ipam, &used_subnets(&list, foreign), ula_prefix(self.local_id))
-            .map_err(|refusal| invalid(refusal.to_string()))?;
+        let own = list.iter().flat_map(|it| used_by(&it.network.name, it.network.pools.iter().map(|pool| pool.subnet)));
+        let taken = own.chain(cluster_subnets).collect();
+        let (pools, warnings) = self.choose_pools(&link, families, ipam, taken).map_err(invalid)?;
         self.check_link(&link).map_err(invalid)?;
         let created_at = clock::wall();
         let network = LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools };
         self.update_local(|own| own.insert(id, network.clone()));
-        Ok(network)
+        Ok((network, warnings))
+    }
+
+    /// Chooses or validates the subnets of a new network. Also returns a warning for each requested subnet that hides a
+    /// route of the host.
+    fn choose_pools(
+        &self,
+        link: &NetworkDriver,
+        families: Families,
+        mut request: IpamRequest,
+        taken: Vec<UsedSubnet>,
+    ) -> std::result::Result<(Vec<AddressRange>, Vec<String>), String> {
+        if !families.ipv6 {
+            request.remove_ipv6();
+        }
+        let host = net::netlink::host_subnets(&self.key).map_err(|error| error.to_string())?;
+        let space = address_space(&self.config, self.local_id, taken, &host);
+        let pools = ipam::pools(families, &request, &space).map_err(|error| error.to_string())?;
+        // A macvlan or ipvlan network is part of the host's network, so that overlap is expected.
+        if link.parent().is_some() {
+            return Ok((pools, Vec::new()));
+        }
+        request.check_single_subnets().map_err(|error| error.to_string())?;
+        let mut warnings = Vec::new();
+        for subnet in request.subnets {
+            let Some((other, device)) = host.iter().find(|(other, _)| other.overlaps(&subnet)) else { continue };
+            let overlap = format!("subnet {subnet} overlaps {other} on interface {device}");
+            if let Some((address, _)) = host_address_in(subnet, &host) {
+                let address = address.network();
+                return Err(format!("{overlap}, and the host needs {address}; choose another subnet"));
+            }
+            warnings.push(format!("{overlap}: only one of them is reachable from this host at the shared addresses"));
+        }
+        Ok((pools, warnings))
     }
 
     /// Checks that a parent interface exists and that a custom bridge name is not already in use.
@@ -171,7 +216,8 @@ impl NetworkController {
         self.request_apply();
     }
 
-    /// Updates a running container's attachments to match its record. The change is rolled back on failure.
+    /// Updates a running container's attachments to match its record. After a failure, call this again with the
+    /// previous record.
     ///
     /// # Errors
     /// Returns the error reported by the kernel or netd.
@@ -180,22 +226,14 @@ impl NetworkController {
             return Ok(());
         };
         let mut wanted = self.build_sandbox(record, generation);
-        let before = {
+        {
             let mut state = self.state.lock();
             let Some(active) = state.sandboxes.get_mut(&record.id) else { return Ok(()) };
             wanted.ready = active.ready;
             wanted.has_embedded_dns |= active.has_embedded_dns;
-            std::mem::replace(active, wanted.into())
-        };
-        let applied = self.apply_now().await;
-        let done = applied.check_container(record.id, &self.published_ports(record));
-        if done.is_err() {
-            if let Some(active) = self.state.lock().sandboxes.get_mut(&record.id) {
-                *active = before;
-            }
-            self.request_apply();
+            *active = wanted.into();
         }
-        done
+        self.apply_now().await.check_container(record.id, &self.published_ports(record))
     }
 
     /// Returns the container's current interface names, in the order of its attachments.
@@ -204,59 +242,6 @@ impl NetworkController {
         let name = |network| Some(active.attachments.iter().find(|on| on.network == network)?.interface.clone());
         record.attachments.iter().filter_map(|on| name(on.network)).collect()
     }
-}
-
-/// Chooses the subnet of the default `bridge` network at daemon startup.
-pub fn bridge_subnet(node: NodeId, default: IpSubnet, contents: &LoadedState) -> IpSubnet {
-    let id = predefined_id(BRIDGE, node);
-    let attachments = contents.containers.iter().flat_map(|record| &record.attachments);
-    // Only addresses in a subnet that is still configured in the kernel must be kept. After a reboot there are none,
-    // and containers get new addresses when they start.
-    let is_configured = net::netlink::has_device(&NodeKey::from_node_id(node).bridge(id)).unwrap_or(true);
-    let held = attachments.filter(|on| on.network == id).flat_map(|on| &on.addresses).copied();
-    let mut held = held.filter(|_| is_configured);
-    let assigned = contents.networks.networks.values().filter(|network| network.name != BRIDGE);
-    let own = contents.local_networks.values().flat_map(|network| network.pools.iter().map(|pool| pool.subnet));
-    // If the kernel cannot be queried, any overlap is reported when the first container joins the network.
-    let host = net::netlink::host_subnets(&NodeKey::from_node_id(node)).unwrap_or_default();
-    let host = host.into_iter().map(|(subnet, _)| subnet);
-    let taken: Vec<IpSubnet> =
-        assigned.flat_map(|network| network.subnets.iter().copied()).chain(own).chain(host).collect();
-    ipam::choose_bridge_subnet(default, held.find(IpAddr::is_ipv4), &taken)
-}
-
-/// Derives the node's unique local address prefix (RFC 4193), from which its IPv6 subnets are chosen.
-fn ula_prefix(node: NodeId) -> Option<IpSubnet> {
-    let digest = ring::digest::digest(&ring::digest::SHA256, format!("ula {node}").as_bytes());
-    let mut octets = [0; 16];
-    octets[0] = 0xfd;
-    octets[1..6].copy_from_slice(digest.as_ref().get(..5).unwrap_or(&[0; 5]));
-    IpSubnet::new(octets.into(), ULA_PREFIX)
-}
-
-fn minimal_network(id: NetworkId, name: &str, pools: Vec<AddressRange>) -> LocalNetwork {
-    LocalNetwork {
-        id,
-        name: name.into(),
-        created_at: model::Timestamp(0),
-        labels: BTreeMap::new(),
-        driver: String::new(),
-        options: BTreeMap::new(),
-        internal: false,
-        attachable: false,
-        pools,
-    }
-}
-
-fn used_subnets(list: &[NetworkView], foreign: Vec<(model::IpSubnet, String)>) -> Vec<UsedSubnet> {
-    let networks = list.iter().flat_map(|view| {
-        let by = format!("network {}", view.network.name);
-        view.network.pools.iter().map(move |pool| UsedSubnet { owner: by.clone(), subnet: pool.subnet })
-    });
-    let routes = foreign
-        .into_iter()
-        .map(|(subnet, device)| UsedSubnet { owner: format!("the route on interface {device}"), subnet });
-    networks.chain(routes).collect()
 }
 
 /// Returns the driver name as Docker reports it.

@@ -4,6 +4,7 @@
 //! pass applies the full plan, unless the only change is new containers that affect nothing else (see the `incremental`
 //! module).
 
+mod address_space;
 mod apply;
 mod attachments;
 mod blocked;
@@ -32,10 +33,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use model::ipam::LocalNetworkConfig;
 use model::shim::IdMap;
 use model::{
-    Assignments, Attachment, AttachmentSpec, ContainerId, IpSubnet, LocalNetwork, MacAddress, NetworkAssignment,
-    NetworkId, NetworkMode, NodeId, PortSpec, WireGuardEndpoint,
+    Assignments, Attachment, AttachmentSpec, ContainerId, LocalNetwork, MacAddress, NetworkAssignment, NetworkId,
+    NetworkMode, NodeId, PortSpec, WireGuardEndpoint,
 };
 use net::netlink::{netns, userns};
 use net::plan::{NetworkPlan, NodeKey};
@@ -47,11 +49,12 @@ use crate::paths::Paths;
 use crate::record::ContainerRecord;
 use crate::{Error, Reexec, Result};
 
+pub use address_space::default_network;
 pub use attachments::HeldAddresses;
 pub use doctor::{Diagnosis, Finding};
 pub use drift::DriftReporter;
 use gateway::sort_by_preference;
-pub use local::{NetworkView, bridge_subnet};
+pub use local::NetworkView;
 use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, ports_conflict, service_ports};
 pub use remote_names::remote_containers;
 use resolved::ResolvedNetwork;
@@ -75,7 +78,10 @@ pub struct NetworkController {
     /// The ID from which local names and addresses are derived. It does not change when the node joins a cluster.
     local_id: NodeId,
     key: NodeKey,
+    /// The default network, as it is listed and as it is planned.
+    default_network: LocalNetwork,
     bridge: NetworkAssignment,
+    config: LocalNetworkConfig,
     paths: Paths,
     programs: Arc<dyn Reexec>,
     kernel: Arc<net::Network>,
@@ -131,32 +137,20 @@ impl NetworkController {
         (local_id, node): (NodeId, NodeId),
         paths: Paths,
         programs: Arc<dyn Reexec>,
-        bridge_subnet: IpSubnet,
+        (config, default_network): (LocalNetworkConfig, LocalNetwork),
         assigned: Assignments,
         local: BTreeMap<NetworkId, LocalNetwork>,
         drift: DriftReporter,
     ) -> Arc<Self> {
         let key = NodeKey::from_node_id(local_id);
-        let bridge = NetworkAssignment {
-            id: predefined_id(BRIDGE, local_id),
-            name: BRIDGE.into(),
-            subnets: vec![bridge_subnet],
-            blocks: vec![bridge_subnet],
-            internal: false,
-            attachable: true,
-            fixed: Vec::new(),
-            driver: BRIDGE.into(),
-            options: BTreeMap::new(),
-            gateways: Vec::new(),
-            reserved: Vec::new(),
-            remote_prefixes: BTreeMap::new(),
-            claims: Vec::new(),
-        };
+        let bridge = address_space::as_assignment(&default_network);
         Arc::new(Self {
             local_id,
             kernel: Arc::new(net::Network::new(key.clone())),
             key,
+            default_network,
             bridge,
+            config,
             paths,
             programs,
             state: Mutex::new(State::new(node, assigned, local)),
@@ -242,12 +236,13 @@ impl NetworkController {
         specs.iter().map(find).collect()
     }
 
-    /// Returns a copy of `mode` in which network IDs and the implicit default network are replaced by network names.
-    /// Fails if a network appears twice.
+    /// Returns a copy of `mode` in which network IDs, ID prefixes and the implicit default network are replaced by
+    /// network names. Fails if a network appears twice.
     pub fn canonicalize(&self, mode: &NetworkMode) -> Result<NetworkMode> {
-        let NetworkMode::Networks(_) = mode else { return Ok(mode.clone()) };
+        let NetworkMode::Networks(given) = mode else { return Ok(mode.clone()) };
+        let mode = NetworkMode::Networks(given.iter().map(|spec| self.expand_id_prefix(spec)).collect::<Result<_>>()?);
         let mut specs: Vec<AttachmentSpec> = Vec::new();
-        for (spec, network) in self.resolve(mode, true)? {
+        for (spec, network) in self.resolve(&mode, true)? {
             if specs.iter().any(|other| other.network == network.name) {
                 return Err(Error::Network {
                     name: network.name,

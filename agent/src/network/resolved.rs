@@ -84,10 +84,10 @@ impl From<&LocalNetwork> for ResolvedNetwork {
 }
 
 impl ResolvedNetwork {
-    /// Returns the network's subnet of `family` and the node's address blocks in it.
-    pub fn subnet_and_blocks(&self, family: Family) -> Option<(IpSubnet, Vec<IpSubnet>)> {
-        let subnet = *self.subnets.iter().find(|subnet| family.matches(subnet))?;
-        Some((subnet, self.blocks.iter().filter(|block| subnet.contains(block.network())).copied().collect()))
+    /// Returns the network's subnets of `family` and the node's address blocks in them.
+    pub fn subnets_and_blocks(&self, family: Family) -> (Vec<IpSubnet>, Vec<IpSubnet>) {
+        let of_family = |all: &[IpSubnet]| all.iter().filter(|subnet| family.matches(subnet)).copied().collect();
+        (of_family(&self.subnets), of_family(&self.blocks))
     }
 
     /// Converts the network to its plan. Returns `None` if it has no subnet, or no address block for this node.

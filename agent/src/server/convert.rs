@@ -72,7 +72,10 @@ fn task_ref(TaskRef { task, service, slot, .. }: TaskRef) -> wire::TaskRef {
 
 fn attachment(view: AttachmentView) -> wire::NamedAttachment {
     let AttachmentView { network_id, network, addresses, subnets, aliases, mac } = view;
-    let of = |family: Family| subnets.iter().find(|side| family.matches(&side.subnet));
+    let of = |family: Family| {
+        let address = addresses.iter().find(|address| Family::of(**address) == family)?;
+        subnets.iter().find(|side| side.subnet.contains(*address))
+    };
     let prefix = |family| of(family).map_or(0, |side| side.subnet.prefix().into());
     let gateway = |family| of(family).map(|side| side.gateway.to_string()).unwrap_or_default();
     wire::NamedAttachment {

@@ -45,8 +45,8 @@ fn endpoint(container: &ContainerView, view: &NetworkView) -> wire::Endpoint {
 #[tonic::async_trait]
 impl Networks for NodeService {
     async fn create_network(&self, request: Request<wire::CreateRequest>) -> RpcResult<wire::CreateResponse> {
-        let network = self.containers().create_network(request.into_inner().parse()?).await?;
-        Ok(Response::new(wire::CreateResponse { id: network.id.to_string(), warnings: Vec::new() }))
+        let (network, warnings) = self.containers().create_network(request.into_inner().parse()?).await?;
+        Ok(Response::new(wire::CreateResponse { id: network.id.to_string(), warnings }))
     }
 
     async fn list_networks(&self, _: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {

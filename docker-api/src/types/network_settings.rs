@@ -90,7 +90,7 @@ pub struct EndpointSettings {
     #[serde(rename = "GlobalIPv6PrefixLen")]
     pub global_ipv6_prefix_len: u32,
     #[serde(rename = "DNSNames")]
-    pub dns_names: Vec<String>,
+    pub dns_names: Option<Vec<String>>,
 }
 
 /// The static addresses that were requested for an endpoint.

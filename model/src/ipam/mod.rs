@@ -1,21 +1,30 @@
 //! IP address management for local-scope networks: chooses or validates subnets, ranges and gateways. Pure.
 
+mod default_pools;
 mod request;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use crate::{AddressRange, IpSubnet};
 
+pub use default_pools::{AddressSpace, DefaultBridge, LocalNetworkConfig, default_pools};
 pub use request::{CreateNetwork, InvalidNetwork};
 
-/// The pool from which subnets are chosen when none is specified. It overlaps neither the managers' pool for cluster
-/// networks nor Docker's pools.
-const POOL: ([u8; 4], u8) = ([10, 64, 0, 0], 12);
-/// Prefix length of an automatically chosen IPv4 subnet, enough for about 1,000 containers.
-const DEFAULT_PREFIX_V4: u8 = 22;
-/// Prefix length of an automatically chosen IPv6 subnet, the standard size for a link (RFC 4291, section 2.5.1).
-const DEFAULT_PREFIX_V6: u8 = 64;
+/// Addresses that no container network may contain: a route to them would break every node that has the network.
+const SPECIAL_ADDRESSES: [(IpAddr, &str); 6] = [
+    (IpAddr::V4(Ipv4Addr::UNSPECIFIED), "unspecified"),
+    (IpAddr::V4(Ipv4Addr::LOCALHOST), "loopback"),
+    (IpAddr::V4(Ipv4Addr::new(224, 0, 0, 1)), "multicast"),
+    (IpAddr::V6(Ipv6Addr::LOCALHOST), "loopback"),
+    (IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1)), "link-local"),
+    (IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1)), "multicast"),
+];
+
+/// The maximum number of subnets of a network.
+const MAX_SUBNETS: usize = 256;
 
 /// The IP address families that are enabled on a network.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,24 +60,31 @@ pub struct IpamRequest {
 /// An existing subnet that a new subnet must not overlap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UsedSubnet {
-    /// The subnet's owner as shown in error messages, such as `network front` or `the route on interface eth0`.
+    /// The subnet's owner as shown in error messages, such as `network front`.
     pub owner: String,
     pub subnet: IpSubnet,
 }
 
-/// The reason a network's addressing options are invalid or cannot be satisfied.
+/// The reason a network's addressing options are invalid or cannot be satisfied. Where Docker has the same error, the
+/// message contains Docker's text, because scripts and search engines match it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IpamError {
-    #[error("subnet {subnet} overlaps {other} of {by}; choose another with --subnet")]
+    #[error(
+        "Pool overlaps with other one on this address space: subnet {subnet} overlaps {other} of {by}; choose another subnet"
+    )]
     Overlap { subnet: IpSubnet, other: IpSubnet, by: String },
-    #[error("no free /{prefix} is left in {pool}; remove networks, or choose a subnet with --subnet")]
-    Exhausted { prefix: u8, pool: String },
+    #[error(
+        "could not find an available, non-overlapping {family} address pool among the defaults ({pools}); run `orca network prune`, specify a subnet, or start the daemon with --default-address-pool"
+    )]
+    Exhausted { family: &'static str, pools: String },
     #[error("{what} {value} is outside the network's subnets")]
     Outside { what: &'static str, value: String },
     #[error("{what} {value} is not a usable address of subnet {subnet}")]
     Unusable { what: String, value: IpAddr, subnet: IpSubnet },
-    #[error("cannot add subnet {0}: a network can have only one subnet per address family")]
+    #[error("cannot add subnet {0}: only macvlan and ipvlan networks support multiple subnets per address family")]
     DuplicateFamily(IpSubnet),
+    #[error("too many subnets: a network can have at most {MAX_SUBNETS}")]
+    TooManySubnets,
     #[error("duplicate {what} {value} for subnet {subnet}")]
     Duplicate { what: &'static str, value: String, subnet: IpSubnet },
     #[error("subnet {0} is too small: it needs an address for the node and one for a container")]
@@ -79,45 +95,67 @@ pub enum IpamError {
     NoFamily,
     #[error("subnet {0} is link-local or multicast and cannot be used for a network; choose a subnet in fd00::/8")]
     LinkLocal(IpSubnet),
+    #[error("subnet {subnet} contains the {kind} address {address}; choose a private subnet")]
+    Special { subnet: IpSubnet, kind: &'static str, address: IpAddr },
 }
 
-/// Builds a network's address pools, one per address family, from the requested options. The subnets do not overlap
-/// `taken`. IPv6 subnets are chosen from `ula`, a unique local address prefix.
-pub fn pools(
-    families: Families,
-    request: &IpamRequest,
-    taken: &[UsedSubnet],
-    ula: Option<IpSubnet>,
-) -> Result<Vec<AddressRange>, IpamError> {
+impl IpamRequest {
+    /// Checks that there is at most one subnet per address family, as bridge and overlay networks require.
+    ///
+    /// # Errors
+    /// Returns [`IpamError::DuplicateFamily`] with the second subnet.
+    pub fn check_single_subnets(&self) -> Result<(), IpamError> {
+        let second = |is_ipv4| self.subnets.iter().filter(|subnet| subnet.is_ipv4() == is_ipv4).nth(1);
+        second(true).or_else(|| second(false)).map_or(Ok(()), |subnet| Err(IpamError::DuplicateFamily(*subnet)))
+    }
+
+    /// Removes the IPv6 settings. Docker ignores them on a network that does not enable IPv6.
+    pub fn remove_ipv6(&mut self) {
+        self.subnets.retain(IpSubnet::is_ipv4);
+        self.ranges.retain(IpSubnet::is_ipv4);
+        self.gateways.retain(IpAddr::is_ipv4);
+        self.auxiliary.retain(|_, address| address.is_ipv4());
+    }
+}
+
+/// Builds a network's address pools from the requested options, IPv4 first. An enabled address family without a
+/// requested subnet gets one from `space`.
+///
+/// # Errors
+/// Fails if the options are inconsistent, a requested subnet is taken, or no subnet is free.
+pub fn pools(families: Families, request: &IpamRequest, space: &AddressSpace) -> Result<Vec<AddressRange>, IpamError> {
     if families == Families::NONE {
         return Err(IpamError::NoFamily);
+    }
+    if request.subnets.len() > MAX_SUBNETS {
+        return Err(IpamError::TooManySubnets);
     }
     let is_other = |subnet: &&IpSubnet| !families.allows(subnet);
     if let Some(subnet) = request.subnets.iter().find(is_other) {
         let [family, hint] = if subnet.is_ipv4() { ["IPv4", "omit --ipv4=false"] } else { ["IPv6", "add --ipv6"] };
         return Err(IpamError::FamilyDisabled(*subnet, family, hint));
     }
-    let mut subnets = Vec::new();
-    for family in [families.ipv4.then_some(Families::V4), families.ipv6.then_some(Families::V6)].into_iter().flatten() {
-        let mut given = request.subnets.iter().filter(|subnet| family.allows(subnet));
-        let subnet = match given.next() {
-            Some(subnet) => *subnet,
-            None if family.ipv4 => {
-                choose_subnet(IpSubnet::new(Ipv4Addr::from(POOL.0).into(), POOL.1), DEFAULT_PREFIX_V4, taken)?
-            }
-            None => choose_subnet(ula, DEFAULT_PREFIX_V6, taken)?,
-        };
-        if let Some(second) = given.next() {
-            return Err(IpamError::DuplicateFamily(*second));
+    check_inside_subnets(request)?;
+    let mut subnets = request.subnets.clone();
+    for (is_ipv4, enabled) in [(true, families.ipv4), (false, families.ipv6)] {
+        if enabled && !subnets.iter().any(|subnet| subnet.is_ipv4() == is_ipv4) {
+            subnets.push(space.choose(is_ipv4)?);
         }
-        subnets.push(subnet);
     }
+    subnets.sort_by_key(|subnet| !subnet.is_ipv4());
+    let mut taken = space.taken.clone();
     let mut pools = Vec::new();
-    for &subnet in &subnets {
-        check_subnet(subnet, taken)?;
+    for subnet in subnets {
+        check_subnet(subnet, &taken)?;
         pools.push(pool(subnet, request)?);
+        taken.push(UsedSubnet { owner: "the same network".into(), subnet });
     }
-    let inside = |address: IpAddr| subnets.iter().any(|subnet| subnet.contains(address));
+    Ok(pools)
+}
+
+/// Checks that every range, gateway and auxiliary address belongs to a requested subnet.
+fn check_inside_subnets(request: &IpamRequest) -> Result<(), IpamError> {
+    let inside = |address: IpAddr| request.subnets.iter().any(|subnet| subnet.contains(address));
     let outside = |what, value: String| Err(IpamError::Outside { what, value });
     if let Some(range) = request.ranges.iter().find(|range| !inside(range.network())) {
         return outside("IP range", range.to_string());
@@ -127,34 +165,24 @@ pub fn pools(
     }
     match request.auxiliary.iter().find(|(_, address)| !inside(**address)) {
         Some((name, address)) => outside("auxiliary address", format!("{name}={address}")),
-        None => Ok(pools),
+        None => Ok(()),
     }
 }
 
-/// Chooses the subnet of the default `bridge` network. `held` is the address of an existing container, if there is one,
-/// and the subnet that contains it is returned. Otherwise the result is `default`, or a free subnet of the same size in
-/// 172.16.0.0/12 if `default` overlaps `taken`.
-pub fn choose_bridge_subnet(default: IpSubnet, held: Option<IpAddr>, taken: &[IpSubnet]) -> IpSubnet {
-    let others = (16u8..32).rev().filter_map(|second| IpSubnet::new([172, second, 0, 0].into(), default.prefix()));
-    let fits = |subnet: &IpSubnet| match held {
-        Some(address) => subnet.contains(address),
-        None => !taken.iter().any(|other| other.overlaps(subnet)),
-    };
-    std::iter::once(default).chain(others).find(fits).unwrap_or(default)
-}
-
-fn choose_subnet(pool: Option<IpSubnet>, prefix: u8, taken: &[UsedSubnet]) -> Result<IpSubnet, IpamError> {
-    let parts = pool.iter().flat_map(|pool| (0..).map_while(move |index| pool.block(prefix, index)));
-    let inside = |part: &IpSubnet| pool.is_some_and(|pool| pool.contains(part.network()));
-    let free = |part: &IpSubnet| !taken.iter().any(|other| other.subnet.overlaps(part));
-    let exhausted = || IpamError::Exhausted { prefix, pool: pool.map(|pool| pool.to_string()).unwrap_or_default() };
-    parts.take_while(inside).find(free).ok_or_else(exhausted)
+/// Checks that `subnet` contains no loopback, multicast or similar address that the host needs for itself.
+///
+/// # Errors
+/// Returns [`IpamError::Special`].
+pub fn check_routable(subnet: IpSubnet) -> Result<(), IpamError> {
+    let special = SPECIAL_ADDRESSES.into_iter().find(|(address, _)| subnet.contains(*address));
+    special.map_or(Ok(()), |(address, kind)| Err(IpamError::Special { subnet, kind, address }))
 }
 
 fn check_subnet(subnet: IpSubnet, taken: &[UsedSubnet]) -> Result<(), IpamError> {
     if matches!(subnet.network(), IpAddr::V6(first) if first.is_unicast_link_local() || first.is_multicast()) {
         return Err(IpamError::LinkLocal(subnet));
     }
+    check_routable(subnet)?;
     if subnet.size() < 4 {
         return Err(IpamError::TooSmall(subnet));
     }
@@ -190,10 +218,9 @@ fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamErr
         .filter(|(_, address)| subnet.contains(**address))
         .map(|(name, address)| (name.clone(), *address))
         .collect();
-    let reserved = |address: &IpAddr| auxiliary.values().any(|other| other == address);
-    let mut candidates = (1..subnet.size() - 1).filter_map(|offset| subnet.nth(offset));
-    let gateway =
-        gateway.or_else(|| candidates.find(|address| !reserved(address))).ok_or(IpamError::TooSmall(subnet))?;
+    // As in Docker, the default gateway is the first address that a container could otherwise get.
+    let first_free = (0..2).filter_map(|offset| range.unwrap_or(subnet).nth(offset)).find(|at| is_usable(subnet, *at));
+    let gateway = gateway.or(first_free).ok_or(IpamError::TooSmall(range.unwrap_or(subnet)))?;
     if !is_usable(subnet, gateway) {
         return Err(IpamError::Unusable { what: "gateway".into(), value: gateway, subnet });
     }
@@ -201,125 +228,4 @@ fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamErr
         return Err(IpamError::Duplicate { what: "address", value: format!("{name}={address}"), subnet });
     }
     Ok(AddressRange { subnet, range, gateway, auxiliary })
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn subnet(text: &str) -> IpSubnet {
-        text.parse().unwrap()
-    }
-
-    /// Builds the pools of an IPv4-only network.
-    fn pools(request: &IpamRequest, taken: &[UsedSubnet]) -> Result<Vec<AddressRange>, IpamError> {
-        super::pools(Families::V4, request, taken, None)
-    }
-
-    #[test]
-    fn default_bridge_avoids_subnets_used_by_host() {
-        let [default, next] = ["172.30.0.0/16", "172.31.0.0/16"].map(subnet);
-        assert_eq!(choose_bridge_subnet(default, None, &[]), default);
-        assert_eq!(choose_bridge_subnet(default, None, &[subnet("172.30.4.0/24")]), next);
-        assert_eq!(choose_bridge_subnet(default, None, &[subnet("172.30.4.0/24"), next]), subnet("172.29.0.0/16"));
-        let held = |text: &str| text.parse().ok();
-        assert_eq!(
-            choose_bridge_subnet(default, held("172.30.0.2"), &[subnet("172.30.4.0/24")]),
-            default,
-            "existing containers keep their subnet"
-        );
-        assert_eq!(choose_bridge_subnet(default, held("172.31.0.2"), &[]), next);
-    }
-
-    #[test]
-    fn pools_match_requested_families() {
-        let ula = "fd12:3456:789a::/48".parse().ok();
-        let of = |families: Families, subnets: &[&str]| {
-            let request =
-                IpamRequest { subnets: subnets.iter().map(|text| subnet(text)).collect(), ..IpamRequest::default() };
-            let taken = [taken("fd12:3456:789a::/64")];
-            let texts = |pool: AddressRange| format!("{} {}", pool.subnet, pool.gateway);
-            super::pools(families, &request, &taken, ula).map(|pools| pools.into_iter().map(texts).collect::<Vec<_>>())
-        };
-        let chosen = of(Families::BOTH, &[]).unwrap();
-        assert_eq!(chosen, ["10.64.0.0/22 10.64.0.1", "fd12:3456:789a:1::/64 fd12:3456:789a:1::1"]);
-        assert_eq!(of(Families::V6, &["fd00:7::/64"]).unwrap(), ["fd00:7::/64 fd00:7::1"]);
-        assert_eq!(of(Families::BOTH, &["fd00:7::/64"]).unwrap().len(), 2);
-        for (families, subnets, expected) in [
-            (Families::V4, &["fd00:7::/64"][..], "no IPv6: add --ipv6"),
-            (Families::V6, &["10.0.0.0/24"], "no IPv4"),
-            (Families::NONE, &[], "neither"),
-            (Families::V6, &["fe80::/64"], "link-local"),
-            (Families::V6, &["fd00:7::/127"], "too small"),
-            (Families::V6, &["fd12:3456:789a::/56"], "network front"),
-            (Families::V6, &["fd00:7::/64", "fd00:8::/64"], "one subnet per address family"),
-        ] {
-            let error = of(families, subnets).unwrap_err().to_string();
-            assert!(error.contains(expected), "{error}");
-        }
-    }
-
-    fn taken(text: &str) -> UsedSubnet {
-        UsedSubnet { owner: "network front".into(), subnet: subnet(text) }
-    }
-
-    #[test]
-    fn chosen_subnet_skips_used_subnets() {
-        let chosen = pools(&IpamRequest::default(), &[taken("10.64.0.0/22"), taken("10.64.4.128/25")]).unwrap();
-        assert_eq!(chosen[0].subnet, subnet("10.64.8.0/22"));
-        assert_eq!(chosen[0].gateway, "10.64.8.1".parse::<IpAddr>().unwrap());
-        let error = pools(&IpamRequest::default(), &[taken("10.0.0.0/8")]).unwrap_err();
-        assert_eq!(error, IpamError::Exhausted { prefix: 22, pool: "10.64.0.0/12".into() });
-    }
-
-    #[test]
-    fn requested_ipam_options_are_applied_and_errors_name_invalid_ones() {
-        let request = |range: &str, gateway: &str, auxiliary: &str| IpamRequest {
-            subnets: vec![subnet("192.0.2.0/24")],
-            ranges: (!range.is_empty()).then(|| subnet(range)).into_iter().collect(),
-            gateways: (!gateway.is_empty()).then(|| gateway.parse().unwrap()).into_iter().collect(),
-            auxiliary: (!auxiliary.is_empty())
-                .then(|| ("router".to_owned(), auxiliary.parse().unwrap()))
-                .into_iter()
-                .collect(),
-        };
-        let pool = &pools(&request("192.0.2.128/25", "192.0.2.254", "192.0.2.1"), &[]).unwrap()[0];
-        assert_eq!((pool.range, pool.gateway.to_string()), (Some(subnet("192.0.2.128/25")), "192.0.2.254".into()));
-        assert_eq!(pools(&request("", "", "192.0.2.1"), &[]).unwrap()[0].gateway.to_string(), "192.0.2.2");
-        for (range, gateway, auxiliary, expected) in [
-            ("192.0.3.0/25", "", "", "IP range 192.0.3.0/25 is outside"),
-            ("192.0.0.0/16", "", "", "IP range 192.0.0.0/16"),
-            ("", "192.0.2.255", "", "gateway 192.0.2.255 is not a usable"),
-            ("", "198.51.100.1", "", "gateway 198.51.100.1 is outside"),
-            ("", "", "198.51.100.1", "router=198.51.100.1"),
-            ("", "192.0.2.1", "192.0.2.1", "duplicate address router=192.0.2.1"),
-        ] {
-            let error = pools(&request(range, gateway, auxiliary), &[]).unwrap_err().to_string();
-            assert!(error.contains(expected), "{error}");
-        }
-        let error = pools(&request("", "", ""), &[taken("192.0.2.64/26")]).unwrap_err().to_string();
-        assert!(error.contains("192.0.2.0/24 overlaps 192.0.2.64/26 of network front"), "{error}");
-        let other = |texts: &[&str]| IpamRequest {
-            subnets: texts.iter().map(|t| subnet(t)).collect(),
-            ..IpamRequest::default()
-        };
-        assert!(matches!(pools(&other(&["192.0.2.0/31"]), &[]), Err(IpamError::TooSmall(_))));
-        assert!(matches!(pools(&other(&["192.0.2.0/25", "192.0.2.128/25"]), &[]), Err(IpamError::DuplicateFamily(_))));
-    }
-
-    proptest! {
-        #[test]
-        fn chosen_subnet_never_overlaps(used in proptest::collection::vec((any::<u16>(), 16u8..=32), 0..60)) {
-            let address = |low: u16| IpAddr::from([10, 64, (low >> 8) as u8, low as u8]);
-            let taken: Vec<UsedSubnet> = used
-                .iter()
-                .filter_map(|(low, prefix)| Some(UsedSubnet { owner: String::new(), subnet: IpSubnet::new(address(*low), *prefix)? }))
-                .collect();
-            let pool = &pools(&IpamRequest::default(), &taken).unwrap()[0];
-            prop_assert!(!taken.iter().any(|other| other.subnet.overlaps(&pool.subnet)));
-            prop_assert!(pool.subnet.contains(pool.gateway));
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Families, IpamRequest, pools};
+use super::{AddressSpace, Families, IpamRequest, UsedSubnet, pools};
 use crate::{DriverOptions, Ipam, NetworkDriver, NetworkSpec};
 
 /// A request to create a network.
@@ -23,6 +23,8 @@ pub struct CreateNetwork {
     pub families: Families,
     /// The requested subnets, ranges and gateways.
     pub ipam: IpamRequest,
+    /// The subnets of the cluster's networks. A node knows only the networks that it takes part in.
+    pub cluster_subnets: Vec<UsedSubnet>,
 }
 
 /// The error returned when an option of a new swarm network is invalid or cannot work across nodes.
@@ -41,7 +43,8 @@ impl CreateNetwork {
     /// # Errors
     /// Returns [`InvalidNetwork`] if an option is invalid or cannot work across nodes.
     pub fn into_swarm_spec(self) -> Result<NetworkSpec, InvalidNetwork> {
-        let Self { name, driver, options, labels, internal, attachable, families, ipam: wanted } = self;
+        let Self { name, driver, options, labels, internal, attachable, families, ipam: wanted, cluster_subnets: _ } =
+            self;
         let invalid = |source: Cause| InvalidNetwork { name: name.clone(), source };
         let link = DriverOptions::parse(&driver, &options).map_err(|error| invalid(error.into()))?.link;
         if link != NetworkDriver::Routed {
@@ -70,7 +73,8 @@ fn validate_ipam(families: Families, wanted: &IpamRequest) -> Result<(), Cause> 
     if subnets.is_empty() && families != Families::NONE {
         return Ok(());
     }
-    pools(families, wanted, &[], None)?;
+    wanted.check_single_subnets()?;
+    pools(families, wanted, &AddressSpace::default())?;
     Ok(())
 }
 
@@ -124,7 +128,7 @@ mod tests {
             (spec(Families::V4, &["10.7.0.0/24", "fd00:7::/64"], |_| ()), "add --ipv6"),
             (spec(Families::NONE, &[], |_| ()), "neither IPv4 nor IPv6"),
             (spec(Families::V4, &[], |request| request.driver = "bridge".into()), "local to one node"),
-            (spec(Families::V4, &[], option("colour", "red")), "colour=red"),
+            (spec(Families::V4, &[], option("com.docker.network.driver.mtu", "big")), "mtu=big"),
         ];
         for (outcome, expected) in cases {
             let outcome = outcome.unwrap_err().to_string();

@@ -2,6 +2,7 @@
 
 mod install;
 mod metrics;
+mod networks;
 mod registries;
 mod tcp;
 mod upgrade;
@@ -45,6 +46,8 @@ pub struct DaemonArgs {
     /// Path to the journald socket
     #[arg(long, hide = true, default_value = JOURNALD_SOCKET, value_name = "PATH")]
     journal_socket: PathBuf,
+    #[command(flatten)]
+    networks: networks::NetworkArgs,
     #[command(flatten)]
     registries: registries::RegistryArgs,
     #[command(flatten)]
@@ -158,8 +161,10 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         // Validate these flags now, instead of installing a unit that fails to start.
         args.registries.settings()?;
         args.remote.config()?;
+        args.networks.config()?;
         let mut unit_args = args.registries.to_args();
         unit_args.extend(args.remote.to_args());
+        unit_args.extend(args.networks.to_args());
         unit_args.extend(args.cdi_spec_dir.iter().map(|dir| format!("--cdi-spec-dir={}", absolute(dir))));
         unit_args
             .extend(args.add_runtime.iter().map(|(name, path)| format!("--add-runtime={name}={}", path.display())));
@@ -193,6 +198,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
     let config = daemon::Config {
         data_dir: args.data_dir,
         run_dir: args.run_dir,
+        networks: args.networks.config()?,
         logging,
         registries,
         runtimes,

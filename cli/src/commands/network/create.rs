@@ -1,6 +1,7 @@
 //! `orca network create`.
 
 use api::network::CreateRequest;
+use model::DriverOptions;
 
 use super::{flag_error, overlay};
 use crate::client::{Client, DaemonTarget};
@@ -44,6 +45,9 @@ pub struct Args {
     /// Set driver specific options
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
+    /// Set IPAM driver specific options (no effect)
+    #[arg(long, value_name = "KEY=VALUE")]
+    ipam_opt: Vec<String>,
     /// Name of the network
     network: String,
 }
@@ -54,7 +58,7 @@ pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
         return Err(flag_error("--aux-address", text, "expected NAME=ADDRESS"));
     }
     let mut client = Client::connect_or_start(host).await?;
-    let request = CreateRequest {
+    let mut request = CreateRequest {
         name: args.network,
         driver: args.driver,
         options: flags::labels(&args.opt),
@@ -67,14 +71,28 @@ pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
         ranges: args.ip_range,
         gateways: args.gateway,
         auxiliary: flags::labels(&args.aux_address),
+        cluster_subnets: Default::default(),
     };
-    if request.driver == overlay::OVERLAY {
-        let id = overlay::create(&mut client, request).await?;
-        return format::write(&format!("{id}\n"));
-    }
-    let reply = client.networks.create_network(request).await?.into_inner();
-    for warning in reply.warnings {
+    let mut warnings = ignored_settings(&request, &args.ipam_opt);
+    let id = if request.driver == overlay::OVERLAY {
+        overlay::create(&mut client, request).await?
+    } else {
+        request.cluster_subnets = overlay::subnets(&mut client).await;
+        let reply = client.networks.create_network(request).await?.into_inner();
+        warnings.extend(reply.warnings);
+        reply.id
+    };
+    for warning in warnings {
         eprintln!("WARNING: {warning}");
     }
-    format::write(&format!("{}\n", reply.id))
+    format::write(&format!("{id}\n"))
+}
+
+/// Returns a warning for each setting that is accepted, as in Docker, but has no effect.
+fn ignored_settings(request: &CreateRequest, ipam_options: &[String]) -> Vec<String> {
+    let keys = DriverOptions::parse(&request.driver, &request.options).map(|options| options.ignored);
+    let options = keys.into_iter().flatten().map(|key| format!("option {key} has no effect"));
+    let ipam = ipam_options.iter().map(|option| format!("IPAM option {option} has no effect"));
+    let ipv6 = request.subnets.iter().filter(|subnet| subnet.contains(':') && !request.ipv6);
+    options.chain(ipam).chain(ipv6.map(|subnet| format!("subnet {subnet} has no effect without --ipv6"))).collect()
 }

@@ -12,7 +12,7 @@ mod remove;
 
 use api::network::{InspectRequest, ListRequest, Network};
 use clap::Subcommand;
-use tonic::{Code, Response};
+use tonic::{Code, Response, Status};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -71,25 +71,34 @@ async fn list_all(client: &mut Client) -> Result<Vec<Network>> {
     Ok(networks)
 }
 
-/// Finds a network by name, ID or ID prefix. Looks on this node first, then among the cluster's networks.
+/// Finds a network by name, ID or ID prefix, on this node or among the cluster's networks.
 async fn find_one(client: &mut Client, text: &str) -> Result<Network> {
     let found = client.networks.inspect_network(InspectRequest { network: text.to_owned() }).await;
-    let missing = match found.map(Response::into_inner) {
-        Ok(mut network) => {
-            if network.stack.is_some() {
-                add_manager_fields(&mut network, &overlay::list_or_warn(client).await);
-            }
-            return Ok(network);
-        }
-        Err(status) if status.code() == Code::NotFound => status,
-        Err(status) => return Err(status.into()),
+    let is_exact_match = |network: &Network| id(network) == text || name(network) == text;
+    let mut on_node = match found.map(Response::into_inner) {
+        Ok(network) if network.stack.is_none() && is_exact_match(&network) => return Ok(network),
+        Err(status) if status.code() != Code::NotFound => return Err(status.into()),
+        found => found,
     };
-    let cluster_networks = overlay::list_or_warn(client).await;
-    let is_exact_match =
-        |network: &&Network| id(network) == text || network.network.as_ref().is_some_and(|local| local.name == text);
-    let mut by_prefix = cluster_networks.iter().filter(|network| !text.is_empty() && id(network).starts_with(text));
-    let by_prefix = by_prefix.next().filter(|_| by_prefix.next().is_none());
-    cluster_networks.iter().find(is_exact_match).or(by_prefix).cloned().ok_or_else(|| missing.into())
+    let mut others = overlay::list_or_warn(client).await;
+    if let Ok(network) = &mut on_node {
+        add_manager_fields(network, &others);
+        others.retain(|other| id(other) != id(network));
+    }
+    let all = || on_node.iter().chain(&others);
+    if let Some(network) = all().find(|network| is_exact_match(network)) {
+        return Ok(network.clone());
+    }
+    match all().filter(|network| !text.is_empty() && id(network).starts_with(text)).collect::<Vec<_>>()[..] {
+        [] => Ok(on_node?),
+        [network] => Ok(network.clone()),
+        ref several => {
+            let count = several.len();
+            let reason =
+                format!("network id prefix {text:?} is ambiguous: it matches {count} networks; use a longer prefix");
+            Err(Status::invalid_argument(reason).into())
+        }
+    }
 }
 
 fn name(network: &Network) -> &str {

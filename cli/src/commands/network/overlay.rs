@@ -1,5 +1,6 @@
 //! Queries and creates cluster networks through the managers.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::control::{CreateNetworkRequest, ListNetworksRequest, ListServicesRequest, ListTasksRequest};
@@ -25,6 +26,16 @@ pub async fn list_or_warn(client: &mut Client) -> Vec<Network> {
         eprintln!("WARNING: failed to list cluster networks, so some may be missing: {error}");
         Vec::new()
     })
+}
+
+/// How long creating a local network waits for the cluster's networks. It must also work without a leader.
+const SUBNETS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns the names of the cluster's networks by subnet, as far as the managers can be asked.
+pub async fn subnets(client: &mut Client) -> BTreeMap<String, String> {
+    let listed = tokio::time::timeout(SUBNETS_TIMEOUT, list(client)).await.ok().and_then(Result::ok);
+    let networks = listed.into_iter().flatten().filter_map(|network| network.network);
+    networks.flat_map(|it| it.pools.into_iter().map(move |pool| (pool.subnet, it.name.clone()))).collect()
 }
 
 async fn list(client: &mut Client) -> Result<Vec<Network>> {

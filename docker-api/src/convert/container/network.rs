@@ -10,9 +10,14 @@ use super::summary;
 use crate::convert::fields::{key_values, non_empty};
 use crate::types::{EndpointIpamConfig, EndpointSettings, NetworkSettings, PortBinding, PortMap};
 
+/// The name of the default network.
+const BRIDGE: &str = "bridge";
+
 pub fn network_settings(container: &Container) -> NetworkSettings {
     let is_up = summary::is_up(container);
-    let first = container.attachments.first().filter(|_| is_up).map(addresses).unwrap_or_default();
+    // The top-level addresses predate user-defined networks, and describe only the default one.
+    let first =
+        container.attachments.iter().find(|on| is_up && on.network == BRIDGE).map(addresses).unwrap_or_default();
     let network = |attachment: &NamedAttachment| (attachment.network.clone(), endpoint(container, attachment));
     let bare = summary::addressless_network(container)
         .map(|name| NamedAttachment { network: name.into(), ..Default::default() });
@@ -68,12 +73,6 @@ fn addresses(attachment: &NamedAttachment) -> Addresses {
 fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSettings {
     let is_up = summary::is_up(container);
     let found = if is_up { addresses(attachment) } else { Addresses::default() };
-    let short: String = container.id.chars().take(12).collect();
-    let mut names = vec![container.name.clone()];
-    names.extend(attachment.aliases.iter().filter(|alias| **alias != container.name).cloned());
-    names.push(short);
-    let hostname = container.spec.as_ref().and_then(|spec| spec.hostname.clone());
-    names.extend(hostname.filter(|hostname| !names.contains(hostname)));
     let requested = attachment_specs(container, &attachment.network).next();
     EndpointSettings {
         ipam_config: requested.map(ipam_config).and_then(non_empty),
@@ -91,8 +90,25 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSett
         ipv6_gateway: found.v6_gateway,
         global_ipv6_address: found.v6,
         global_ipv6_prefix_len: found.v6_prefix,
-        dns_names: names,
+        dns_names: non_empty(dns_names(container, attachment)),
     }
+}
+
+/// Returns the container's names on a network. The default network and the network modes `host` and `none` have no DNS.
+fn dns_names(container: &Container, attachment: &NamedAttachment) -> Vec<String> {
+    if [BRIDGE, "host", "none"].contains(&attachment.network.as_str()) {
+        return Vec::new();
+    }
+    let short = container.id.chars().take(12).collect();
+    let hostname = container.spec.as_ref().and_then(|spec| spec.hostname.clone());
+    let all = [container.name.clone()].into_iter().chain(attachment.aliases.iter().cloned()).chain([short]);
+    let mut names = Vec::new();
+    for name in all.chain(hostname) {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names
 }
 
 /// Returns the attachment options that were requested for a container on `network`.

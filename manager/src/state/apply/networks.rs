@@ -1,8 +1,6 @@
 //! Networks that belong to no stack. Users create them, and they exist until a user removes them.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
-use model::{DriverOptions, IpSubnet, Network, NetworkId, NetworkMode, NetworkSpec, Node, Service};
+use model::{DriverOptions, Network, NetworkId, NetworkMode, NetworkSpec, Node, Service};
 
 use super::objects::has_left;
 use super::stack::ChangedObjects;
@@ -12,27 +10,14 @@ use crate::state::{IdSource, Recreate};
 /// Network names with a special meaning on every node. `bridge` is also unavailable, because it always exists.
 pub(super) const RESERVED: [&str; 3] = ["default", "host", "none"];
 
-/// Addresses that no container network may contain: a route to them would break every node that has the network.
-const SPECIAL_ADDRESSES: [(IpAddr, &str); 6] = [
-    (IpAddr::V4(Ipv4Addr::UNSPECIFIED), "unspecified"),
-    (IpAddr::V4(Ipv4Addr::LOCALHOST), "loopback"),
-    (IpAddr::V4(Ipv4Addr::new(224, 0, 0, 1)), "multicast"),
-    (IpAddr::V6(Ipv6Addr::LOCALHOST), "loopback"),
-    (IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1)), "link-local"),
-    (IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1)), "multicast"),
-];
-
 /// Validates the parts of a network spec that do not depend on other objects: the name, the driver options and the
 /// subnets.
 pub(super) fn check_network_spec(spec: &NetworkSpec) -> Result<(), ApplyError> {
     model::check_object_name("network", &spec.name)?;
     let invalid = |reason| ApplyError::Invalid { kind: "network", name: spec.name.clone(), reason };
     DriverOptions::parse(&spec.driver, &spec.options).map_err(|error| invalid(error.to_string()))?;
-    let special = |subnet: &IpSubnet| {
-        let (address, kind) = SPECIAL_ADDRESSES.iter().find(|(address, _)| subnet.contains(*address))?;
-        Some(format!("subnet {subnet} contains the {kind} address {address}; choose a private subnet"))
-    };
-    spec.subnets.iter().find_map(special).map_or(Ok(()), |reason| Err(invalid(reason)))
+    let routable = spec.subnets.iter().copied().try_for_each(model::ipam::check_routable);
+    routable.map_err(|error| invalid(error.to_string()))
 }
 
 impl Draft<'_> {

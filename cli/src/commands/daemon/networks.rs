@@ -1,0 +1,178 @@
+//! The daemon's flags for local networks. They have the names and meanings of dockerd's flags.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use clap::{ArgAction, Args};
+use model::ipam::{AddressSpace, DefaultBridge, LocalNetworkConfig, check_routable, default_pools};
+use model::{AddressPool, DriverOptions, IpSubnet};
+
+use crate::compat::go_bool;
+use crate::error::{Error, Result};
+
+/// The MTU of the default network, in bytes.
+const DEFAULT_MTU: u32 = 1500;
+
+/// Network options of the daemon
+#[derive(Debug, Args)]
+pub struct NetworkArgs {
+    /// Address pool for local networks, such as base=10.30.0.0/16,size=24 [default: 172.17.0.0/16 to 172.31.0.0/16,
+    /// then 192.168.0.0/16 in /20 subnets]
+    #[arg(long, global = true, value_name = "base=SUBNET,size=PREFIX", value_parser = parse_pool)]
+    default_address_pool: Vec<AddressPool>,
+    /// Default driver option for new bridge networks
+    #[arg(long, global = true, value_name = "bridge=KEY=VALUE", value_parser = parse_default_option)]
+    default_network_opt: Vec<(String, String)>,
+    /// Gateway address and prefix length of the default network, such as 172.17.0.1/16
+    #[arg(long, global = true, value_name = "ADDRESS/PREFIX", value_parser = parse_bip)]
+    bip: Option<(IpAddr, IpSubnet)>,
+    /// IPv4 range for containers on the default network
+    #[arg(long, global = true, value_name = "SUBNET")]
+    fixed_cidr: Option<IpSubnet>,
+    /// Enable IPv6 on the default network
+    #[arg(long, global = true)]
+    ipv6: bool,
+    /// IPv6 subnet of the default network, with --ipv6
+    #[arg(long, global = true, value_name = "SUBNET")]
+    fixed_cidr_v6: Option<IpSubnet>,
+    /// MTU of the default network
+    #[arg(long, global = true, value_name = "BYTES", default_value_t = DEFAULT_MTU, value_parser = clap::value_parser!(u32).range(68..=65_535))]
+    mtu: u32,
+    /// Host address for the published ports of containers on the default network
+    #[arg(long, global = true, value_name = "ADDRESS", default_value_t = Ipv4Addr::UNSPECIFIED)]
+    ip: Ipv4Addr,
+    /// Let containers on the default network reach each other
+    #[arg(long, global = true, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool)]
+    icc: bool,
+    /// Masquerade the outgoing traffic of the default network
+    #[arg(long, global = true, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool)]
+    ip_masq: bool,
+}
+
+impl NetworkArgs {
+    /// Returns the non-default settings as command-line arguments for the systemd unit.
+    pub fn to_args(&self) -> Vec<String> {
+        let pool =
+            |AddressPool { base, prefix }: &AddressPool| format!("--default-address-pool=base={base},size={prefix}");
+        let option = |(key, value): &(String, String)| format!("--default-network-opt=bridge={key}={value}");
+        let single = [
+            self.bip.map(|(gateway, subnet)| format!("--bip={gateway}/{}", subnet.prefix())),
+            self.fixed_cidr.map(|range| format!("--fixed-cidr={range}")),
+            self.ipv6.then(|| "--ipv6".into()),
+            self.fixed_cidr_v6.map(|subnet| format!("--fixed-cidr-v6={subnet}")),
+            (self.mtu != DEFAULT_MTU).then(|| format!("--mtu={}", self.mtu)),
+            (!self.ip.is_unspecified()).then(|| format!("--ip={}", self.ip)),
+            (!self.icc).then(|| "--icc=false".into()),
+            (!self.ip_masq).then(|| "--ip-masq=false".into()),
+        ];
+        let lists = self.default_address_pool.iter().map(pool).chain(self.default_network_opt.iter().map(option));
+        lists.chain(single.into_iter().flatten()).collect()
+    }
+
+    /// Validates the flags and converts them to the settings for local networks.
+    pub fn config(&self) -> Result<LocalNetworkConfig> {
+        let invalid = |flag, subnet: IpSubnet, reason: String| Error::Flag { flag, value: subnet.to_string(), reason };
+        if let Some(subnet) = self.fixed_cidr_v6.filter(IpSubnet::is_ipv4) {
+            return Err(invalid("--fixed-cidr-v6", subnet, "expected an IPv6 subnet".into()));
+        }
+        let bridge = DefaultBridge {
+            address: self.bip,
+            range: self.fixed_cidr,
+            ipv6: self.ipv6,
+            subnet_v6: self.fixed_cidr_v6,
+            options: DriverOptions::of_default_bridge(self.mtu, self.icc, self.ip_masq, self.ip.into()),
+        };
+        let given = self.fixed_cidr.map(|it| ("--fixed-cidr", it)).or(self.bip.map(|(_, it)| ("--bip", it)));
+        if let Some((flag, subnet)) = given {
+            let space = AddressSpace { pools: default_pools(), ..AddressSpace::default() };
+            let ipv4_only = DefaultBridge { ipv6: false, ..bridge.clone() };
+            ipv4_only.pools(&[], &space).map_err(|error| invalid(flag, subnet, error.to_string()))?;
+        }
+        let default_options = self.default_network_opt.iter().cloned().collect();
+        Ok(LocalNetworkConfig { pools: self.default_address_pool.clone(), default_options, bridge })
+    }
+}
+
+fn parse_pool(text: &str) -> Result<AddressPool, String> {
+    const EXPECTED: &str = "expected base=SUBNET,size=PREFIX, such as base=10.30.0.0/16,size=24";
+    let (mut base, mut prefix) = (None, None);
+    for field in text.to_ascii_lowercase().split(',') {
+        match field.split_once('=') {
+            Some(("base", value)) => base = Some(value.parse::<IpSubnet>().map_err(|error| error.to_string())?),
+            Some(("size", value)) => prefix = value.parse::<u8>().ok(),
+            _ => return Err(EXPECTED.into()),
+        }
+    }
+    let (base, prefix) = base.zip(prefix).ok_or(EXPECTED)?;
+    check_routable(base).map_err(|error| error.to_string())?;
+    match base.block(prefix, 0) {
+        Some(subnet) if subnet.size() >= 4 => Ok(AddressPool { base, prefix }),
+        _ => Err(format!("{base} cannot be divided into /{prefix} subnets of at least 4 addresses")),
+    }
+}
+
+fn parse_default_option(text: &str) -> Result<(String, String), String> {
+    let option = text.strip_prefix("bridge=").and_then(|option| option.split_once('='));
+    let (key, value) = option.ok_or("expected bridge=KEY=VALUE")?;
+    let option = (key.to_owned(), value.to_owned());
+    DriverOptions::parse("bridge", &[option.clone()].into()).map_err(|error| error.to_string())?;
+    Ok(option)
+}
+
+fn parse_bip(text: &str) -> Result<(IpAddr, IpSubnet), &'static str> {
+    let gateway = text.split_once('/').and_then(|(address, _)| address.parse().ok()).filter(IpAddr::is_ipv4);
+    gateway.zip(text.parse().ok()).ok_or("expected an IPv4 address and a prefix length, such as 172.17.0.1/16")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Daemon {
+        #[command(flatten)]
+        networks: NetworkArgs,
+    }
+
+    fn parse(args: &[&str]) -> Option<NetworkArgs> {
+        let networks = Daemon::try_parse_from([&["daemon"], args].concat()).ok()?.networks;
+        networks.config().is_ok().then_some(networks)
+    }
+
+    #[test]
+    fn installed_unit_gets_the_same_flags() {
+        let all = [
+            "--default-address-pool=base=10.30.0.0/16,size=24",
+            "--default-network-opt=bridge=com.docker.network.driver.mtu=1300",
+            "--bip=10.7.0.5/24",
+            "--fixed-cidr=10.7.0.128/25",
+            "--ipv6",
+            "--fixed-cidr-v6=fd00:7::/64",
+            "--mtu=1400",
+            "--ip=127.0.0.1",
+            "--icc=false",
+            "--ip-masq=false",
+        ];
+        assert_eq!(parse(&all).unwrap().to_args(), all);
+        assert_eq!(parse(&[]).unwrap().to_args(), [""; 0]);
+    }
+
+    #[test]
+    fn invalid_flags_are_rejected() {
+        for args in [
+            &["--default-address-pool=base=10.30.0.0/16"][..],
+            &["--default-address-pool=base=10.30.0.0/16,size=8"],
+            &["--default-address-pool=base=10.30.0.0/16,size=32"],
+            &["--default-address-pool=base=0.0.0.0/0,size=24"],
+            &["--default-network-opt=bridge=com.docker.network.driver.mtu=big"],
+            &["--bip=10.7.0.0/24"],
+            &["--bip=fd00:7::1/64"],
+            &["--bip=10.7.0.1/24", "--fixed-cidr=10.8.0.0/24"],
+            &["--fixed-cidr=fd00:7::/64"],
+            &["--fixed-cidr-v6=10.7.0.0/24"],
+        ] {
+            assert!(parse(args).is_none(), "{args:?}");
+        }
+    }
+}
