@@ -20,7 +20,7 @@ const NO_EFFECT: [(&str, &str); 6] = [
     ("services.*.gpus.capabilities", "gpu is always implied"),
     (
         "networks.*.attachable",
-        "true is the default under `up`; as in Swarm, a stack's network is attachable only if this is set",
+        "under `up`, standalone containers can join any network by default; as in Swarm, a stack's network is attachable only if this is set",
     ),
     ("services.*.ports.app_protocol", "it is a hint for other tools"),
     ("networks.*.ipam.driver", "default is the only IPAM driver"),

@@ -8,13 +8,14 @@ use api::control::{ApplyStackRequest, PlanAction, Recreate};
 use api::node::Container;
 use compose_spec::Project;
 use model::compose_label::CONFIG_HASH;
-use model::{ServiceMode, ServiceSpec, Stack, Task, Timestamp, VolumeSpec};
+use model::{NetworkSpec, ServiceMode, ServiceSpec, Stack, Task, Timestamp, VolumeSpec};
 
 use crate::deployment::Deployment;
 use crate::error::Result;
 use crate::graph::ServiceGraph;
 use crate::hooks::{Hooks, PendingImages};
 use crate::lifecycle::Lifecycle;
+use crate::networks::{self, NetworkChanges};
 use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
 use crate::progress::{Baseline, Progress};
@@ -32,6 +33,8 @@ pub struct Application<'a> {
     pub is_remote: bool,
     /// The names and specs of volumes that no service uses but that must still be created.
     pub unused_volumes: Vec<(String, VolumeSpec)>,
+    /// The local networks that no service uses but that must still be created.
+    pub unused_networks: Vec<NetworkSpec>,
     /// The keys of the services whose replica count is managed outside the Compose file.
     pub kept_replicas: Vec<String>,
 }
@@ -74,8 +77,10 @@ pub struct RecreateOptions<'a> {
 pub struct PreparedRequest {
     /// The steps that precede the request, such as pulls and builds.
     pub before: Vec<DryRunStep>,
-    /// The steps that the request causes implicitly, namely creating volumes.
+    /// The steps that the request causes implicitly, namely creating networks and volumes.
     pub implicit: Vec<DryRunStep>,
+    /// The local networks to create before the request is sent.
+    pub networks: Vec<NetworkSpec>,
     pub request: ApplyStackRequest,
 }
 
@@ -90,7 +95,7 @@ pub async fn create<H: Hooks>(
     mut stack: Stack,
     options: &CreateOptions<'_>,
 ) -> Result<Deployment, H::Error> {
-    bind_to_node(session, &app, &mut stack).await?;
+    let networks = bind_to_node(session, &app, &mut stack, options).await?;
     hooks.ensure_images(&service_keys(&stack)).await?;
     let lifecycle = Lifecycle { session, project: &app.project.name, timeout: options.recreate.timeout };
     let (mut view, mut containers) = ProjectState::with_containers(session, lifecycle.project).await?;
@@ -103,7 +108,9 @@ pub async fn create<H: Hooks>(
         .await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
     local_node::preflight(session, app.project, &options.checkable(&stack)).await?;
-    let is_recreated = volumes.apply(lifecycle, hooks, &stack, options.assume_yes).await?;
+    let mut is_recreated = !networks.diverged.is_empty();
+    networks.apply(lifecycle).await?;
+    is_recreated |= volumes.apply(lifecycle, hooks, &stack, options.assume_yes).await?;
     let kept_replicas = options.kept_replicas(app.kept_replicas);
     let scaled =
         stack.services.iter().filter(|spec| !options.no_recreate && !kept_replicas.iter().any(|key| key == spec.key()));
@@ -132,7 +139,7 @@ pub async fn dry_run<H: Hooks>(
     options: &CreateOptions<'_>,
 ) -> Result<(), H::Error> {
     let project = app.project;
-    let PreparedRequest { before, implicit, request } = prepare(session, hooks, app, stack, options).await?;
+    let PreparedRequest { before, implicit, request, .. } = prepare(session, hooks, app, stack, options).await?;
     session.report_dry_run(before);
     let (view, containers) = ProjectState::with_containers(session, &project.name).await?;
     let orphans = Orphans::find(project, &view, &containers).to_remove(session, &view, options.orphans);
@@ -151,7 +158,7 @@ pub async fn prepare<H: Hooks>(
     mut stack: Stack,
     options: &CreateOptions<'_>,
 ) -> Result<PreparedRequest, H::Error> {
-    bind_to_node(session, &app, &mut stack).await?;
+    let NetworkChanges { missing: networks, diverged } = bind_to_node(session, &app, &mut stack, options).await?;
     let PendingImages { to_pull: pulled, to_build: built } = hooks.pending_images(&service_keys(&stack)).await?;
     let (view, containers) = ProjectState::with_containers(session, &stack.name).await?;
     shared::check_owners(app.project, &stack, &containers)?;
@@ -167,24 +174,37 @@ pub async fn prepare<H: Hooks>(
     let before = built.into_iter().map(|image| DryRunStep::new("Image", image, "Built"));
     let before = before.chain(pulled.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
     let before = before.chain(recreated.into_iter().filter(|_| options.assume_yes));
+    let before = before.chain(diverged.into_iter().map(|spec| DryRunStep::new("Network", spec.name, "Recreated")));
+    let created = networks.iter().map(|spec| DryRunStep::new("Network", &spec.name, "Created"));
+    let implicit = created.chain(implicit).collect();
     let request = options.request(&stack, &containers, &stale, options.kept_replicas(app.kept_replicas));
-    Ok(PreparedRequest { before: before.collect(), implicit, request })
+    Ok(PreparedRequest { before: before.collect(), implicit, networks, request })
 }
 
-/// Warns if the project's name is taken on the connected node, pins the services to that node, and resolves external
-/// networks to the node's local networks.
-async fn bind_to_node(session: &Session, app: &Application<'_>, stack: &mut Stack) -> Result<()> {
+/// Warns if the project's name is taken on the connected node, and pins the services to that node. Returns the changes
+/// that the node's networks need.
+async fn bind_to_node(
+    session: &Session,
+    app: &Application<'_>,
+    stack: &mut Stack,
+    options: &CreateOptions<'_>,
+) -> Result<NetworkChanges> {
     name_conflict::check(session, app.project, app.is_remote).await?;
     local_node::pin(session, stack).await?;
-    local_node::resolve_networks(session, stack).await
+    stack.networks.extend(app.unused_networks.iter().cloned());
+    let mut changes = networks::resolve(session, stack).await?;
+    if options.no_recreate {
+        changes.diverged.clear();
+    }
+    Ok(changes)
 }
 
 fn service_keys(stack: &Stack) -> BTreeSet<&str> {
     stack.services.iter().map(|service| service.key()).collect()
 }
 
-/// Removes the service of a one-off container from the stack. The managers keep a network only while a service uses it,
-/// so if the stack has such networks and the service has no containers, it stays with zero replicas.
+/// Removes the service of a one-off container from the stack. The managers keep an overlay network only while a service
+/// uses it, so if the stack has such networks and the service has no containers, it stays with zero replicas.
 fn leave_out_one_off(stack: &mut Stack, view: &ProjectState, one_off: Option<&str>) {
     let Some(key) = one_off else { return };
     let holds_networks = !stack.networks.is_empty() && view.service(key).is_none_or(|it| !it.wants_containers());

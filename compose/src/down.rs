@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::control::plan_request::Change;
 use api::control::{ControlTasksRequest, IntentAction, RemoveStackRequest};
+use api::network::RemoveRequest;
 use api::node::{
     Container, ListVolumesRequest, RemoveContainerRequest, RemoveImageRequest, RemoveVolumeRequest,
     StopContainerRequest,
@@ -33,11 +34,17 @@ pub struct Data {
     pub anonymous_volumes: Vec<String>,
     pub named_volumes: Vec<String>,
     pub images: BTreeSet<String>,
+    /// The local networks, as returned by [`of_project`](crate::networks::of_project).
+    pub networks: Vec<String>,
 }
 
 impl Data {
-    /// Removes the volumes and images. As in Compose, one that is still in use is reported and kept.
+    /// Removes the networks, volumes and images. As in Compose, one that is still in use is reported and kept.
     pub async fn remove(self, session: &Session) -> Result<()> {
+        for network in self.networks {
+            let request = RemoveRequest { network: network.clone(), force: false };
+            report_removal(session, "Network", &network, session.networks().remove_network(request).await.map(drop))?;
+        }
         remove_anonymous(session, self.anonymous_volumes).await?;
         for volume in self.named_volumes {
             let request = RemoveVolumeRequest { volume: volume.clone(), force: false };
@@ -52,6 +59,7 @@ impl Data {
 
     /// Reports the steps that [`remove`](Self::remove) would take.
     pub fn dry_run(self, session: &Session) {
+        session.report_dry_run(self.networks.into_iter().map(|name| DryRunStep::new("Network", name, "Removed")));
         let volumes = self.anonymous_volumes.into_iter().chain(self.named_volumes);
         session.report_dry_run(volumes.map(|volume| DryRunStep::new("Volume", volume, "Removed")));
         session.report_dry_run(self.images.into_iter().map(|image| DryRunStep::new("Image", image, "Removed")));

@@ -6,6 +6,7 @@
 //! - [`create`]: submit a project to the managers
 //! - [`lifecycle`]: start, stop and restart services in dependency order
 //! - [`down`], [`orphans`]: remove services and their resources
+//! - [`networks`]: create and remove a project's local networks
 //! - [`ServiceGraph`]: select services and order them by their dependencies
 //! - [`dry_run`]: plan changes without making them
 //! - [`StateWatch`], [`containers`]: read a project's state
@@ -26,6 +27,7 @@ mod hooks;
 pub mod lifecycle;
 pub mod local_node;
 pub mod name_conflict;
+pub mod networks;
 pub mod orphans;
 mod plan;
 mod progress;

@@ -71,8 +71,8 @@ fn all_resources_flag_creates_unused_resources() {
     node.ok(&["compose", "--all-resources", "up", "-d", "web"]);
     assert_eq!(node.ok(&["volume", "ls", "-q", "--filter", "label=mine=1"]), "shop_used-by-nobody\n");
     node.file("compose.yml", &format!("{FILE}networks: {{lonely: {{}}}}\n"));
-    let error = node.fails(1, &["compose", "--all-resources", "up", "-d"]);
-    assert!(error.contains("network shop_lonely"), "{error}");
+    node.ok(&["compose", "--all-resources", "up", "-d"]);
+    node.ok(&["network", "inspect", "shop_lonely"]);
     node.ok(&["compose", "-p", "shop", "down", "-v"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "");
 }

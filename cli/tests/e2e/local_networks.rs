@@ -48,8 +48,10 @@ fn network_create_use_and_remove_match_docker() {
     let error = node.fails(1, &["network", "create", "--subnet", "10.77.0.0/16", "other"]);
     assert!(error.contains("10.77.0.0/16") && error.contains("network front"), "{error}");
     node.in_host(&["ip", "route", "add", "10.78.0.0/24", "dev", "lo"]);
-    let error = node.fails(1, &["network", "create", "--subnet", "10.78.0.0/16", "other"]);
-    assert!(error.contains("10.78.0.0/24") && error.contains("interface lo"), "{error}");
+    let created = node.orca(&["network", "create", "--subnet", "10.78.0.0/16", "-o", "colour=red", "hiding"]);
+    let warnings = String::from_utf8_lossy(&created.stderr);
+    assert!(warnings.contains("10.78.0.0/24 on interface lo") && warnings.contains("colour"), "{warnings}");
+    node.ok(&["network", "rm", "hiding"]);
     for driver in ["ipvlan", "weave"] {
         assert!(node.fails(1, &["network", "create", "-d", driver, "other"]).contains("driver"), "{driver}");
     }
@@ -155,9 +157,9 @@ fn running_containers_connect_and_disconnect() {
 
     // Connecting a stopped container takes effect at its next start.
     node.ok(&["create", "--name", "later", "--network", "inside", "busybox", "sleep", "1000"]);
-    node.ok(&["network", "connect", "--ip", "10.64.4.77", "two", "later"]);
+    node.ok(&["network", "connect", "--ip", "172.19.0.77", "two", "later"]);
     node.ok(&["start", "later"]);
-    assert!(exec(&node, "later", "ip -4 addr show eth1").contains("10.64.4.77/22"));
+    assert!(exec(&node, "later", "ip -4 addr show eth1").contains("172.19.0.77/16"));
     assert_eq!(default_route_device(&node, "later"), "eth1");
     node.ok(&["network", "create", "unused"]);
     assert_eq!(node.ok(&["network", "prune", "-f"]), "Deleted Networks:\nbest\none\nunused\n\n");
@@ -254,7 +256,7 @@ fn projects_and_standalone_containers_share_local_networks() {
     node.ok(&["run", "--rm", "--network", "meet_default", "busybox", "ping", "-c", "1", "-w", "5", "web"]);
     let network = inspect(&node, "meet_default");
     assert_eq!(network["Labels"]["com.docker.compose.project"], "meet");
-    assert!(node.fails(1, &["network", "rm", "meet_default"]).contains("orca down"));
+    assert!(node.fails(1, &["network", "rm", "meet_default"]).contains("has active endpoints"));
     node.ok(&["down", "-f", file]);
     assert_eq!(inspect(&node, "shared")["Containers"].as_object().unwrap().len(), 1);
     let missing = node.file(
@@ -267,7 +269,7 @@ fn projects_and_standalone_containers_share_local_networks() {
 #[test]
 fn project_subnets_avoid_host_subnets() {
     let mut node = Node::prepare(&[]);
-    let lan = "ip link add lan type veth peer name far; ip address add 10.128.0.5/20 dev lan; \
+    let lan = "ip link add lan type veth peer name far; ip address add 172.18.0.5/20 dev lan; \
                ip link set lan up; ip link set far up";
     node.in_host(&["sh", "-ec", lan]);
     node.start_daemon();
@@ -279,16 +281,13 @@ fn project_subnets_avoid_host_subnets() {
     };
     assert!(up("").status.success());
     let address = exec(&node, "near-web-1", "ip -4 addr show eth0");
-    assert!(
-        address.contains("inet 10.128.33."),
-        "the subnet is 10.128.32.0/20, the next one after the managers' bridge: {address}"
-    );
-    assert!(node.in_host(&["ip", "route", "get", "10.128.0.9"]).contains("dev lan"));
-    let refused = up("networks: { default: { ipam: { config: [{ subnet: 10.128.8.0/24 }] } } }\n");
+    assert!(address.contains("inet 172.19.0.2/16"), "{address}");
+    assert!(node.in_host(&["ip", "route", "get", "172.18.0.9"]).contains("dev lan"));
+    let refused = up("networks: { default: { name: other, ipam: { config: [{ subnet: 172.18.0.0/24 }] } } }\n");
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && error.contains("10.128.0.0/20") && error.contains("interface lan"), "{error}");
+    assert!(!refused.status.success() && error.contains("172.18.0.0/20") && error.contains("interface lan"), "{error}");
     // If the host later gets an overlapping address, a warning is printed and the project keeps running.
-    node.in_host(&["ip", "address", "add", "10.128.32.200/28", "dev", "lan"]);
+    node.in_host(&["ip", "address", "add", "172.19.0.200/28", "dev", "lan"]);
     node.wait_for("the overlap is reported", || {
         let run = node.orca(&["run", "--rm", "busybox", "true"]);
         String::from_utf8_lossy(&run.stderr).contains("network near_default conflicts with the host")

@@ -24,7 +24,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use model::{ServiceSpec, Stack, StackMember, VolumeSpec};
+use model::{NetworkSpec, ServiceSpec, Stack, StackMember, VolumeSpec};
 
 use crate::error::{Error, Errors, Warning};
 use crate::files::Files;
@@ -88,8 +88,7 @@ pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn File
 /// The networks and volumes of a project that no service uses.
 #[derive(Debug, Default)]
 pub struct UnusedResources {
-    /// Network names.
-    pub networks: Vec<String>,
+    pub networks: Vec<NetworkSpec>,
     /// Volume names and specs.
     pub volumes: Vec<(String, VolumeSpec)>,
 }
@@ -105,11 +104,12 @@ pub fn unused_resources(project: &Project) -> Result<UnusedResources, Errors> {
     let name = |key: &str, node: &Node| node.get("name").and_then(Node::as_str).unwrap_or(key).to_owned();
     let is_managed = |node: &Node| node.get("external").and_then(Node::as_bool) != Some(true);
     let (mut unused, mut errors) = (UnusedResources::default(), Vec::new());
-    for (key, node) in
-        project.networks.iter().filter(|(key, node)| !used.networks.contains_key(*key) && is_managed(node))
-    {
-        unused.networks.push(name(key, node));
-    }
+    let mut stack = Stack::default();
+    let mut rest = project.clone();
+    rest.networks.retain(|key, _| !used.networks.contains_key(key));
+    networks::declare(&rest, false, &mut stack, &mut errors);
+    labels::add_to_resources(&rest, &mut stack);
+    unused.networks = stack.networks;
     for (key, node) in project.volumes.iter().filter(|(key, node)| !used.volumes.contains_key(*key) && is_managed(node))
     {
         let mut spec = mounts::volume_spec(project, key, node, &mut errors);

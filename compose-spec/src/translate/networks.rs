@@ -28,19 +28,27 @@ pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, errors: &mu
             }
             stack.external_networks.push(name);
         } else {
-            let mut spec = network(project, key, name, &fields, errors);
-            // As in Docker, a Compose network is attachable by default, but a stack network is not.
-            spec.attachable = fields.take("attachable").and_then(Node::as_bool).unwrap_or(!is_stack);
+            let mut spec = network(project, key, name, is_stack, &fields, errors);
             if fields.text("driver").as_deref() == Some("overlay") && !spec.is_shared_link() {
                 spec.driver = "overlay".into();
             }
+            // Standalone containers can join any network of `up`. Only an overlay network needs the setting for that.
+            let default = !is_stack && spec.driver == "overlay";
+            spec.attachable = fields.take("attachable").and_then(Node::as_bool).unwrap_or(default);
             stack.networks.push(spec);
         }
         fields.finish(errors);
     }
 }
 
-fn network(project: &Project, key: &str, name: String, fields: &Fields, errors: &mut Vec<Error>) -> NetworkSpec {
+fn network(
+    project: &Project,
+    key: &str,
+    name: String,
+    is_stack: bool,
+    fields: &Fields,
+    errors: &mut Vec<Error>,
+) -> NetworkSpec {
     let driver = match fields.text("driver").as_deref() {
         None | Some("bridge" | "overlay" | "default") => String::new(),
         Some(driver @ ("macvlan" | "ipvlan")) => driver.into(),
@@ -73,14 +81,15 @@ fn network(project: &Project, key: &str, name: String, fields: &Fields, errors: 
         stack: Some(project.name.clone()),
         internal: fields.flag("internal"),
         attachable: false,
-        subnets: subnets(fields, &mut ipam, errors),
+        subnets: subnets(fields, !is_stack && !driver.is_empty(), &mut ipam, errors),
         driver,
         options,
         ipam,
     }
 }
 
-fn subnets(fields: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpSubnet> {
+/// Translates the IPAM pools. `allows_several` is whether an address family may have more than one subnet.
+fn subnets(fields: &Fields, allows_several: bool, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpSubnet> {
     let mut subnets: Vec<IpSubnet> = Vec::new();
     let Some(config) = fields.nested("ipam") else { return subnets };
     if config.text("driver").is_some_and(|driver| driver != "default") {
@@ -90,10 +99,10 @@ fn subnets(fields: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpS
     for (index, node) in config.list("config").iter().enumerate() {
         let pool = Fields::new(node, format!("{}[{index}]", config.path("config")));
         if let Some(subnet) = self::pool(&pool, ipam, errors) {
-            if subnets.iter().any(|other| other.is_ipv4() == subnet.is_ipv4()) {
+            if !allows_several && subnets.iter().any(|other| other.is_ipv4() == subnet.is_ipv4()) {
                 pool.invalid(
                     "subnet",
-                    format!("cannot add {subnet}: a network can have only one subnet per address family"),
+                    format!("cannot add {subnet}: this network can have only one subnet per address family"),
                     errors,
                 );
             }

@@ -515,7 +515,7 @@ fn stack_networks_are_not_attachable_by_default() {
         stack.networks.iter().map(|network| (network.attachable, network.driver == "overlay")).collect::<Vec<_>>()
     };
     assert_eq!(networks(true), [(false, false), (true, true)]);
-    assert_eq!(networks(false), [(true, false), (true, true)]);
+    assert_eq!(networks(false), [(false, false), (true, true)]);
 }
 
 #[test]

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::control::ApplyStackRequest;
 use clap::Args;
-use compose::create::{CreateOptions, RecreateOptions};
+use compose::create::{CreateOptions, PreparedRequest, RecreateOptions};
 use compose::orphans::OrphanPolicy;
-use compose::{Deployment, DryRunStep, Hooks, PendingImages};
+use compose::{Deployment, Hooks, PendingImages};
 use model::{Dependency, DependencyCondition, Stack};
 
 use super::interrupt::unless_interrupted;
@@ -75,10 +74,7 @@ pub async fn create(host: &DaemonTarget, project: &ProjectArgs, args: CreateArgs
 
 /// Returns the `ApplyStack` request that `up` would send for a project, and the steps that `up` would perform before
 /// sending it. Makes no changes.
-pub async fn prepare_request(
-    client: &mut Client,
-    project: &ProjectArgs,
-) -> Result<(ApplyStackRequest, Vec<DryRunStep>)> {
+pub async fn prepare_request(client: &mut Client, project: &ProjectArgs) -> Result<PreparedRequest> {
     let loaded = project.load(&[])?;
     let needs_providers = !loaded.providers()?.is_empty() || !compose_spec::models(&loaded.project).is_empty();
     if needs_providers {
@@ -91,8 +87,7 @@ pub async fn prepare_request(
     let (session, recreate) = (reporter::session(client), RecreateOptions::default());
     let (app, options) = (loaded.application()?, flags.options(&loaded, true, &recreate));
     let mut hooks = CliHooks { client, loaded: &loaded, flags: &flags };
-    let prepared = compose::create::prepare(&session, &mut hooks, app, stack, &options).await?;
-    Ok((prepared.request, prepared.before))
+    compose::create::prepare(&session, &mut hooks, app, stack, &options).await
 }
 
 /// Returns the error for a provider service that depends on containers. Commands that start no containers cannot run

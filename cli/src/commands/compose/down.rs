@@ -73,7 +73,8 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
     let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
     let (services, one_offs) = containers_to_remove(&target, &view, &containers, args.remove_orphans);
-    let mut data = Data::default();
+    let networks = compose::networks::of_project(&session, &target.name, file.map(|file| &file.project)).await?;
+    let mut data = Data { networks, ..Data::default() };
     if args.volumes {
         let is_removed =
             |it: &&Container| !containers::is_one_off(it) && services.iter().any(|key| key == containers::service(it));
@@ -84,12 +85,15 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
     if let Some(which) = args.rmi {
         data.images = images_to_remove(&mut client, &target, &containers, which, args.remove_orphans).await?;
     }
-    if file.is_none() && view.services.is_empty() && containers.is_empty() && data.named_volumes.is_empty() {
+    let has_data = !data.named_volumes.is_empty() || !data.networks.is_empty();
+    if file.is_none() && view.services.is_empty() && containers.is_empty() && !has_data {
         options::warn(&format!("No resource found to remove for project {:?}.", target.name));
     }
     if host.dry_run {
         down::dry_run_containers(lifecycle, &view, &services, &one_offs).await?;
         providers.shut_down_providers(ProviderAction::Down, true).await?;
+        // The remaining services would keep the networks in use.
+        data.networks.retain(|_| view.services.iter().all(|it| services.iter().any(|key| key == it.spec.owner())));
         data.dry_run(&session);
         return Ok(());
     }

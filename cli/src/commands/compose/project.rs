@@ -8,7 +8,7 @@ use clap::Args;
 use compose::DryRunStep;
 use compose::create::Application;
 use compose_spec::{FileError, Files, LoadOptions, Project, TranslateOptions};
-use model::{Stack, VolumeSpec};
+use model::Stack;
 use parking_lot::Mutex;
 
 use super::consent::{self, Inputs};
@@ -404,8 +404,14 @@ impl LoadedProject {
 
     /// Converts the project into the [`Application`] that `compose::create` takes.
     pub fn application(&self) -> Result<Application<'_>> {
-        let (unused_volumes, kept_replicas) = (self.unused_volumes()?, self.kept_replicas()?);
-        Ok(Application { project: &self.project, is_remote: self.is_remote(), unused_volumes, kept_replicas })
+        let unused = self.unused_resources()?;
+        Ok(Application {
+            project: &self.project,
+            is_remote: self.is_remote(),
+            unused_volumes: unused.volumes,
+            unused_networks: unused.networks,
+            kept_replicas: self.kept_replicas()?,
+        })
     }
 
     /// Returns the keys of the services with `attach: false`.
@@ -456,19 +462,18 @@ impl LoadedProject {
         Ok(build)
     }
 
-    /// Returns the names and specs of the volumes that no service uses. The result is empty without `--all-resources`.
-    fn unused_volumes(&self) -> Result<Vec<(String, VolumeSpec)>> {
+    /// Returns the networks and volumes that no service uses. The result is empty without `--all-resources`.
+    fn unused_resources(&self) -> Result<compose_spec::UnusedResources> {
         if !self.all_resources {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         }
         let unused =
             compose_spec::unused_resources(&self.project).map_err(|errors| Error::Compose(errors.to_string()))?;
-        match unused.networks.first() {
-            None => Ok(unused.volumes),
-            Some(name) => Err(Error::Unsupported {
-                what: format!("creating network {name}, which no service uses,"),
-                instead: "a project network is created with the first service that uses it; create other networks with `orca network create`"
-                    .into(),
+        match unused.networks.iter().find(|network| network.driver == "overlay") {
+            None => Ok(unused),
+            Some(network) => Err(Error::Unsupported {
+                what: format!("creating overlay network {}, which no service uses,", network.name),
+                instead: "create it with `orca network create -d overlay`".into(),
             }),
         }
     }

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use api::control::{ApplyPlanRequest, GetClusterRequest, PlanResponse};
-use compose::Plan;
+use compose::{Plan, networks};
 use model::Service;
 
 use super::{file, images};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::service;
 use crate::error::Result;
-use crate::output::plan_summary;
+use crate::output::{plan_summary, reporter};
 
 /// Arguments of `orca apply`.
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,13 @@ pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     images::check_unchanged(&client, &saved.image_ids).await?;
     let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let session = reporter::session(&client);
+    let created = networks::create(&session, saved.networks).await?;
     let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.encrypted }).await;
+    // After a lost connection, the managers may have applied the plan.
+    if reply.as_ref().is_err_and(|status| status.code() != tonic::Code::Unavailable) {
+        networks::discard(&session, created).await;
+    }
     let reply = reply.map_err(service::change_failed)?.into_inner();
     let plan = Plan {
         name: reply.stack.clone(),

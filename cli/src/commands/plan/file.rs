@@ -6,6 +6,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use compose::Plan;
+use model::NetworkSpec;
 use serde_json::{Value, json};
 
 use super::images::{MissingImage, ResolvedImages};
@@ -26,14 +27,23 @@ pub struct SavedPlan {
     pub encrypted: Vec<u8>,
     /// The image IDs that the image names resolved to at planning time. Empty in files from older versions.
     pub image_ids: ResolvedImages,
+    /// The local networks to create. The managers do not know them.
+    pub networks: Vec<NetworkSpec>,
 }
 
 /// Writes a plan file.
-pub fn write(path: &Path, plan: &Plan, images: &[MissingImage], image_ids: &ResolvedImages) -> Result<()> {
+pub fn write(
+    path: &Path,
+    plan: &Plan,
+    images: &[MissingImage],
+    image_ids: &ResolvedImages,
+    networks: &[NetworkSpec],
+) -> Result<()> {
     let document = json!({
         "orcaPlan": FORMAT,
         "plan": render::json(plan, images, &[]),
         "imageIds": image_ids,
+        "localNetworks": networks,
         "sealed": STANDARD.encode(&plan.reply.saved),
     });
     let text = format!("{document:#}\n");
@@ -59,8 +69,13 @@ pub fn read(path: &Path) -> Result<SavedPlan> {
     }
     let encrypted = document["sealed"].as_str().and_then(|text| STANDARD.decode(text).ok());
     let image_ids = serde_json::from_value::<Option<ResolvedImages>>(document["imageIds"].clone());
-    match (encrypted.filter(|encrypted| !encrypted.is_empty()), image_ids) {
-        (Some(encrypted), Ok(image_ids)) => Ok(SavedPlan { encrypted, image_ids: image_ids.unwrap_or_default() }),
+    let networks = serde_json::from_value::<Option<Vec<NetworkSpec>>>(document["localNetworks"].clone());
+    match (encrypted.filter(|encrypted| !encrypted.is_empty()), image_ids, networks) {
+        (Some(encrypted), Ok(image_ids), Ok(networks)) => Ok(SavedPlan {
+            encrypted,
+            image_ids: image_ids.unwrap_or_default(),
+            networks: networks.unwrap_or_default(),
+        }),
         _ => Err(invalid("the plan file is corrupt")),
     }
 }
@@ -76,12 +91,13 @@ mod tests {
         let path = dir.path().join("plan");
         let reply = PlanResponse { saved: vec![1, 2, 255], ..PlanResponse::default() };
         let image_ids = ResolvedImages::from([("node".to_owned(), [("web".to_owned(), "sha256:1".to_owned())].into())]);
-        write(&path, &Plan { name: "shop".into(), reply, nodes: Vec::new() }, &[], &image_ids).unwrap();
-        assert_eq!(read(&path).unwrap(), SavedPlan { encrypted: vec![1, 2, 255], image_ids });
+        let networks = vec![NetworkSpec { name: "shop_default".into(), ..NetworkSpec::default() }];
+        write(&path, &Plan { name: "shop".into(), reply, nodes: Vec::new() }, &[], &image_ids, &networks).unwrap();
+        assert_eq!(read(&path).unwrap(), SavedPlan { encrypted: vec![1, 2, 255], image_ids, networks });
         std::fs::write(&path, "{\"orcaPlan\":1,\"sealed\":\"AQ==\"}").unwrap();
         assert_eq!(
             read(&path).unwrap(),
-            SavedPlan { encrypted: vec![1], image_ids: ResolvedImages::new() },
+            SavedPlan { encrypted: vec![1], image_ids: ResolvedImages::new(), networks: Vec::new() },
             "file from an older version"
         );
         for (text, reason) in [

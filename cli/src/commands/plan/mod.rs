@@ -7,6 +7,8 @@ mod render;
 
 use std::path::PathBuf;
 
+use api::control::{PlanAction, PlanKind, PlanStep};
+use compose::create::PreparedRequest;
 use compose::dry_run;
 
 use crate::client::{Client, DaemonTarget};
@@ -53,13 +55,12 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let host = args.project.host(host);
     let mut client = Client::connect_or_start(&host).await?;
     let saves = args.output.is_some();
-    let (request, pre_steps) = match &args.stack {
+    let PreparedRequest { request, before: pre_steps, networks, .. } = match &args.stack {
         Some(name) => {
             let when = args.resolve_image.unwrap_or_default();
-            (
-                stack::build_request(&mut client, &args.project.with_name(name), name, args.prune, when).await?,
-                Vec::new(),
-            )
+            let project = args.project.with_name(name);
+            let request = stack::build_request(&mut client, &project, name, args.prune, when).await?;
+            PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request }
         }
         None => prepare_request(&mut client, &args.project.for_daemon(&host)).await?,
     };
@@ -67,11 +68,13 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         return Err(Error::Unsupported {
             what: format!("saving a plan that needs a preparatory step ({})", step.summary()),
             instead:
-                "run `orca compose pull` or `orca compose build` first; changes to volumes need `orca up`, which asks for confirmation"
+                "run `orca compose pull` or `orca compose build` first; changes to existing volumes and networks need `orca up`"
                     .into(),
         });
     }
-    let planned = dry_run::plan(&reporter::session(&client), request, saves).await?;
+    let mut planned = dry_run::plan(&reporter::session(&client), request, saves).await?;
+    let (kind, action) = (PlanKind::Network.into(), PlanAction::Created.into());
+    planned.reply.steps.splice(..0, networks.iter().map(|spec| PlanStep { kind, name: spec.name.clone(), action }));
     let images = images::missing(&client, &planned).await?;
     if let Some(path) = &args.output {
         // Record image IDs only for a Compose project. The images of a stack are already pinned to digests.
@@ -80,7 +83,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         } else {
             images::ResolvedImages::new()
         };
-        file::write(path, &planned, &images, &image_ids)?;
+        file::write(path, &planned, &images, &image_ids, &networks)?;
     }
     format::write(&match args.format.as_str() {
         "json" => format!("{}\n", render::json(&planned, &images, &pre_steps)),
