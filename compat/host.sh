@@ -49,6 +49,17 @@ stop_daemon() {
   retry sh -c "! grep -qs '^State:.[^Z]' /proc/$pid/status"
 }
 
+# reset_daemon [FLAG...]: restarts a daemon without containers as if it had never had a network. Otherwise dockerd 26
+# keeps the address of docker0, and continues in its address pools after the last subnet that it chose.
+reset_daemon() {
+  stop_daemon
+  if [ "$ENGINE" = docker ]; then
+    ip link delete docker0 2>/dev/null
+    rm -rf "$HOST_DIR/data/network"
+  fi
+  start_daemon "$@"
+}
+
 # retry COMMAND...: runs the command silently until it succeeds. Fails after 60 seconds.
 retry() {
   local deadline=$((SECONDS + 60))

@@ -60,3 +60,20 @@ received_logs() {
   retry awk "END { exit NR < $1 }" received
   cat received
 }
+
+# subnets NETWORK...: prints the name and the subnets of each network.
+subnets() { docker network inspect -f '{{.Name}}{{range .IPAM.Config}} {{.Subnet}}{{end}}' "$@"; }
+
+# addresses CONTAINER...: prints the name of each container, and its IPv4 address and gateway on each network.
+addresses() {
+  local each='{{$name}}={{json .IPAddress}}/{{.IPPrefixLen}} via {{json .Gateway}}'
+  docker inspect -f "{{.Name}}{{range \$name, \$_ := .NetworkSettings.Networks}} $each{{end}}" "$@" | tr -d '"'
+}
+
+# fails_with TEXT COMMAND...: runs the command, and prints its exit code and whether its output contains the text.
+fails_with() {
+  local output code
+  output=$("${@:2}" 2>&1)
+  code=$?
+  if [[ ${output,,} == *"${1,,}"* ]]; then echo "exit $code: $1"; else echo "exit $code, without \"$1\": $output"; fi
+}
