@@ -1,6 +1,4 @@
-# nginx in front of two databases. Shows health checks, startup order, volumes, a secret, a config, two networks and
-# published ports. To create the images from Debian packages, run `scripts/rootfs DIR nginx postgres redis`, then
-# `orca import DIR/NAME.tar NAME` for each.
+# A PHP application behind nginx, with PostgreSQL, Redis and a migration job. See README.md.
 name: shop
 
 x-check: &check
@@ -15,16 +13,42 @@ services:
     image: nginx
     command: [nginx, -g, "daemon off;"]
     depends_on:
-      db: { condition: service_healthy }
-      cache: { condition: service_healthy }
+      app: { condition: service_healthy, restart: true }
     ports: ["${WEB_PORT:-8088}:80"]
     networks: [front]
     configs:
       - source: site
         target: /etc/nginx/sites-enabled/default
     healthcheck:
-      test: [CMD, wget, -qO-, "http://127.0.0.1/"]
+      test: [CMD, wget, -qO-, "http://127.0.0.1/health"]
       <<: *check
+
+  app:
+    image: php
+    command: [php-fpm]
+    depends_on:
+      migrate: { condition: service_completed_successfully }
+      cache: { condition: service_healthy }
+    volumes: ["./app:/srv/app:ro"]
+    secrets: [db_password]
+    networks: [front, back]
+    healthcheck:
+      test: [CMD-SHELL, "nc 127.0.0.1 9000 </dev/null"]
+      <<: *check
+
+  migrate:
+    image: postgres
+    command: [sh, /migrations/run]
+    environment:
+      PATH: /usr/lib/postgresql/15/bin:/usr/bin:/bin
+      PGHOST: db
+      PGUSER: shop
+      PGDATABASE: postgres
+    depends_on:
+      db: { condition: service_healthy }
+    volumes: ["./migrations:/migrations:ro"]
+    secrets: [db_password]
+    networks: [back]
 
   db:
     image: postgres
@@ -42,22 +66,18 @@ services:
         fi
         exec postgres -c listen_addresses='*'
     stop_signal: SIGINT
-    secrets:
-      - source: db_password
-        uid: "999"
-        mode: 0400
+    secrets: [db_password]
     volumes: ["db:/var/lib/postgresql/data"]
     networks: [back]
     healthcheck:
-      test: [CMD, pg_isready, -U, shop, -d, postgres]
+      test: [CMD, pg_isready, -h, db, -U, shop, -d, postgres]
       <<: *check
 
   cache:
     image: redis
     command: [redis-server, --dir, /data, --appendonly, "yes", --protected-mode, "no"]
     volumes: ["cache:/data"]
-    networks: [front, back]
-    ports: ["${CACHE_PORT:-6388}:6379"]
+    networks: [back]
     healthcheck:
       test: [CMD, redis-cli, ping]
       <<: *check
