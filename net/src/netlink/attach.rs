@@ -196,7 +196,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
     let is_routed = network.link == NetworkLink::Routed;
     let mut batch = Batch::default();
     for &address in &attachment.addresses {
-        let Some(side) = network.subnet(Family::of(address)) else { continue };
+        let Some(side) = network.subnet_of(address) else { continue };
         let prefix = side.subnet.prefix();
         rtnetlink::add_address(
             &mut batch,
@@ -220,7 +220,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
     rtnetlink::set_up(&mut batch, index);
     for &address in &attachment.addresses {
         let family = Family::of(address);
-        let Some(side) = network.subnet(family) else { continue };
+        let Some(side) = network.subnet_of(address) else { continue };
         let next_hop = if is_routed { family.next_hop() } else { side.gateway };
         let is_default_route = attachment.default_route_families.contains(&family) && !network.internal;
         if is_routed && family == Family::V4 {

@@ -305,7 +305,12 @@ impl NetworkPlan {
         self.is_bridge().then(|| self.custom_bridge_name().map_or_else(|| key.bridge(self.id), str::to_owned))
     }
 
-    /// Returns the network's subnet and gateway for `family`.
+    /// Returns the subnet that contains `address`, and its gateway.
+    pub fn subnet_of(&self, address: IpAddr) -> Option<&SubnetPlan> {
+        self.subnets.iter().find(|entry| entry.subnet.contains(address))
+    }
+
+    /// Returns the network's subnet and gateway for `family`. Only macvlan and ipvlan networks can have more than one.
     pub fn subnet(&self, family: Family) -> Option<&SubnetPlan> {
         self.subnets.iter().find(|entry| family.matches(&entry.subnet))
     }

@@ -176,11 +176,11 @@ impl NodePlan {
 }
 
 impl NetworkPlan {
-    /// Rejects two subnets of the same family, and a gateway outside its subnet.
+    /// Rejects two subnets of the same family on a network that the host routes, and a gateway outside its subnet.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         for (index, entry) in self.subnets.iter().enumerate() {
             let is_same = |other: &&super::SubnetPlan| other.subnet.is_ipv4() == entry.subnet.is_ipv4();
-            if let Some(other) = self.subnets.iter().take(index).find(is_same) {
+            if let Some(other) = self.subnets.iter().take(index).find(is_same).filter(|_| self.is_host_routed()) {
                 let (first, second) = (other.subnet.to_string(), entry.subnet.to_string());
                 return Err(Error::Conflict { what: format!("network {}", self.name), first, second });
             }
@@ -220,12 +220,12 @@ fn check_backend_count(what: impl Display, count: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks that `address` is in the network's subnet of its family.
+/// Checks that `address` is in one of the network's subnets.
 ///
 /// The subnet's first and last addresses are reserved, unless it has at most two addresses.
 pub(super) fn check_usable(address: IpAddr, network: &NetworkPlan, what: impl Display) -> Result<(), Error> {
     let family = Family::of(address);
-    let Some(subnet) = network.subnet(family).map(|entry| entry.subnet) else {
+    let Some(subnet) = network.subnet_of(address).or_else(|| network.subnet(family)).map(|entry| entry.subnet) else {
         return Err(Error::FamilyMismatch { what: what.to_string(), address });
     };
     let edges = subnet.prefix() + 1 < family.width();
