@@ -135,7 +135,7 @@ fn block_io(fields: &Fields, errors: &mut Vec<Error>) -> BlockIo {
         read_iops: rates(&section, "device_read_iops", "rate", errors),
         write_iops: rates(&section, "device_write_iops", "rate", errors),
     };
-    if section.integer("weight").is_some_and(|weight| !(0..=1000).contains(&weight)) {
+    if section.integer("weight").is_some_and(|weight| weight != 0 && !(10..=1000).contains(&weight)) {
         section.invalid("weight", "must be from 10 to 1000", errors);
     }
     section.finish(errors);
