@@ -1,6 +1,5 @@
 //! Errors and warnings about Compose files, with file, line and column.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -75,9 +74,6 @@ pub enum Error {
     /// An attribute or value is not supported by Orca.
     #[error("{at}{path}: not supported by orca{}", .hint.map(|hint| format!(": {hint}")).unwrap_or_default())]
     Unsupported { at: Position, path: String, hint: Option<&'static str> },
-    /// A setting has no effect. Translation continues, and returns this as a [`Warning`].
-    #[error("{at}{path} has no effect: {reason}")]
-    NoEffect { at: Position, path: String, reason: String },
     /// Two files set the same key to values that cannot be merged.
     #[error("{at}cannot override {path}: {earlier} can't be merged with {later}")]
     Unmergeable { at: Position, path: String, earlier: &'static str, later: &'static str },
@@ -131,7 +127,6 @@ impl Error {
             | Error::Invalid { at, .. }
             | Error::Undefined { at, .. }
             | Error::Unsupported { at, .. }
-            | Error::NoEffect { at, .. }
             | Error::Unmergeable { at, .. }
             | Error::DependencyCycle { at, .. }
             | Error::ExtendsCycle { at, .. }
@@ -181,23 +176,6 @@ impl Errors {
             at.file = sources.name(at.span.source);
         }
         self
-    }
-
-    /// Separates the settings without effect from the errors. Text that several services share through an anchor or
-    /// `extends` gets one warning.
-    pub(crate) fn into_warnings(self, sources: &SourceFiles) -> Result<Vec<Warning>, Errors> {
-        let (mut errors, mut warnings) = (Vec::new(), Vec::new());
-        let mut seen = HashSet::new();
-        for error in self.with_file_names(sources).0 {
-            match error {
-                Error::NoEffect { at, path, reason } => {
-                    let message = format!("{path} has no effect: {reason}");
-                    warnings.extend(seen.insert(format!("{at}{reason}")).then_some(Warning { at, message }));
-                }
-                error => errors.extend(seen.insert(error.to_string()).then_some(error)),
-            }
-        }
-        Errors(errors).into_result().map(|()| warnings)
     }
 
     /// Returns `Ok` if there are no errors.

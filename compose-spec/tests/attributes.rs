@@ -40,7 +40,8 @@ fn project(section: &str, key: Option<&str>, sample: Option<&Value>) -> Value {
     let mut service = json!({"image": "x"});
     let mut top = json!({
         "services": {"b": {"image": "x", "ports": ["1:1"]}},
-        "networks": {"n": null, "n2": null}, "volumes": {"v": null},
+        "networks": {"n": {"enable_ipv6": true, "ipam": {"config": [{"subnet": "10.0.0.0/24"}, {"subnet": "fd00::/64"}]}}, "n2": null},
+        "volumes": {"v": null},
         "secrets": {"s": {"file": "./f"}}, "configs": {"c": {"file": "./f"}}, "models": {"m": {"model": "y"}},
     });
     match (section, key) {

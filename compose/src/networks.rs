@@ -30,9 +30,6 @@ pub struct NetworkChanges {
 
 /// Takes the local networks out of `stack`, and marks the attachments to them and to external local networks. Changes
 /// nothing on the node.
-///
-/// # Errors
-/// Returns [`Error::Preflight`] if a static address is outside the declared subnets of its network.
 pub async fn resolve(session: &Session, stack: &mut Stack) -> Result<NetworkChanges> {
     let mut changes = NetworkChanges::default();
     if stack.networks.is_empty() && stack.external_networks.is_empty() {
@@ -46,7 +43,6 @@ pub async fn resolve(session: &Session, stack: &mut Stack) -> Result<NetworkChan
     let (mut local, shared): (Vec<_>, Vec<_>) = stack.external_networks.drain(..).partition(is_local);
     stack.external_networks = shared;
     for spec in declared {
-        check_static_addresses(stack, &spec)?;
         let name = spec.name.clone();
         let differs = |hash: &String| spec.labels.get(CONFIG_HASH) != Some(hash);
         match find(&name) {
@@ -77,23 +73,6 @@ fn mark_local(stack: &mut Stack, local: &[String]) {
             attachment.local = true;
         }
     }
-}
-
-fn check_static_addresses(stack: &Stack, network: &NetworkSpec) -> Result<()> {
-    let mut problems = Vec::new();
-    for service in &stack.services {
-        let attachments = service.network.attachments().iter().filter(|on| on.network == network.name);
-        for address in attachments.flat_map(|on| on.ipv4_address.into_iter().chain(on.ipv6_address)) {
-            if !network.subnets.iter().any(|subnet| subnet.contains(address)) {
-                problems.push(format!(
-                    "service {}: address {address} is outside the subnets of network {}; declare a subnet that contains it under ipam.config",
-                    service.key(),
-                    network.name
-                ));
-            }
-        }
-    }
-    if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
 }
 
 impl NetworkChanges {

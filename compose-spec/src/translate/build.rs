@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{ContainerSpec, SecretData};
 
 use super::container::{extra_hosts, ulimits};
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
 use super::file_objects;
 use super::isolation::WINDOWS_ONLY;
-use crate::error::{Error, Errors, Warning};
+use crate::error::{Errors, Warning};
 use crate::files::Files;
 use crate::node::Node;
 use crate::project::Project;
@@ -74,11 +75,12 @@ pub struct BuildConfig {
 /// # Errors
 /// Reports each unsupported or invalid key.
 pub fn build(project: &Project, service: Service, files: &dyn Files) -> Result<Option<BuildConfig>, Errors> {
-    let mut errors = Vec::new();
+    let mut diagnostics = Diagnostics::default();
     let fields = Fields::new(service.node, format!("services.{}", service.name));
-    let Some(config) = spec(project, service, &fields, &mut errors) else { return Ok(None) };
-    let secrets = fields.nested("build").map(|build| secrets(project, &build, files, &mut errors)).unwrap_or_default();
-    Ok(Some(BuildConfig { secrets, warnings: Errors(errors).into_warnings(&project.sources)?, ..config }))
+    let Some(config) = spec(project, service, &fields, &mut diagnostics) else { return Ok(None) };
+    let secrets =
+        fields.nested("build").map(|build| secrets(project, &build, files, &mut diagnostics)).unwrap_or_default();
+    Ok(Some(BuildConfig { secrets, warnings: diagnostics.finish(&project.sources)?, ..config }))
 }
 
 /// Like [`build`], but does not read the secrets, which need not exist unless the image is built.
@@ -86,27 +88,27 @@ pub(super) fn spec(
     project: &Project,
     service: Service,
     service_fields: &Fields,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> Option<BuildConfig> {
     let fields = service_fields.nested("build")?;
-    warn_unused(&fields, errors);
+    warn_unused(&fields, diagnostics);
     let entitlements = fields.texts("entitlements");
     for item in
         entitlements.iter().filter(|item| !["device", "network.host", "security.insecure"].contains(&item.as_str()))
     {
         let reason = format!("{item:?} is none of device, network.host and security.insecure");
-        fields.no_effect("entitlements", reason, errors);
+        fields.no_effect("entitlements", reason, diagnostics);
     }
     let (contexts, depends_on) = contexts(project, &fields);
     let container = ContainerSpec {
-        extra_hosts: extra_hosts(&fields, errors),
+        extra_hosts: extra_hosts(&fields, diagnostics),
         shm_size: fields.bytes("shm_size"),
         ulimits: ulimits(&fields),
         ..ContainerSpec::default()
     };
     let network = fields.text("network");
     if network.as_deref().is_some_and(|network| !["default", "none", "host"].contains(&network)) {
-        fields.unsupported("network", Some("the build network must be default, none or host"), errors);
+        fields.unsupported("network", Some("the build network must be default, none or host"), diagnostics);
     }
     let found = BuildConfig {
         image: project.image_name(service),
@@ -135,23 +137,23 @@ pub(super) fn spec(
         devices: entitlements.iter().any(|item| item == "device"),
         warnings: Vec::new(),
     };
-    fields.finish(errors);
+    fields.finish(diagnostics);
     Some(found)
 }
 
 /// Warns about the build attributes that the builder does not use.
-fn warn_unused(fields: &Fields, errors: &mut Vec<Error>) {
+fn warn_unused(fields: &Fields, diagnostics: &mut Diagnostics) {
     for key in ["provenance", "sbom"] {
         if fields.text(key).is_some_and(|value| value != "false") {
-            fields.no_effect(key, "the builder does not generate attestations", errors);
+            fields.no_effect(key, "the builder does not generate attestations", diagnostics);
         }
     }
     if fields.text("isolation").is_some_and(|isolation| isolation != "default") {
-        fields.no_effect("isolation", WINDOWS_ONLY, errors);
+        fields.no_effect("isolation", WINDOWS_ONLY, diagnostics);
     }
     for (index, node) in fields.list("secrets").iter().enumerate() {
         let item = Fields::new(node, format!("{}[{index}]", fields.path("secrets")));
-        item.ignore(&["uid", "gid", "mode"], "set it on --mount=type=secret in the Dockerfile", errors);
+        item.ignore(&["uid", "gid", "mode"], "set it on --mount=type=secret in the Dockerfile", diagnostics);
     }
 }
 
@@ -175,7 +177,7 @@ fn secrets(
     project: &Project,
     fields: &Fields,
     files: &dyn Files,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> BTreeMap<String, SecretData> {
     let mut found = BTreeMap::new();
     for (index, node) in fields.list("secrets").iter().enumerate() {
@@ -183,7 +185,7 @@ fn secrets(
         let source = item.text("source").unwrap_or_default();
         let id = item.text("target").unwrap_or_else(|| source.clone());
         let object = project.secrets.get(&source);
-        let data = object.and_then(|object| file_objects::build_secret(project, &source, object, files, errors));
+        let data = object.and_then(|object| file_objects::build_secret(project, &source, object, files, diagnostics));
         match data {
             Some(data) => drop(found.insert(id, SecretData::new(data))),
             None if object.is_some_and(|object| object.get("external").and_then(Node::as_bool) == Some(true)) => {
@@ -192,7 +194,7 @@ fn secrets(
                     format!(
                         "secret {source:?} is external: a build secret must come from a file or an environment variable"
                     ),
-                    errors,
+                    diagnostics,
                 );
             }
             None => {}

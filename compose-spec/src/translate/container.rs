@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use model::{ContainerSpec, Device, DeviceRequest, HostAddress, HostEntry, Ulimit};
 
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
 use super::{TranslateOptions, build, hooks, isolation, mounts, policies, resources};
-use crate::error::Error;
 use crate::files::Files;
 use crate::node::{Map, Node};
 use crate::project::Project;
@@ -21,22 +21,23 @@ pub fn spec(
     fields: &Fields,
     options: &TranslateOptions,
     files: &dyn Files,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> ContainerSpec {
     let image = fields.text("image");
-    let is_built = build::spec(project, service, fields, errors).is_some();
+    let is_built = build::spec(project, service, fields, diagnostics).is_some();
     if image.is_none() && !is_built {
-        fields.invalid("image", format!("service {:?} has no image", service.name), errors);
+        fields.invalid("image", format!("service {:?} has no image", service.name), diagnostics);
     }
     if fields.take("environment").is_some_and(|variables| variables.get("").is_some()) {
-        fields.invalid("environment", "a variable has no name", errors);
+        fields.invalid("environment", "a variable has no name", diagnostics);
     }
     if fields.text("shm_size").is_some_and(|size| size.starts_with('-')) {
-        fields.invalid("shm_size", "must not be negative", errors);
+        fields.invalid("shm_size", "must not be negative", diagnostics);
     }
-    let (resources, reserved) = resources::translate_resources(fields, options.is_stack, errors);
-    let (devices, mut device_requests) = devices(fields, errors);
-    device_requests.extend(resources::device_requests(fields, "gpus", errors).into_iter().map(with_gpu_capability));
+    let (resources, reserved) = resources::translate_resources(fields, options.is_stack, diagnostics);
+    let (devices, mut device_requests) = devices(fields, diagnostics);
+    device_requests
+        .extend(resources::device_requests(fields, "gpus", diagnostics).into_iter().map(with_gpu_capability));
     device_requests.extend(reserved);
     ContainerSpec {
         image: project.image_name(service),
@@ -52,22 +53,22 @@ pub fn spec(
         labels: fields.strings("labels"),
         annotations: fields.strings("annotations"),
         tty: fields.flag("tty"),
-        exposed: exposed(fields, errors),
+        exposed: exposed(fields, diagnostics),
         init: fields.flag("init"),
         open_stdin: fields.flag("stdin_open"),
         stop_signal: fields.text("stop_signal"),
-        stop_grace_period: stop_grace_period(fields, errors),
+        stop_grace_period: stop_grace_period(fields, diagnostics),
         read_only: fields.flag("read_only"),
         privileged: fields.flag("privileged"),
         cap_add: fields.texts("cap_add"),
         cap_drop: fields.texts("cap_drop"),
-        security: isolation::security(project, fields, files, errors),
-        mounts: mounts::translate_mounts(project, fields, errors),
+        security: isolation::security(project, fields, files, diagnostics),
+        mounts: mounts::translate_mounts(project, fields, diagnostics),
         secrets: Vec::new(),
         configs: Vec::new(),
-        healthcheck: policies::healthcheck(fields, errors),
-        extra_hosts: extra_hosts(fields, errors),
-        dns: dns(fields, errors),
+        healthcheck: policies::healthcheck(fields, diagnostics),
+        extra_hosts: extra_hosts(fields, diagnostics),
+        dns: dns(fields, diagnostics),
         dns_search: fields.texts("dns_search"),
         dns_options: fields.texts("dns_opt"),
         sysctls: fields.strings("sysctls"),
@@ -77,49 +78,49 @@ pub fn spec(
         device_requests,
         resources,
         device_cgroup_rules: fields.texts("device_cgroup_rules"),
-        pid: isolation::namespace_mode(project, fields, "pid", errors),
-        ipc: isolation::namespace_mode(project, fields, "ipc", errors),
-        uts: isolation::namespace_mode(project, fields, "uts", errors),
-        userns: isolation::userns_mode(fields, errors),
-        cgroupns: isolation::namespace_mode(project, fields, "cgroup", errors),
-        systemd: systemd(fields, errors),
+        pid: isolation::namespace_mode(project, fields, "pid", diagnostics),
+        ipc: isolation::namespace_mode(project, fields, "ipc", diagnostics),
+        uts: isolation::namespace_mode(project, fields, "uts", diagnostics),
+        userns: isolation::userns_mode(fields, diagnostics),
+        cgroupns: isolation::namespace_mode(project, fields, "cgroup", diagnostics),
+        systemd: systemd(fields, diagnostics),
         cgroup_parent: fields.text("cgroup_parent"),
         runtime: fields.text("runtime"),
-        oom_score_adj: oom_score_adj(fields, errors),
-        restart: policies::restart(fields, options.is_stack, errors),
-        log: policies::log(fields, errors),
-        post_start: hooks::translate_hooks(fields, "post_start", errors),
-        pre_stop: hooks::translate_hooks(fields, "pre_stop", errors),
+        oom_score_adj: oom_score_adj(fields, diagnostics),
+        restart: policies::restart(fields, options.is_stack, diagnostics),
+        log: policies::log(fields, diagnostics),
+        post_start: hooks::translate_hooks(fields, "post_start", diagnostics),
+        pre_stop: hooks::translate_hooks(fields, "pre_stop", diagnostics),
     }
 }
 
 /// Translates `stop_grace_period`. With a negative period, dockerd never kills the container.
-fn stop_grace_period(fields: &Fields, errors: &mut Vec<Error>) -> Option<Duration> {
+fn stop_grace_period(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<Duration> {
     match fields.text("stop_grace_period")?.starts_with('-') {
         true => Some(Duration::from_secs(u32::MAX.into())),
-        false => fields.duration("stop_grace_period", errors),
+        false => fields.duration("stop_grace_period", diagnostics),
     }
 }
 
-fn systemd(fields: &Fields, errors: &mut Vec<Error>) -> model::SystemdMode {
+fn systemd(fields: &Fields, diagnostics: &mut Diagnostics) -> model::SystemdMode {
     const KEY: &str = "x-orca-systemd";
     let Some(node) = fields.take(KEY) else { return model::SystemdMode::default() };
     let text = node.as_bool().map(|flag| flag.to_string()).or_else(|| node.as_str().map(str::to_owned));
     text.and_then(|text| text.parse().ok()).unwrap_or_else(|| {
-        fields.invalid(KEY, "expected true, false or always", errors);
+        fields.invalid(KEY, "expected true, false or always", diagnostics);
         model::SystemdMode::default()
     })
 }
 
-fn oom_score_adj(fields: &Fields, errors: &mut Vec<Error>) -> Option<i32> {
+fn oom_score_adj(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<i32> {
     let score = fields.integer("oom_score_adj")?;
     if !(-1000..=1000).contains(&score) {
-        fields.invalid("oom_score_adj", "expected -1000 to 1000", errors);
+        fields.invalid("oom_score_adj", "expected -1000 to 1000", diagnostics);
     }
     i32::try_from(score).ok()
 }
 
-pub(super) fn extra_hosts(fields: &Fields, errors: &mut Vec<Error>) -> Vec<HostEntry> {
+pub(super) fn extra_hosts(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<HostEntry> {
     let mut entries = Vec::new();
     for line in fields.texts("extra_hosts") {
         let (host, address) = line.split_once('=').unwrap_or((&line, ""));
@@ -127,7 +128,7 @@ pub(super) fn extra_hosts(fields: &Fields, errors: &mut Vec<Error>) -> Vec<HostE
             ("host-gateway", _) => HostAddress::HostGateway,
             (_, Ok(ip)) => HostAddress::Ip(ip),
             (_, Err(_)) => {
-                fields.invalid("extra_hosts", format!("invalid IP address {address:?} for host {host}"), errors);
+                fields.invalid("extra_hosts", format!("invalid IP address {address:?} for host {host}"), diagnostics);
                 continue;
             }
         };
@@ -136,12 +137,12 @@ pub(super) fn extra_hosts(fields: &Fields, errors: &mut Vec<Error>) -> Vec<HostE
     entries
 }
 
-fn dns(fields: &Fields, errors: &mut Vec<Error>) -> Vec<IpAddr> {
+fn dns(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<IpAddr> {
     let mut servers = Vec::new();
     for server in fields.texts("dns") {
         match server.parse() {
             Ok(ip) => servers.push(ip),
-            Err(_) => fields.invalid("dns", format!("{server:?} is not an IP address"), errors),
+            Err(_) => fields.invalid("dns", format!("{server:?} is not an IP address"), diagnostics),
         }
     }
     servers
@@ -165,7 +166,7 @@ fn with_gpu_capability(mut request: DeviceRequest) -> DeviceRequest {
     request
 }
 
-fn devices(fields: &Fields, errors: &mut Vec<Error>) -> (Vec<Device>, Vec<DeviceRequest>) {
+fn devices(fields: &Fields, diagnostics: &mut Diagnostics) -> (Vec<Device>, Vec<DeviceRequest>) {
     let (mut devices, mut requests) = (Vec::new(), Vec::new());
     for (index, node) in fields.list("devices").iter().enumerate() {
         let device = Fields::new(node, format!("{}[{index}]", fields.path("devices")));
@@ -175,15 +176,15 @@ fn devices(fields: &Fields, errors: &mut Vec<Error>) -> (Vec<Device>, Vec<Device
             device.unsupported(
                 "source",
                 Some("use a path such as /dev/fuse, or a CDI device such as vendor.com/class=name"),
-                errors,
+                diagnostics,
             );
         }
         let target = device.text("target").unwrap_or_else(|| source.clone());
         let permissions = device.text("permissions").unwrap_or_else(|| "rwm".into());
         if permissions.is_empty() || !permissions.chars().all(|c| "rwm".contains(c)) {
-            device.invalid("permissions", format!("{permissions:?} must be a combination of r, w and m"), errors);
+            device.invalid("permissions", format!("{permissions:?} must be a combination of r, w and m"), diagnostics);
         }
-        device.finish(errors);
+        device.finish(diagnostics);
         match request {
             Some(request) => requests.push(request),
             None => devices.push(Device { source, target, permissions }),
@@ -193,7 +194,7 @@ fn devices(fields: &Fields, errors: &mut Vec<Error>) -> (Vec<Device>, Vec<Device
 }
 
 /// Expands `expose` entries such as `3000` or `8000-8010/udp` into individual ports.
-fn exposed(fields: &Fields, errors: &mut Vec<Error>) -> Vec<String> {
+fn exposed(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<String> {
     let mut exposed = Vec::new();
     // Ranges may overlap, so deduplicate the ports.
     let mut seen = std::collections::BTreeSet::new();
@@ -208,9 +209,11 @@ fn exposed(fields: &Fields, errors: &mut Vec<Error>) -> Vec<String> {
                 exposed.extend(new.map(|port| format!("{port}/{protocol}")));
             }
             (Ok(first), Ok(last), _) if first <= last => {
-                fields.no_effect("expose", format!("{text:?} is not a TCP, UDP or SCTP port"), errors);
+                fields.no_effect("expose", format!("{text:?} is not a TCP, UDP or SCTP port"), diagnostics);
             }
-            _ => fields.invalid("expose", format!("invalid port {text:?}: expected PORT[-PORT][/PROTOCOL]"), errors),
+            _ => {
+                fields.invalid("expose", format!("invalid port {text:?}: expected PORT[-PORT][/PROTOCOL]"), diagnostics)
+            }
         }
     }
     exposed

@@ -4,15 +4,15 @@ use model::{
     EndpointMode, FailureAction, LoadBalancingPolicy, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig,
 };
 
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use crate::error::Error;
 use crate::node::Node;
 
 /// The reason why a setting that only Swarm implements has no effect under `up`.
 pub const STACK_ONLY: &str = "it applies only to stack deploy";
 
 /// Applies the mode, the replica count and the other service-level settings of `deploy` to `spec`.
-pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
+pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
     spec.mode = ServiceMode::Replicated { replicas };
     if is_stack {
         (spec.update, spec.rollback) = (Some(UpdateConfig::default()), Some(UpdateConfig::default()));
@@ -24,20 +24,20 @@ pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceS
     }
     if is_stack {
         spec.labels = deploy.strings("labels");
-        mode(&deploy, replicas, spec, errors);
-        load_balancing(&deploy, spec, errors);
-        scheduling(&deploy, spec, errors);
+        mode(&deploy, replicas, spec, diagnostics);
+        load_balancing(&deploy, spec, diagnostics);
+        scheduling(&deploy, spec, diagnostics);
     } else {
         if deploy.text("mode").is_some_and(|mode| mode != "replicated") {
-            deploy.no_effect("mode", STACK_ONLY, errors);
+            deploy.no_effect("mode", STACK_ONLY, diagnostics);
         }
-        deploy.ignore(&["labels", "placement", "update_config", "rollback_config"], STACK_ONLY, errors);
-        deploy.ignore(&["endpoint_mode", "x-orca-affinity", "x-orca-prefer"], STACK_ONLY, errors);
+        deploy.ignore(&["labels", "placement", "update_config", "rollback_config"], STACK_ONLY, diagnostics);
+        deploy.ignore(&["endpoint_mode", "x-orca-affinity", "x-orca-prefer"], STACK_ONLY, diagnostics);
     }
-    deploy.finish(errors);
+    deploy.finish(diagnostics);
 }
 
-fn mode(deploy: &Fields, replicas: u32, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
+fn mode(deploy: &Fields, replicas: u32, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
     spec.mode = match deploy.text("mode").as_deref() {
         None | Some("replicated") => return,
         Some("global") => ServiceMode::Global,
@@ -45,84 +45,88 @@ fn mode(deploy: &Fields, replicas: u32, spec: &mut ServiceSpec, errors: &mut Vec
         Some("replicated-job") => ServiceMode::ReplicatedJob { max_concurrent: replicas, total_completions: replicas },
         Some(other) => {
             let reason = format!("{other:?} must be one of replicated, global, replicated-job, global-job");
-            return deploy.invalid("mode", reason, errors);
+            return deploy.invalid("mode", reason, diagnostics);
         }
     };
     let can_complete = matches!(spec.container.restart.condition, RestartCondition::No | RestartCondition::OnFailure);
     if spec.mode.is_job() && !can_complete {
-        deploy.invalid("mode", "the restart condition of a job must be on-failure or none", errors);
+        deploy.invalid("mode", "the restart condition of a job must be on-failure or none", diagnostics);
     }
 }
 
-fn load_balancing(deploy: &Fields, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
+fn load_balancing(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
     spec.endpoint_mode = match deploy.text("endpoint_mode").map(|mode| mode.to_lowercase()).as_deref() {
         None | Some("vip") => EndpointMode::Vip,
         Some("dnsrr") => EndpointMode::Dnsrr,
         Some(other) => {
-            deploy.invalid("endpoint_mode", format!("{other:?} is neither vip nor dnsrr"), errors);
+            deploy.invalid("endpoint_mode", format!("{other:?} is neither vip nor dnsrr"), diagnostics);
             EndpointMode::Vip
         }
     };
     spec.balancing = LoadBalancingPolicy {
-        affinity: deploy.is_alternative("x-orca-affinity", "none", "client", errors),
-        local_first: deploy.is_alternative("x-orca-prefer", "any", "local", errors),
+        affinity: deploy.is_alternative("x-orca-affinity", "none", "client", diagnostics),
+        local_first: deploy.is_alternative("x-orca-prefer", "any", "local", diagnostics),
     };
     let is_balanced = spec.endpoint_mode == EndpointMode::Vip || !spec.ports.is_empty();
     if spec.balancing != LoadBalancingPolicy::default() && !is_balanced {
         let reason = "x-orca-affinity and x-orca-prefer have no effect with dnsrr and no published ports, because clients choose the backend: remove them";
-        deploy.invalid("endpoint_mode", reason, errors);
+        deploy.invalid("endpoint_mode", reason, diagnostics);
     }
 }
 
 /// Translates the placement and the settings of rolling updates.
-fn scheduling(deploy: &Fields, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
+fn scheduling(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
     if let Some(section) = deploy.nested("placement") {
-        placement(&section, spec, errors);
-        section.finish(errors);
+        placement(&section, spec, diagnostics);
+        section.finish(diagnostics);
     }
     for (key, slot) in [("update_config", &mut spec.update), ("rollback_config", &mut spec.rollback)] {
         let Some(section) = deploy.nested(key) else { continue };
-        let config = update_config(&section, errors);
+        let config = update_config(&section, diagnostics);
         if key == "rollback_config" && config.failure_action == FailureAction::Rollback {
-            section.invalid("failure_action", "the failure action of a rollback must be pause or continue", errors);
+            section.invalid(
+                "failure_action",
+                "the failure action of a rollback must be pause or continue",
+                diagnostics,
+            );
         }
-        section.finish(errors);
+        section.finish(diagnostics);
         *slot = Some(config);
     }
 }
 
-fn placement(section: &Fields, spec: &mut ServiceSpec, errors: &mut Vec<Error>) {
+fn placement(section: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
     for text in section.texts("constraints") {
         match text.parse() {
             Ok(constraint) => spec.placement.constraints.push(constraint),
-            Err(error) => section.invalid("constraints", error.to_string(), errors),
+            Err(error) => section.invalid("constraints", error.to_string(), diagnostics),
         }
     }
     for (index, node) in section.list("preferences").iter().enumerate() {
         let preference = Fields::new(node, format!("{}[{index}]", section.path("preferences")));
         match preference.text("spread").map(|text| text.parse()) {
             Some(Ok(attribute)) => spec.placement.preferences.push(attribute),
-            Some(Err(error)) => preference.invalid("spread", error.to_string(), errors),
-            None => preference.invalid("spread", "a label to spread tasks over is required", errors),
+            Some(Err(error)) => preference.invalid("spread", error.to_string(), diagnostics),
+            None => preference.invalid("spread", "a label to spread tasks over is required", diagnostics),
         }
-        preference.finish(errors);
+        preference.finish(diagnostics);
     }
     match section.integer("max_replicas_per_node").map(u32::try_from) {
         None => {}
         Some(Ok(max)) => spec.placement.max_replicas = max,
-        Some(Err(_)) => section.invalid("max_replicas_per_node", "must be from 0 to 4294967295", errors),
+        Some(Err(_)) => section.invalid("max_replicas_per_node", "must be from 0 to 4294967295", diagnostics),
     }
 }
 
-fn update_config(section: &Fields, errors: &mut Vec<Error>) -> UpdateConfig {
+fn update_config(section: &Fields, diagnostics: &mut Diagnostics) -> UpdateConfig {
     let mut config = UpdateConfig::default();
     match section.integer("parallelism").map(u32::try_from) {
         None => {}
         Some(Ok(parallelism)) => config.parallelism = parallelism,
-        Some(Err(_)) => section.invalid("parallelism", "must be from 0 to 4294967295", errors),
+        Some(Err(_)) => section.invalid("parallelism", "must be from 0 to 4294967295", diagnostics),
     }
-    config.delay = section.duration("delay", errors).unwrap_or(config.delay);
-    config.monitor = section.duration("monitor", errors).unwrap_or(config.monitor);
+    config.delay = section.duration("delay", diagnostics).unwrap_or(config.delay);
+    config.monitor = section.duration("monitor", diagnostics).unwrap_or(config.monitor);
     for key in ["failure_action", "order"] {
         let Some(text) = section.text(key) else { continue };
         let read = match key {
@@ -130,13 +134,13 @@ fn update_config(section: &Fields, errors: &mut Vec<Error>) -> UpdateConfig {
             _ => text.parse().map(|action| config.failure_action = action),
         };
         if let Err(error) = read {
-            section.invalid(key, error.to_string(), errors);
+            section.invalid(key, error.to_string(), diagnostics);
         }
     }
     if let Some(ratio) = section.take("max_failure_ratio").and_then(Node::as_float) {
         match (0.0..=1.0).contains(&ratio) {
             true => config.max_failure_ratio = (ratio * 1e6).round() as u32,
-            false => section.invalid("max_failure_ratio", "expected a number from 0 to 1", errors),
+            false => section.invalid("max_failure_ratio", "expected a number from 0 to 1", diagnostics),
         }
     }
     config

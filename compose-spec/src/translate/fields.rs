@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
+use super::diagnostics::Diagnostics;
 use crate::error::Error;
 use crate::node::{Map, Node};
 
@@ -45,11 +46,17 @@ impl<'a> Fields<'a> {
 
     /// Reads an Orca extension key that has two valid values, `default` and `alternative`. Returns whether it is set to
     /// `alternative`.
-    pub fn is_alternative(&self, key: &'static str, default: &str, alternative: &str, errors: &mut Vec<Error>) -> bool {
+    pub fn is_alternative(
+        &self,
+        key: &'static str,
+        default: &str,
+        alternative: &str,
+        diagnostics: &mut Diagnostics,
+    ) -> bool {
         let Some(node) = self.take(key) else { return false };
         let value = node.as_str().unwrap_or_default();
         if value != default && value != alternative {
-            self.invalid(key, format!("expected {default} or {alternative}"), errors);
+            self.invalid(key, format!("expected {default} or {alternative}"), diagnostics);
         }
         value == alternative
     }
@@ -87,12 +94,12 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a non-negative duration.
-    pub fn duration(&self, key: &'static str, errors: &mut Vec<Error>) -> Option<Duration> {
+    pub fn duration(&self, key: &'static str, diagnostics: &mut Diagnostics) -> Option<Duration> {
         let node = self.take(key)?;
         match model::duration::parse_with_days(node.as_str().unwrap_or_default()) {
             Ok(duration) => Some(duration),
             Err(error) => {
-                errors.push(Error::invalid(node.span, self.path(key), error.to_string()));
+                diagnostics.push(Error::invalid(node.span, self.path(key), error.to_string()));
                 None
             }
         }
@@ -104,30 +111,30 @@ impl<'a> Fields<'a> {
     }
 
     /// Reports `key`, or its value, as unsupported.
-    pub fn unsupported(&self, key: &str, hint: Option<&'static str>, errors: &mut Vec<Error>) {
+    pub fn unsupported(&self, key: &str, hint: Option<&'static str>, diagnostics: &mut Diagnostics) {
         let at = self.entry(key).unwrap_or(self.node).key_span;
-        errors.push(Error::Unsupported { at: at.into(), path: self.path(key), hint });
+        diagnostics.push(Error::Unsupported { at: at.into(), path: self.path(key), hint });
     }
 
     /// Warns that `key` has no effect.
-    pub fn no_effect(&self, key: &str, reason: impl Into<String>, errors: &mut Vec<Error>) {
+    pub fn no_effect(&self, key: &str, reason: impl Into<String>, diagnostics: &mut Diagnostics) {
         let at = self.entry(key).unwrap_or(self.node).key_span;
-        errors.push(Error::NoEffect { at: at.into(), path: self.path(key), reason: reason.into() });
+        diagnostics.no_effect(at, self.path(key), reason);
     }
 
     /// Marks `keys` as read, and warns about each one that is set.
-    pub fn ignore(&self, keys: &[&'static str], reason: &str, errors: &mut Vec<Error>) {
+    pub fn ignore(&self, keys: &[&'static str], reason: &str, diagnostics: &mut Diagnostics) {
         for &key in keys {
             if self.take(key).is_some_and(|node| node.as_map().is_none_or(|map| !map.is_empty())) {
-                self.no_effect(key, reason, errors);
+                self.no_effect(key, reason, diagnostics);
             }
         }
     }
 
     /// Reports the value of `key` as invalid.
-    pub fn invalid(&self, key: &str, reason: impl Into<String>, errors: &mut Vec<Error>) {
+    pub fn invalid(&self, key: &str, reason: impl Into<String>, diagnostics: &mut Diagnostics) {
         let at = self.entry(key).map_or(self.node.key_span, |node| node.span);
-        errors.push(Error::invalid(at, self.path(key), reason));
+        diagnostics.push(Error::invalid(at, self.path(key), reason));
     }
 
     /// Returns the keys that are set and were not read. Skips third-party extensions.
@@ -140,9 +147,9 @@ impl<'a> Fields<'a> {
 
     /// Rejects every key that was not read. An unknown `x-orca-` key is probably a typo, and ignoring a misspelled
     /// `x-orca-singleton` would risk data.
-    pub fn finish(self, errors: &mut Vec<Error>) {
+    pub fn finish(self, diagnostics: &mut Diagnostics) {
         for key in self.unread() {
-            self.unsupported(key, None, errors);
+            self.unsupported(key, None, diagnostics);
         }
     }
 }

@@ -11,6 +11,7 @@ use model::{
 };
 
 use super::TranslateOptions;
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
 use crate::error::Error;
 use crate::files::Files;
@@ -23,17 +24,17 @@ pub fn declare(
     options: &TranslateOptions,
     files: &dyn Files,
     stack: &mut Stack,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) {
     let reader = |section, max_size| ObjectReader { project, options, files, section, max_size };
     let owner = Some(project.name.clone());
     for StoredObject { name, labels, data, template } in
-        reader("secrets", SecretSpec::MAX_SIZE).read_all(&project.secrets, errors)
+        reader("secrets", SecretSpec::MAX_SIZE).read_all(&project.secrets, diagnostics)
     {
         stack.secrets.push(SecretSpec { name, labels, stack: owner.clone(), data: SecretData::new(data), template });
     }
     for StoredObject { name, labels, data, template } in
-        reader("configs", ConfigSpec::MAX_SIZE).read_all(&project.configs, errors)
+        reader("configs", ConfigSpec::MAX_SIZE).read_all(&project.configs, diagnostics)
     {
         stack.configs.push(ConfigSpec { name, labels, stack: owner.clone(), data, template });
     }
@@ -59,39 +60,43 @@ struct ObjectReader<'a> {
 
 impl ObjectReader<'_> {
     /// Returns the objects to store. A secret that only a build uses is not one of them.
-    fn read_all(&self, objects: &Map, errors: &mut Vec<Error>) -> Vec<StoredObject> {
+    fn read_all(&self, objects: &Map, diagnostics: &mut Diagnostics) -> Vec<StoredObject> {
         let mounts = self.project.services.values().filter_map(|service| service.get(self.section)?.as_list());
         let mounted: BTreeSet<&str> = mounts.flatten().filter_map(|mount| mount.get("source")?.as_str()).collect();
         let used = objects.iter().filter(|(key, _)| mounted.contains(key.as_str()));
-        used.filter_map(|(key, node)| self.read(key, node, errors)).collect()
+        used.filter_map(|(key, node)| self.read(key, node, diagnostics)).collect()
     }
 
-    fn read(&self, key: &str, node: &Node, errors: &mut Vec<Error>) -> Option<StoredObject> {
+    fn read(&self, key: &str, node: &Node, diagnostics: &mut Diagnostics) -> Option<StoredObject> {
         let path = format!("{}.{key}", self.section);
         let fields = Fields::new(node, path.clone());
         if fields.take("driver").is_some() {
-            fields.unsupported("driver", Some("Orca uses its built-in secret store and has no driver plugins"), errors);
+            fields.unsupported(
+                "driver",
+                Some("Orca uses its built-in secret store and has no driver plugins"),
+                diagnostics,
+            );
             return None;
         }
-        fields.ignore(&["driver_opts"], "Orca uses its built-in secret store, which has no options", errors);
+        fields.ignore(&["driver_opts"], "Orca uses its built-in secret store, which has no options", diagnostics);
         let template = fields.text("template_driver");
         if template.as_ref().is_some_and(|driver| driver != "golang") {
-            fields.invalid("template_driver", "only golang is supported", errors);
+            fields.invalid("template_driver", "only golang is supported", diagnostics);
         }
         if fields.flag("external") {
             return None;
         }
         if template.is_none() && fields.text("file").is_some_and(|file| self.is_bind_mounted(&file)) {
-            fields.ignore(&["labels"], "up bind-mounts the file and stores no object", errors);
+            fields.ignore(&["labels"], "up bind-mounts the file and stores no object", diagnostics);
             return None;
         }
         let name = fields.text("name").unwrap_or_else(|| key.to_owned());
         let mut labels = fields.strings("labels");
         labels.insert("com.docker.compose.project".into(), self.project.name.clone());
-        let data = content(self.project, &path, &fields, self.files, errors)?;
-        fields.finish(errors);
+        let data = content(self.project, &path, &fields, self.files, diagnostics)?;
+        fields.finish(diagnostics);
         if data.len() > self.max_size {
-            errors.push(Error::invalid(node.key_span, path, format!("larger than {} bytes", self.max_size)));
+            diagnostics.push(Error::invalid(node.key_span, path, format!("larger than {} bytes", self.max_size)));
             return None;
         }
         // Docker Compose creates no file for empty content.
@@ -117,12 +122,12 @@ fn content(
     path: &str,
     fields: &Fields,
     files: &dyn Files,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Vec<u8>> {
     if let Some(variable) = fields.text("environment") {
         let value = variable_value(project, path, &variable);
         if value.is_none() {
-            fields.invalid("environment", format!("environment variable {variable:?} is not set"), errors);
+            fields.invalid("environment", format!("environment variable {variable:?} is not set"), diagnostics);
         }
         return value.map(String::into_bytes);
     }
@@ -134,7 +139,7 @@ fn content(
         Ok(None) => "no such file".to_owned(),
         Err(error) => error.reason,
     };
-    errors.push(Error::Read { at: node.span.into(), what: "cannot read", file: path.to_owned(), reason });
+    diagnostics.push(Error::Read { at: node.span.into(), what: "cannot read", file: path.to_owned(), reason });
     None
 }
 
@@ -151,14 +156,14 @@ pub fn build_secret(
     key: &str,
     node: &Node,
     files: &dyn Files,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> Option<Vec<u8>> {
     let path = format!("secrets.{key}");
     let fields = Fields::new(node, path.clone());
     match fields.text("environment") {
         _ if fields.flag("external") => None,
         Some(variable) => Some(variable_value(project, &path, &variable).unwrap_or_default().into_bytes()),
-        None => content(project, &path, &fields, files, errors),
+        None => content(project, &path, &fields, files, diagnostics),
     }
 }
 
@@ -168,7 +173,7 @@ pub fn mount(
     fields: &Fields,
     stack: &Stack,
     container: &mut ContainerSpec,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) {
     for (section, objects, directory) in
         [("secrets", &project.secrets, "/run/secrets/"), ("configs", &project.configs, "/")]
@@ -188,12 +193,11 @@ pub fn mount(
             match (is_stored || object.flag("external"), object.text("file")) {
                 (true, _) if is_secret => container.secrets.push(SecretFile { secret: name, id: None, template, file }),
                 (true, _) => container.configs.push(ConfigFile { config: name, id: None, template, file }),
-                (false, Some(path)) => bind(&item, path, file.path, &mut container.mounts, errors),
-                (false, None) => errors.push(Error::NoEffect {
-                    at: node.span.into(),
-                    path: format!("{}[{index}]", fields.path(section)),
-                    reason: "its content is empty, so no file is created".into(),
-                }),
+                (false, Some(path)) => bind(&item, path, file.path, &mut container.mounts, diagnostics),
+                (false, None) => {
+                    let path = format!("{}[{index}]", fields.path(section));
+                    diagnostics.no_effect(node.span, path, "its content is empty, so no file is created");
+                }
             }
         }
     }
@@ -209,11 +213,11 @@ fn target(item: &Fields, directory: &str) -> FileTarget {
     FileTarget { path, uid: owner("uid"), gid: owner("gid"), mode: mode & 0o7777 }
 }
 
-fn bind(item: &Fields, path: String, target: String, mounts: &mut Vec<Mount>, errors: &mut Vec<Error>) {
+fn bind(item: &Fields, path: String, target: String, mounts: &mut Vec<Mount>, diagnostics: &mut Diagnostics) {
     if mounts.iter().any(|mount| mount.target == target) {
-        return item.no_effect("source", format!("another mount has the target {target}"), errors);
+        return item.no_effect("source", format!("another mount has the target {target}"), diagnostics);
     }
-    item.ignore(&["uid", "gid", "mode"], "up bind-mounts the file, which keeps its owner and mode", errors);
+    item.ignore(&["uid", "gid", "mode"], "up bind-mounts the file, which keeps its owner and mode", diagnostics);
     let (propagation, recursive) = Default::default();
     let source = MountSource::Bind { path, create: false, propagation, recursive, relabel: None };
     mounts.push(Mount { target, read_only: true, source });

@@ -2,17 +2,17 @@
 
 use model::Hook;
 
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use crate::error::Error;
 
 /// Translates the hooks under `key`, which is `post_start` or `pre_stop`.
-pub fn translate_hooks(fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> Vec<Hook> {
+pub fn translate_hooks(fields: &Fields, key: &'static str, diagnostics: &mut Diagnostics) -> Vec<Hook> {
     let mut hooks = Vec::new();
     for (index, node) in fields.list(key).iter().enumerate() {
         let hook = Fields::new(node, format!("{}[{index}]", fields.path(key)));
         let command = hook.texts("command");
         if command.first().is_none_or(String::is_empty) {
-            hook.invalid("command", "a hook needs a command", errors);
+            hook.invalid("command", "a hook needs a command", diagnostics);
         }
         hooks.push(Hook {
             command,
@@ -21,7 +21,7 @@ pub fn translate_hooks(fields: &Fields, key: &'static str, errors: &mut Vec<Erro
             working_dir: hook.text("working_dir"),
             env: hook.strings("environment"),
         });
-        hook.finish(errors);
+        hook.finish(diagnostics);
     }
     hooks
 }

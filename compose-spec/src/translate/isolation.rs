@@ -4,15 +4,15 @@ use std::str::FromStr;
 
 use model::{NamespaceMode, SecurityOptions, UnknownMode};
 
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use crate::error::Error;
 use crate::files::{Files, join};
 use crate::project::Project;
 
 pub const WINDOWS_ONLY: &str = "it applies only to Windows containers";
 
 /// Parses the namespace mode under `key`. As in Compose, `service:NAME` refers to the first container of that service.
-pub fn namespace_mode<T>(project: &Project, fields: &Fields, key: &'static str, errors: &mut Vec<Error>) -> T
+pub fn namespace_mode<T>(project: &Project, fields: &Fields, key: &'static str, diagnostics: &mut Diagnostics) -> T
 where
     T: FromStr<Err = UnknownMode> + Default,
 {
@@ -23,18 +23,23 @@ where
             format!("container:{}", project.first_container_name(name))
         }
         Some(name) => {
-            fields.invalid(key, format!("no such service: {name}"), errors);
+            fields.invalid(key, format!("no such service: {name}"), diagnostics);
             return T::default();
         }
     };
     named.parse().unwrap_or_else(|error: UnknownMode| {
-        fields.invalid(key, format!("{named:?}: {error}"), errors);
+        fields.invalid(key, format!("{named:?}: {error}"), diagnostics);
         T::default()
     })
 }
 
 /// Translates `security_opt`. Profile paths are relative to the project directory.
-pub fn security(project: &Project, fields: &Fields, files: &dyn Files, errors: &mut Vec<Error>) -> SecurityOptions {
+pub fn security(
+    project: &Project,
+    fields: &Fields,
+    files: &dyn Files,
+    diagnostics: &mut Diagnostics,
+) -> SecurityOptions {
     let mut security = SecurityOptions::default();
     for option in fields.texts("security_opt") {
         let read = |path: &str| {
@@ -44,30 +49,30 @@ pub fn security(project: &Project, fields: &Fields, files: &dyn Files, errors: &
             String::from_utf8(bytes).map_err(|_| format!("{} is not valid UTF-8", path.display()))
         };
         if let Err(reason) = security.add(&option, read) {
-            fields.invalid("security_opt", format!("{option:?}: {reason}"), errors);
+            fields.invalid("security_opt", format!("{option:?}: {reason}"), diagnostics);
         }
     }
     security
 }
 
 /// Translates `userns_mode`. dockerd treats every value but `host` as the default, including Podman's `keep-id`.
-pub fn userns_mode(fields: &Fields, errors: &mut Vec<Error>) -> NamespaceMode {
+pub fn userns_mode(fields: &Fields, diagnostics: &mut Diagnostics) -> NamespaceMode {
     fields.text("userns_mode").unwrap_or_default().parse().unwrap_or_else(|_| {
-        fields.no_effect("userns_mode", "the only mode is host", errors);
+        fields.no_effect("userns_mode", "the only mode is host", diagnostics);
         NamespaceMode::default()
     })
 }
 
 /// Checks the attributes that require Windows containers or storage quotas.
-pub fn check_platform(fields: &Fields, errors: &mut Vec<Error>) {
+pub fn check_platform(fields: &Fields, diagnostics: &mut Diagnostics) {
     // Ignoring this would run the container with less isolation than the file asks for.
     if fields.text("isolation").is_some_and(|mode| !mode.eq_ignore_ascii_case("default")) {
         let hint = "isolation modes other than default apply only to Windows containers";
-        fields.unsupported("isolation", Some(hint), errors);
+        fields.unsupported("isolation", Some(hint), diagnostics);
     }
-    fields.ignore(&["cpu_count", "cpu_percent", "credential_spec"], WINDOWS_ONLY, errors);
+    fields.ignore(&["cpu_count", "cpu_percent", "credential_spec"], WINDOWS_ONLY, diagnostics);
     if fields.take("storage_opt").is_some() {
         let reason = "the size of the writable layer cannot be limited; use read_only and a tmpfs with a size";
-        fields.unsupported("storage_opt", Some(reason), errors);
+        fields.unsupported("storage_opt", Some(reason), diagnostics);
     }
 }

@@ -6,6 +6,7 @@
 mod build;
 mod container;
 mod deploy;
+mod diagnostics;
 mod fields;
 mod file_objects;
 mod hooks;
@@ -33,6 +34,7 @@ use crate::profiles;
 use crate::project::Project;
 use crate::service::Service;
 use crate::validate::dependency_order;
+use diagnostics::Diagnostics;
 use fields::Fields;
 
 pub use build::{BuildConfig, build};
@@ -79,10 +81,10 @@ pub struct Translation {
 /// Reports invalid values, unreadable files and unknown services. Returns [`Error::Unsupported`] for a setting that Orca
 /// does not implement and that cannot be ignored safely.
 pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Translation, Errors> {
-    let (mut project, mut errors) = (project.clone(), Vec::new());
-    let stack = build_stack(&mut project, options, files, &mut errors);
+    let (mut project, mut diagnostics) = (project.clone(), Diagnostics::default());
+    let stack = build_stack(&mut project, options, files, &mut diagnostics);
     let stack = stack.map_err(|error| Errors::from(error).with_file_names(&project.sources))?;
-    Ok(Translation { stack, warnings: Errors(errors).into_warnings(&project.sources)? })
+    Ok(Translation { stack, warnings: diagnostics.finish(&project.sources)? })
 }
 
 /// The networks and volumes of a project that no service uses.
@@ -103,30 +105,30 @@ pub fn unused_resources(project: &Project) -> Result<UnusedResources, Errors> {
     profiles::prune(&mut used);
     let name = |key: &str, node: &Node| node.get("name").and_then(Node::as_str).unwrap_or(key).to_owned();
     let is_managed = |node: &Node| node.get("external").and_then(Node::as_bool) != Some(true);
-    let (mut unused, mut errors) = (UnusedResources::default(), Vec::new());
+    let (mut unused, mut diagnostics) = (UnusedResources::default(), Diagnostics::default());
     let mut stack = Stack::default();
     let mut rest = project.clone();
     rest.networks.retain(|key, _| !used.networks.contains_key(key));
-    networks::declare(&rest, false, &mut stack, &mut errors);
+    networks::declare(&rest, false, &mut stack, &mut diagnostics);
     labels::add_to_resources(&rest, &mut stack);
     unused.networks = stack.networks;
     for (key, node) in project.volumes.iter().filter(|(key, node)| !used.volumes.contains_key(*key) && is_managed(node))
     {
-        let mut spec = mounts::volume_spec(project, key, node, &mut errors);
+        let mut spec = mounts::volume_spec(project, key, node, &mut diagnostics);
         spec.labels.extend(labels::of_resource(crate::config::hash::volume_hash(node)));
         unused.volumes.push((name(key, node), spec));
     }
-    Errors(errors).into_warnings(&project.sources)?;
+    diagnostics.finish(&project.sources)?;
     Ok(unused)
 }
 
 /// Translates the selected services. Fails only if they cannot be selected or ordered, and adds all other problems to
-/// `errors`.
+/// `diagnostics`.
 fn build_stack(
     project: &mut Project,
     options: &TranslateOptions,
     files: &dyn Files,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> Result<Stack, Error> {
     profiles::select(project, &options.services, !options.no_deps)?;
     profiles::prune(project);
@@ -134,17 +136,17 @@ fn build_stack(
         return Err(Error::NoSuchService { name: name.clone() });
     }
     let mut stack = Stack { name: project.name.clone(), ..Stack::default() };
-    networks::declare(project, options.is_stack, &mut stack, errors);
-    file_objects::declare(project, options, files, &mut stack, errors);
-    providers::check_models(project, options.has_model_runner, errors);
+    networks::declare(project, options.is_stack, &mut stack, diagnostics);
+    file_objects::declare(project, options, files, &mut stack, diagnostics);
+    providers::check_models(project, options.has_model_runner, diagnostics);
     for name in dependency_order(project)? {
         let Some(service) = project.service(name) else { continue };
         if providers::has_provider(project, name) {
             let fields = Fields::new(service.node, format!("services.{name}"));
-            providers::check_provider(service, fields, errors);
+            providers::check_provider(service, fields, diagnostics);
         } else {
-            let mut spec = self::service_spec(project, service, options, files, &stack, errors);
-            stack.services.extend(pre_start::hook_services(project, service, &mut spec, errors));
+            let mut spec = self::service_spec(project, service, options, files, &stack, diagnostics);
+            stack.services.extend(pre_start::hook_services(project, service, &mut spec, diagnostics));
             networks::declare_external(&spec.network, &mut stack);
             stack.services.push(spec);
         }
@@ -161,14 +163,14 @@ fn service_spec(
     options: &TranslateOptions,
     files: &dyn Files,
     stack: &Stack,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> ServiceSpec {
     let fields = Fields::new(service.node, format!("services.{}", service.name));
-    check_untranslated(&fields, errors);
+    check_untranslated(&fields, diagnostics);
     // dockerd prints container names with a leading slash, and accepts them in that form.
     let container_name = fields.text("container_name").map(|name| name.strip_prefix('/').unwrap_or(&name).to_owned());
     if let Some(reason) = container_name.as_ref().and_then(|name| model::check_object_name("container", name).err()) {
-        fields.invalid("container_name", reason.to_string(), errors);
+        fields.invalid("container_name", reason.to_string(), diagnostics);
     }
     let mut spec = ServiceSpec {
         name: format!("{}-{}", project.name, service.name),
@@ -177,41 +179,42 @@ fn service_spec(
         container_prefix: container_prefix(project, service.name),
         // A provider service is set up before the containers that depend on it.
         depends_on: providers::dependencies(project, service),
-        network: networks::network_mode(project, &fields, errors),
-        container: container::spec(project, service, &fields, options, files, errors),
+        network: networks::network_mode(project, &fields, diagnostics),
+        container: container::spec(project, service, &fields, options, files, diagnostics),
         ..ServiceSpec::default()
     };
     spec.container.env.extend(options.variables.get(service.name).cloned().unwrap_or_default());
-    file_objects::mount(project, &fields, stack, &mut spec.container, errors);
-    spec.ports = ports::published(&fields, &spec.network, stack, options.is_stack, errors);
+    networks::check_addresses(project, &fields, stack, &mut spec.network, diagnostics);
+    file_objects::mount(project, &fields, stack, &mut spec.container, diagnostics);
+    spec.ports = ports::published(&fields, &spec.network, stack, options.is_stack, diagnostics);
     if !options.is_stack {
         networks::use_container_endpoints(&mut spec);
     }
     let replicas = options.scale.get(service.name).copied().or_else(|| u32::try_from(service.replicas()).ok());
     match replicas {
-        Some(replicas) => deploy::apply(&fields, options.is_stack, replicas, &mut spec, errors),
-        None => fields.invalid("scale", "too many replicas", errors),
+        Some(replicas) => deploy::apply(&fields, options.is_stack, replicas, &mut spec, diagnostics),
+        None => fields.invalid("scale", "too many replicas", diagnostics),
     }
     if replicas.is_some_and(|replicas| replicas > 1) && spec.container_name.is_some() {
         fields.invalid(
             "container_name",
             "container name must be unique: remove container_name or scale the service to 1",
-            errors,
+            diagnostics,
         );
     }
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");
-    spec.singleton = singleton(&fields, errors);
-    fields.finish(errors);
+    spec.singleton = singleton(&fields, diagnostics);
+    fields.finish(diagnostics);
     labels::add_to_service(project, service, options, &mut spec);
     spec
 }
 
 /// Returns whether the service is a singleton, which must never have two containers running at the same time.
-fn singleton(fields: &Fields, errors: &mut Vec<Error>) -> bool {
+fn singleton(fields: &Fields, diagnostics: &mut Diagnostics) -> bool {
     let Some(node) = fields.take(SINGLETON) else { return false };
     node.as_bool().unwrap_or_else(|| {
-        fields.invalid(SINGLETON, "expected true or false", errors);
+        fields.invalid(SINGLETON, "expected true or false", diagnostics);
         false
     })
 }
@@ -223,26 +226,26 @@ fn container_prefix(project: &Project, key: &str) -> Option<String> {
 
 /// Validates the attributes that need no translation, and marks them as read. Normalization has already applied them,
 /// or other commands read them.
-fn check_untranslated(fields: &Fields, errors: &mut Vec<Error>) {
+fn check_untranslated(fields: &Fields, diagnostics: &mut Diagnostics) {
     for (key, _) in report::NON_CONTAINER_ATTRIBUTES {
         fields.take(key);
     }
     match (fields.text("pull_policy").as_deref(), fields.text("pull_refresh_after")) {
         (Some("refresh"), None) => {
             let reason = "refresh needs an interval: set pull_refresh_after, or use daily, weekly or every_<duration>";
-            fields.no_effect("pull_policy", reason, errors);
+            fields.no_effect("pull_policy", reason, diagnostics);
         }
         (Some("refresh"), Some(period)) if !is_period(&period) => {
             let reason = "expected a duration such as 1d12h, with units w, d, h, m or s";
-            fields.no_effect("pull_refresh_after", reason, errors);
+            fields.no_effect("pull_refresh_after", reason, diagnostics);
         }
         (Some("refresh"), Some(_)) | (_, None) => {}
-        (_, Some(_)) => fields.no_effect("pull_refresh_after", "it requires pull_policy: refresh", errors),
+        (_, Some(_)) => fields.no_effect("pull_refresh_after", "it requires pull_policy: refresh", diagnostics),
     }
     // `pre_start` hooks are translated into separate services.
     fields.take("pre_start");
-    fields.ignore(&["use_api_socket"], "Orca does not serve the Docker Engine API", errors);
-    isolation::check_platform(fields, errors);
+    fields.ignore(&["use_api_socket"], "Orca does not serve the Docker Engine API", diagnostics);
+    isolation::check_platform(fields, diagnostics);
 }
 
 /// Returns whether `text` is a duration such as `1w2d12h30m10s`, in which any unit may be omitted.

@@ -2,22 +2,22 @@
 
 use model::{Mount, MountSource, Propagation, Recursive, Relabel, VolumeSpec, is_tmpfs_option};
 
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
 use crate::canonical::volume::clean;
-use crate::error::Error;
 use crate::node::Node;
 use crate::project::Project;
 
 /// Returns all mounts of the service.
-pub fn translate_mounts(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> Vec<Mount> {
+pub fn translate_mounts(project: &Project, fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<Mount> {
     let mut mounts = Vec::new();
     for (index, node) in fields.list("volumes").iter().enumerate() {
         let mount = Fields::new(node, format!("{}[{index}]", fields.path("volumes")));
-        mounts.extend(translate_mount(project, &mount, errors));
-        mount.finish(errors);
+        mounts.extend(translate_mount(project, &mount, diagnostics));
+        mount.finish(diagnostics);
     }
     for line in fields.texts("tmpfs") {
-        mounts.extend(parse_tmpfs_entry(fields, &line, errors));
+        mounts.extend(parse_tmpfs_entry(fields, &line, diagnostics));
     }
     for item in fields.texts("volumes_from") {
         let (name, read_only) = match item.rsplit_once(':') {
@@ -34,30 +34,30 @@ pub fn translate_mounts(project: &Project, fields: &Fields, errors: &mut Vec<Err
     mounts
 }
 
-fn translate_mount(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -> Option<Mount> {
+fn translate_mount(project: &Project, mount: &Fields, diagnostics: &mut Diagnostics) -> Option<Mount> {
     let target = mount.text("target").unwrap_or_default();
     if !target.starts_with('/') {
-        mount.invalid("target", format!("{target:?} is not an absolute path in the container"), errors);
+        mount.invalid("target", format!("{target:?} is not an absolute path in the container"), diagnostics);
     }
     if clean(&target) == "/" {
-        mount.invalid("target", "a mount cannot replace the root directory", errors);
+        mount.invalid("target", "a mount cannot replace the root directory", diagnostics);
     }
     let read_only = mount.flag("read_only");
-    mount.ignore(&["consistency"], "it applies only to Docker Desktop", errors);
+    mount.ignore(&["consistency"], "it applies only to Docker Desktop", diagnostics);
     let source = mount.text("source");
     let kind = mount.text("type").unwrap_or_default();
-    ignore_other_options(mount, &kind, errors);
+    ignore_other_options(mount, &kind, diagnostics);
     let source = match kind.as_str() {
-        "volume" => volume(project, mount, source, errors),
-        "bind" => bind(mount, source.unwrap_or_default(), errors),
+        "volume" => volume(project, mount, source, diagnostics),
+        "bind" => bind(mount, source.unwrap_or_default(), diagnostics),
         "tmpfs" if source.is_some() => {
-            mount.invalid("source", "a tmpfs mount has no source", errors);
+            mount.invalid("source", "a tmpfs mount has no source", diagnostics);
             return None;
         }
-        "tmpfs" => tmpfs(mount, errors),
-        "image" => image(mount, source.unwrap_or_default(), errors),
+        "tmpfs" => tmpfs(mount, diagnostics),
+        "image" => image(mount, source.unwrap_or_default(), diagnostics),
         _ => {
-            mount.unsupported("type", Some("use volume, bind, tmpfs or image"), errors);
+            mount.unsupported("type", Some("use volume, bind, tmpfs or image"), diagnostics);
             return None;
         }
     };
@@ -65,22 +65,22 @@ fn translate_mount(project: &Project, mount: &Fields, errors: &mut Vec<Error>) -
 }
 
 /// Warns about the options that belong to another type of mount than `kind`, such as `:z` on a named volume.
-fn ignore_other_options(mount: &Fields, kind: &str, errors: &mut Vec<Error>) {
+fn ignore_other_options(mount: &Fields, kind: &str, diagnostics: &mut Diagnostics) {
     for other in ["bind", "volume", "tmpfs", "image"].into_iter().filter(|other| *other != kind) {
         let Some(options) = mount.nested(other) else { continue };
         // The short syntax adds this key to the options that the user wrote.
         options.take("create_host_path");
         let reason = format!("it applies only to mounts of type {other}");
-        options.unread().into_iter().for_each(|key| options.no_effect(key, &reason, errors));
+        options.unread().into_iter().for_each(|key| options.no_effect(key, &reason, diagnostics));
     }
 }
 
-fn volume(project: &Project, mount: &Fields, key: Option<String>, errors: &mut Vec<Error>) -> MountSource {
+fn volume(project: &Project, mount: &Fields, key: Option<String>, diagnostics: &mut Diagnostics) -> MountSource {
     let mut spec = VolumeSpec::default();
     let mut name = None;
     if let Some((key, node)) = key.as_ref().and_then(|key| project.volumes.get_key_value(key)) {
         name = node.get("name").and_then(Node::as_str).map(str::to_owned);
-        spec = volume_spec(project, key, node, errors);
+        spec = volume_spec(project, key, node, diagnostics);
     }
     let (mut no_copy, mut subpath) = (false, None);
     if let Some(options) = mount.nested("volume") {
@@ -90,21 +90,21 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, errors: &mut V
             options.invalid(
                 "subpath",
                 "an anonymous volume has no subdirectories yet: name a volume in source",
-                errors,
+                diagnostics,
             );
         }
         spec.labels.extend(options.strings("labels"));
-        options.finish(errors);
+        options.finish(diagnostics);
     }
     MountSource::Volume { name, no_copy, subpath, spec }
 }
 
 /// Translates the top-level volume `key`, and adds the Compose labels unless the volume is external.
-pub fn volume_spec(project: &Project, key: &str, node: &Node, errors: &mut Vec<Error>) -> VolumeSpec {
+pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut Diagnostics) -> VolumeSpec {
     let fields = Fields::new(node, format!("volumes.{key}"));
     fields.take("name");
     if fields.text("driver").is_some_and(|driver| driver != "local") {
-        fields.unsupported("driver", Some("only the local driver is available"), errors);
+        fields.unsupported("driver", Some("only the local driver is available"), diagnostics);
     }
     let external = fields.flag("external");
     let driver_opts = fields.strings("driver_opts");
@@ -112,7 +112,7 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, errors: &mut Vec<E
         fields.unsupported(
             &format!("driver_opts.{option}"),
             Some("the local driver accepts only type, o and device"),
-            errors,
+            diagnostics,
         );
     }
     let mut labels = fields.strings("labels");
@@ -120,11 +120,11 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, errors: &mut Vec<E
         labels.insert("com.docker.compose.project".into(), project.name.clone());
         labels.insert("com.docker.compose.volume".into(), key.to_owned());
     }
-    fields.finish(errors);
+    fields.finish(diagnostics);
     VolumeSpec { labels, driver_opts, external }
 }
 
-fn bind(mount: &Fields, path: String, errors: &mut Vec<Error>) -> MountSource {
+fn bind(mount: &Fields, path: String, diagnostics: &mut Diagnostics) -> MountSource {
     let (mut create, mut propagation) = (false, Propagation::default());
     let (mut recursive, mut relabel) = (Recursive::default(), None);
     if let Some(options) = mount.nested("bind") {
@@ -132,7 +132,7 @@ fn bind(mount: &Fields, path: String, errors: &mut Vec<Error>) -> MountSource {
         create = options.take("create_host_path").and_then(Node::as_bool).unwrap_or(true);
         propagation = options.text("propagation").map_or(Propagation::Rprivate, |value| {
             Propagation::from_name(&value).unwrap_or_else(|| {
-                options.invalid("propagation", format!("invalid mount propagation {value:?}"), errors);
+                options.invalid("propagation", format!("invalid mount propagation {value:?}"), diagnostics);
                 Propagation::Rprivate
             })
         });
@@ -143,15 +143,15 @@ fn bind(mount: &Fields, path: String, errors: &mut Vec<Error>) -> MountSource {
             Some(_) => Some(Relabel::Private),
             None => None,
         };
-        options.finish(errors);
+        options.finish(diagnostics);
     }
     if !path.starts_with('/') {
-        mount.invalid("source", format!("{path:?} is not an absolute path on the host"), errors);
+        mount.invalid("source", format!("{path:?} is not an absolute path on the host"), diagnostics);
     }
     MountSource::Bind { path, create, propagation, recursive, relabel }
 }
 
-fn tmpfs(mount: &Fields, errors: &mut Vec<Error>) -> MountSource {
+fn tmpfs(mount: &Fields, diagnostics: &mut Diagnostics) -> MountSource {
     let Some(options) = mount.nested("tmpfs") else {
         return MountSource::Tmpfs { size: None, mode: None, options: Vec::new() };
     };
@@ -159,32 +159,32 @@ fn tmpfs(mount: &Fields, errors: &mut Vec<Error>) -> MountSource {
     let mode = options.integer("mode").and_then(|mode| {
         let bits = u32::try_from(mode).ok().filter(|bits| *bits <= 0o7777);
         if bits.is_none() {
-            options.invalid("mode", "expected permission bits, 0 to 07777", errors);
+            options.invalid("mode", "expected permission bits, 0 to 07777", diagnostics);
         }
         bits
     });
-    options.finish(errors);
+    options.finish(diagnostics);
     MountSource::Tmpfs { size, mode, options: Vec::new() }
 }
 
-fn image(mount: &Fields, image: String, errors: &mut Vec<Error>) -> MountSource {
+fn image(mount: &Fields, image: String, diagnostics: &mut Diagnostics) -> MountSource {
     if image.is_empty() {
-        mount.invalid("source", "an image name is required", errors);
+        mount.invalid("source", "an image name is required", diagnostics);
     }
     let mut subpath = None;
     if let Some(options) = mount.nested("image") {
         subpath = options.text("subpath");
-        options.finish(errors);
+        options.finish(diagnostics);
     }
     MountSource::Image { image, id: None, subpath }
 }
 
 /// Parses one `PATH[:OPTION,…]` entry of the `tmpfs` attribute. Docker's defaults are `noexec,nosuid,nodev`, which
 /// `exec`, `suid` and `dev` override.
-fn parse_tmpfs_entry(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Option<Mount> {
+fn parse_tmpfs_entry(fields: &Fields, line: &str, diagnostics: &mut Diagnostics) -> Option<Mount> {
     let (target, options) = line.split_once(':').unwrap_or((line, ""));
     if !target.starts_with('/') {
-        fields.invalid("tmpfs", format!("{target:?} is not an absolute path in the container"), errors);
+        fields.invalid("tmpfs", format!("{target:?} is not an absolute path in the container"), diagnostics);
         return None;
     }
     let (mut size, mut mode, mut read_only, mut extra_options) = (None, None, false, Vec::new());
@@ -196,16 +196,16 @@ fn parse_tmpfs_entry(fields: &Fields, line: &str, errors: &mut Vec<Error>) -> Op
             }
             "size" => match model::size::parse(value).ok() {
                 Some(bytes) => size = Some(bytes),
-                None => fields.invalid("tmpfs", format!("invalid size {value:?}"), errors),
+                None => fields.invalid("tmpfs", format!("invalid size {value:?}"), diagnostics),
             },
             "mode" => match u32::from_str_radix(value, 8) {
                 Ok(bits) if bits <= 0o7777 => mode = Some(bits),
-                _ => fields.invalid("tmpfs", format!("invalid mode {value:?}"), errors),
+                _ => fields.invalid("tmpfs", format!("invalid mode {value:?}"), diagnostics),
             },
             "ro" => read_only = true,
             "rw" => read_only = false,
             _ if is_tmpfs_option(option) => extra_options.push(option.to_owned()),
-            _ => fields.unsupported("tmpfs", Some("use the options listed in tmpfs(5) and mount(8)"), errors),
+            _ => fields.unsupported("tmpfs", Some("use the options listed in tmpfs(5) and mount(8)"), diagnostics),
         }
     }
     Some(Mount { target: clean(target), read_only, source: MountSource::Tmpfs { size, mode, options: extra_options } })

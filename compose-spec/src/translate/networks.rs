@@ -9,26 +9,23 @@ use model::{
     ServiceSpec, Stack,
 };
 
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use crate::error::Error;
 use crate::node::{Map, Node};
 use crate::project::Project;
 
 /// Adds the networks in use to the stack. `is_stack` is true for `stack deploy` and false for `up`.
-pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, errors: &mut Vec<Error>) {
+pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, diagnostics: &mut Diagnostics) {
     for (key, node) in &project.networks {
         let fields = Fields::new(node, format!("networks.{key}"));
         let name = fields.text("name").unwrap_or_else(|| key.clone());
         if fields.flag("external") {
-            // An external network was configured when it was created, so these keys have no effect.
-            for key in
-                ["driver", "driver_opts", "ipam", "internal", "attachable", "labels", "enable_ipv4", "enable_ipv6"]
-            {
-                fields.take(key);
-            }
+            let keys =
+                ["driver", "driver_opts", "ipam", "internal", "attachable", "labels", "enable_ipv4", "enable_ipv6"];
+            fields.ignore(&keys, "an external network keeps the settings that it was created with", diagnostics);
             stack.external_networks.push(name);
         } else {
-            let mut spec = network(project, key, name, is_stack, &fields, errors);
+            let mut spec = network(project, key, name, is_stack, &fields, diagnostics);
             if fields.text("driver").as_deref() == Some("overlay") && !spec.is_shared_link() {
                 spec.driver = "overlay".into();
             }
@@ -37,7 +34,7 @@ pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, errors: &mu
             spec.attachable = fields.take("attachable").and_then(Node::as_bool).unwrap_or(default);
             stack.networks.push(spec);
         }
-        fields.finish(errors);
+        fields.finish(diagnostics);
     }
 }
 
@@ -47,30 +44,39 @@ fn network(
     name: String,
     is_stack: bool,
     fields: &Fields,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> NetworkSpec {
     let driver = match fields.text("driver").as_deref() {
         None | Some("bridge" | "overlay" | "default") => String::new(),
         Some(driver @ ("macvlan" | "ipvlan")) => driver.into(),
         Some(_) => {
             let hint = "use bridge, overlay, macvlan or ipvlan (bridge and overlay are equivalent here)";
-            fields.unsupported("driver", Some(hint), errors);
+            fields.unsupported("driver", Some(hint), diagnostics);
             String::new()
         }
     };
     let options = fields.strings("driver_opts");
     match DriverOptions::parse(&driver, &options) {
-        Err(error) => fields.invalid("driver_opts", error.to_string(), errors),
-        Ok(DriverOptions { host_binding: Some(_), .. }) => {
-            let reason = "a default host binding address is not supported on project networks; set the address on each port: ports: [\"ADDRESS:PORT:PORT\"]";
-            fields.invalid("driver_opts", reason, errors);
+        Err(error) => fields.invalid("driver_opts", error.to_string(), diagnostics),
+        // Ignoring this option would publish ports on more addresses than the file allows.
+        Ok(DriverOptions { host_binding: Some(_), .. }) if is_stack => {
+            let reason = "a stack's network has no default host address; set the address on each port: ports: [\"ADDRESS:PORT:PORT\"]";
+            fields.invalid("driver_opts", reason, diagnostics);
         }
-        Ok(_) => {}
+        Ok(DriverOptions { ignored, .. }) => {
+            for key in ignored {
+                fields.no_effect(
+                    &format!("driver_opts.{key}"),
+                    "the network driver does not use this option",
+                    diagnostics,
+                );
+            }
+        }
     }
     let no_ipv4 = fields.take("enable_ipv4").and_then(Node::as_bool) == Some(false);
     let mut ipam = Ipam { no_ipv4, ipv6: fields.flag("enable_ipv6"), ..Ipam::default() };
     if ipam.no_ipv4 && !ipam.ipv6 {
-        fields.invalid("enable_ipv4", "a network without IPv4 needs enable_ipv6: true", errors);
+        fields.invalid("enable_ipv4", "a network without IPv4 needs enable_ipv6: true", diagnostics);
     }
     let mut labels = fields.strings("labels");
     labels.insert("com.docker.compose.project".into(), project.name.clone());
@@ -81,7 +87,7 @@ fn network(
         stack: Some(project.name.clone()),
         internal: fields.flag("internal"),
         attachable: false,
-        subnets: subnets(fields, !is_stack && !driver.is_empty(), &mut ipam, errors),
+        subnets: subnets(fields, !is_stack && !driver.is_empty(), &mut ipam, diagnostics),
         driver,
         options,
         ipam,
@@ -89,36 +95,36 @@ fn network(
 }
 
 /// Translates the IPAM pools. `allows_several` is whether an address family may have more than one subnet.
-fn subnets(fields: &Fields, allows_several: bool, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Vec<IpSubnet> {
+fn subnets(fields: &Fields, allows_several: bool, ipam: &mut Ipam, diagnostics: &mut Diagnostics) -> Vec<IpSubnet> {
     let mut subnets: Vec<IpSubnet> = Vec::new();
     let Some(config) = fields.nested("ipam") else { return subnets };
     if config.text("driver").is_some_and(|driver| driver != "default") {
-        config.unsupported("driver", Some("only the default IPAM driver is available"), errors);
+        config.unsupported("driver", Some("only the default IPAM driver is available"), diagnostics);
     }
-    config.ignore(&["options"], "the default IPAM driver has no options", errors);
+    config.ignore(&["options"], "the default IPAM driver has no options", diagnostics);
     for (index, node) in config.list("config").iter().enumerate() {
         let pool = Fields::new(node, format!("{}[{index}]", config.path("config")));
-        if let Some(subnet) = self::pool(&pool, ipam, errors) {
+        if let Some(subnet) = self::pool(&pool, ipam, diagnostics) {
             if !allows_several && subnets.iter().any(|other| other.is_ipv4() == subnet.is_ipv4()) {
                 pool.invalid(
                     "subnet",
                     format!("cannot add {subnet}: this network can have only one subnet per address family"),
-                    errors,
+                    diagnostics,
                 );
             }
             subnets.push(subnet);
         }
-        pool.finish(errors);
+        pool.finish(diagnostics);
     }
-    config.finish(errors);
+    config.finish(diagnostics);
     subnets
 }
 
 /// Translates one IPAM pool. Returns its subnet, and adds its range, gateway and auxiliary addresses to `ipam`.
-fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSubnet> {
-    let subnet: Option<IpSubnet> = parse_field(pool, "subnet", errors);
-    let range: Option<IpSubnet> = parse_field(pool, "ip_range", errors);
-    let gateway: Option<IpAddr> = parse_field(pool, "gateway", errors);
+fn pool(pool: &Fields, ipam: &mut Ipam, diagnostics: &mut Diagnostics) -> Option<IpSubnet> {
+    let subnet: Option<IpSubnet> = parse_field(pool, "subnet", diagnostics);
+    let range: Option<IpSubnet> = parse_field(pool, "ip_range", diagnostics);
+    let gateway: Option<IpAddr> = parse_field(pool, "gateway", diagnostics);
     let auxiliary = pool.strings("aux_addresses");
     let Some(subnet) = subnet else {
         let key = if range.is_some() {
@@ -129,26 +135,25 @@ fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSub
             "aux_addresses"
         };
         if range.is_some() || gateway.is_some() || !auxiliary.is_empty() {
-            pool.invalid(key, "subnet must also be set", errors);
+            pool.invalid(key, "subnet must also be set", diagnostics);
         }
         return None;
     };
-    match (subnet.is_ipv4(), ipam.no_ipv4, ipam.ipv6) {
-        (true, true, _) => pool.invalid("subnet", format!("{subnet} is IPv4, and enable_ipv4 is false"), errors),
-        (false, _, false) => pool.invalid("subnet", format!("{subnet} is IPv6: set enable_ipv6: true"), errors),
-        _ => {}
+    if let Some(reason) = disabled_family(ipam, subnet.network()) {
+        pool.no_effect("subnet", reason, diagnostics);
+        return None;
     }
     // The first and last addresses of a subnet are reserved.
     let usable =
         |address: IpAddr| subnet.offset_of(address).is_some_and(|offset| offset != 0 && offset + 1 != subnet.size());
     match range {
         Some(range) if subnet.contains(range.network()) && range.prefix() >= subnet.prefix() => ipam.ranges.push(range),
-        Some(range) => pool.invalid("ip_range", format!("{range} is outside subnet {subnet}"), errors),
+        Some(range) => pool.invalid("ip_range", format!("{range} is outside subnet {subnet}"), diagnostics),
         None => {}
     }
     match gateway {
         Some(gateway) if usable(gateway) => ipam.gateways.push(gateway),
-        Some(gateway) => pool.invalid("gateway", format!("{gateway} is not a usable address of {subnet}"), errors),
+        Some(gateway) => pool.invalid("gateway", format!("{gateway} is not a usable address of {subnet}"), diagnostics),
         None => {}
     }
     for (name, text) in auxiliary {
@@ -156,42 +161,90 @@ fn pool(pool: &Fields, ipam: &mut Ipam, errors: &mut Vec<Error>) -> Option<IpSub
             Some(address) if Some(address) != gateway => {
                 ipam.auxiliary.insert(name, address);
             }
-            Some(_) => pool.invalid("aux_addresses", format!("{name}: {text} is the gateway"), errors),
-            None => {
-                pool.invalid("aux_addresses", format!("{name}: {text:?} is not a usable address of {subnet}"), errors)
-            }
+            Some(_) => pool.invalid("aux_addresses", format!("{name}: {text} is the gateway"), diagnostics),
+            None => pool.invalid(
+                "aux_addresses",
+                format!("{name}: {text:?} is not a usable address of {subnet}"),
+                diagnostics,
+            ),
         }
     }
     Some(subnet)
 }
 
+/// Returns the reason why a network cannot use `address`, if its address family is disabled.
+fn disabled_family(ipam: &Ipam, address: IpAddr) -> Option<&'static str> {
+    match address {
+        IpAddr::V4(_) => ipam.no_ipv4.then_some("the network has enable_ipv4: false"),
+        IpAddr::V6(_) => (!ipam.ipv6).then_some("the network does not have enable_ipv6: true"),
+    }
+}
+
+/// Checks a service's static addresses against the networks that the stack declares. Like dockerd, discards an address
+/// of a family that its network does not enable.
+pub fn check_addresses(
+    project: &Project,
+    fields: &Fields,
+    stack: &Stack,
+    mode: &mut NetworkMode,
+    diagnostics: &mut Diagnostics,
+) {
+    let NetworkMode::Networks(attachments) = mode else { return };
+    for (key, node) in fields.take("networks").and_then(Node::as_map).into_iter().flatten() {
+        let name = network_name(project, key);
+        let network = stack.networks.iter().find(|network| network.name == name);
+        let Some((network, attachment)) = network.zip(attachments.iter_mut().find(|it| it.network == name)) else {
+            continue;
+        };
+        let settings = Fields::new(node, format!("{}.{key}", fields.path("networks")));
+        for (field, slot) in
+            [("ipv4_address", &mut attachment.ipv4_address), ("ipv6_address", &mut attachment.ipv6_address)]
+        {
+            let Some(address) = *slot else { continue };
+            if let Some(reason) = disabled_family(&network.ipam, address) {
+                settings.no_effect(field, reason, diagnostics);
+                *slot = None;
+            } else if !network.subnets.iter().any(|subnet| subnet.contains(address)) {
+                let reason = format!(
+                    "{address} is outside the subnets of network {name}; declare a subnet that contains it under ipam.config"
+                );
+                settings.invalid(field, reason, diagnostics);
+            }
+        }
+    }
+}
+
+fn network_name<'a>(project: &'a Project, key: &'a str) -> &'a str {
+    project.networks.get(key).and_then(|node| node.get("name")).and_then(Node::as_str).unwrap_or(key)
+}
+
 fn parse_field<T: std::str::FromStr<Err: std::fmt::Display>>(
     fields: &Fields,
     key: &'static str,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> Option<T> {
     let text = fields.text(key)?;
-    text.parse().map_err(|error| fields.invalid(key, format!("{text:?}: {error}"), errors)).ok()
+    text.parse().map_err(|error| fields.invalid(key, format!("{text:?}: {error}"), diagnostics)).ok()
 }
 
 /// Returns the network mode of the service's containers. The network that provides the default route is listed first.
-pub fn network_mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>) -> NetworkMode {
+pub fn network_mode(project: &Project, fields: &Fields, diagnostics: &mut Diagnostics) -> NetworkMode {
     let networks = fields.take("networks").and_then(Node::as_map);
     let links = links(project, fields);
-    let mac = mac_address(fields, errors);
+    let mac = mac_address(fields, diagnostics);
     if let Some(text) = fields.text("network_mode") {
         return explicit_mode(
             fields,
             &text,
             AttachmentSpec { links, mac_address: mac, ..AttachmentSpec::default() },
-            errors,
+            diagnostics,
         );
     }
     let mut attachments: Vec<_> = networks
         .into_iter()
         .flat_map(Map::iter)
         .map(|(key, node)| {
-            attachment(project, key, Fields::new(node, format!("{}.{key}", fields.path("networks"))), errors)
+            attachment(project, key, Fields::new(node, format!("{}.{key}", fields.path("networks"))), diagnostics)
         })
         .collect();
     attachments.sort_by(|a, b| a.0.cmp(&b.0));
@@ -201,7 +254,7 @@ pub fn network_mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>)
     {
         if first.mac_address.is_some_and(|other| other != mac) {
             let reason = format!("conflicts with the mac_address set for network {}", first.network);
-            fields.invalid("mac_address", reason, errors);
+            fields.invalid("mac_address", reason, diagnostics);
         }
         first.mac_address = Some(mac);
     }
@@ -212,7 +265,12 @@ pub fn network_mode(project: &Project, fields: &Fields, errors: &mut Vec<Error>)
 
 /// Translates `network_mode`. Any value but the predefined ones names an existing network, which the container joins
 /// with the settings in `attachment`.
-fn explicit_mode(fields: &Fields, text: &str, attachment: AttachmentSpec, errors: &mut Vec<Error>) -> NetworkMode {
+fn explicit_mode(
+    fields: &Fields,
+    text: &str,
+    attachment: AttachmentSpec,
+    diagnostics: &mut Diagnostics,
+) -> NetworkMode {
     let joined = |network: &str, local| {
         NetworkMode::Networks(vec![AttachmentSpec { network: network.into(), local, ..attachment.clone() }])
     };
@@ -225,11 +283,11 @@ fn explicit_mode(fields: &Fields, text: &str, attachment: AttachmentSpec, errors
         (network, _) => return joined(network, false),
     };
     let reason = format!("with network_mode: {text}, the container has no network interface of its own");
-    fields.ignore(&["mac_address"], &reason, errors);
+    fields.ignore(&["mac_address"], &reason, diagnostics);
     match mode {
         _ if attachment.links.is_empty() => {}
-        NetworkMode::None => fields.no_effect("links", reason, errors),
-        _ => fields.invalid("links", format!("cannot be combined with network_mode: {text}"), errors),
+        NetworkMode::None => fields.no_effect("links", reason, diagnostics),
+        _ => fields.invalid("links", format!("cannot be combined with network_mode: {text}"), diagnostics),
     }
     mode
 }
@@ -281,17 +339,17 @@ fn attachment(
     project: &Project,
     key: &str,
     fields: Fields,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> (AttachmentOrder, AttachmentSpec) {
-    let network = project.networks.get(key).and_then(|node| node.get("name")).and_then(Node::as_str).unwrap_or(key);
+    let network = network_name(project, key);
     let gateway = fields.integer("gw_priority").unwrap_or(0);
     let priority = fields.integer("priority").unwrap_or(0);
-    let options = endpoint_options(&fields, errors);
+    let options = endpoint_options(&fields, diagnostics);
     let mut address = |field: &'static str, has_family: fn(&IpAddr) -> bool| {
         let text = fields.text(field)?;
         let ip = text.parse().ok().filter(has_family);
         if ip.is_none() {
-            fields.invalid(field, format!("{text:?} is not a valid address of this IP version"), errors);
+            fields.invalid(field, format!("{text:?} is not a valid address of this IP version"), diagnostics);
         }
         ip
     };
@@ -301,39 +359,39 @@ fn attachment(
         ipv6_address: address("ipv6_address", IpAddr::is_ipv6),
         aliases: fields.texts("aliases"),
         links: BTreeMap::new(),
-        mac_address: mac_address(&fields, errors),
+        mac_address: mac_address(&fields, diagnostics),
         interface_name: options.interface_name,
         sysctls: options.sysctls,
-        link_local: link_local(&fields, errors),
+        link_local: link_local(&fields, diagnostics),
         gateway_priority: gateway,
         local: false,
     };
-    fields.finish(errors);
+    fields.finish(diagnostics);
     ((Reverse(gateway), Reverse(priority), key.to_owned()), spec)
 }
 
 /// Translates the `interface_name` and `driver_opts` of a network attachment.
-fn endpoint_options(fields: &Fields, errors: &mut Vec<Error>) -> EndpointOptions {
+fn endpoint_options(fields: &Fields, diagnostics: &mut Diagnostics) -> EndpointOptions {
     let mut options = EndpointOptions::default();
     for (key, value) in fields.strings("driver_opts") {
         if !EndpointOptions::supports(&key) {
             let hint = "the options are com.docker.network.endpoint.ifname and com.docker.network.endpoint.sysctls";
-            fields.no_effect(&format!("driver_opts.{key}"), hint, errors);
+            fields.no_effect(&format!("driver_opts.{key}"), hint, diagnostics);
         } else if let Err(error) = options.set(&key, &value) {
-            fields.invalid("driver_opts", error.to_string(), errors);
+            fields.invalid("driver_opts", error.to_string(), diagnostics);
         }
     }
     if let Some(name) = fields.text("interface_name") {
         if options.interface_name.as_ref().is_some_and(|other| *other != name) {
             let key = "driver_opts.com.docker.network.endpoint.ifname";
-            fields.no_effect(key, "interface_name takes precedence", errors);
+            fields.no_effect(key, "interface_name takes precedence", diagnostics);
         }
         options.interface_name = Some(name);
     }
     options
 }
 
-fn link_local(fields: &Fields, errors: &mut Vec<Error>) -> Vec<IpAddr> {
+fn link_local(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<IpAddr> {
     let mut addresses = Vec::new();
     for text in fields.texts("link_local_ips").into_iter().filter(|text| !text.is_empty()) {
         let address = text.parse::<IpAddr>().map_err(|_| format!("{text:?} is not an IP address"));
@@ -341,13 +399,13 @@ fn link_local(fields: &Fields, errors: &mut Vec<Error>) -> Vec<IpAddr> {
             .and_then(|address| model::check_link_local(address).map(|()| address).map_err(|error| error.to_string()))
         {
             Ok(address) => addresses.push(address),
-            Err(reason) => fields.invalid("link_local_ips", reason, errors),
+            Err(reason) => fields.invalid("link_local_ips", reason, diagnostics),
         }
     }
     addresses
 }
 
-fn mac_address(fields: &Fields, errors: &mut Vec<Error>) -> Option<model::MacAddress> {
+fn mac_address(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<model::MacAddress> {
     let text = fields.text("mac_address")?;
-    text.parse().map_err(|error| fields.invalid("mac_address", format!("{error}"), errors)).ok()
+    text.parse().map_err(|error| fields.invalid("mac_address", format!("{error}"), diagnostics)).ok()
 }

@@ -5,35 +5,39 @@ use std::time::Duration;
 use model::{HealthTest, Healthcheck, LogConfig, LogDriver, LogError, RestartCondition, RestartPolicy};
 
 use super::deploy::STACK_ONLY;
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use crate::error::Error;
 
 /// Returns the restart policy from `deploy.restart_policy`, or from `restart` if that is not set.
-pub fn restart(fields: &Fields, is_stack: bool, errors: &mut Vec<Error>) -> RestartPolicy {
+pub fn restart(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -> RestartPolicy {
     let Some(section) = fields.nested("deploy").and_then(|deploy| deploy.nested("restart_policy")) else {
         let text = fields.text("restart").unwrap_or_default();
         let (name, attempts) = text.split_once(':').unwrap_or((&text, "0"));
         let attempts = attempts.parse().unwrap_or_else(|_| {
-            fields.no_effect("restart", format!("the limit {attempts:?} is not a number, so there is none"), errors);
+            fields.no_effect(
+                "restart",
+                format!("the limit {attempts:?} is not a number, so there is none"),
+                diagnostics,
+            );
             0
         });
-        return container_restart(fields, ("restart", name), ("restart", attempts), errors);
+        return container_restart(fields, ("restart", name), ("restart", attempts), diagnostics);
     };
     let (name, attempts) = (section.text("condition"), section.integer("max_attempts").unwrap_or(0));
     let policy = if is_stack {
-        task_restart(&section, name.as_deref(), attempts, errors)
+        task_restart(&section, name.as_deref(), attempts, diagnostics)
     } else if let Some(name) = name {
-        section.ignore(&["delay", "window"], STACK_ONLY, errors);
-        container_restart(&section, ("condition", &name), ("max_attempts", attempts), errors)
+        section.ignore(&["delay", "window"], STACK_ONLY, diagnostics);
+        container_restart(&section, ("condition", &name), ("max_attempts", attempts), diagnostics)
     } else {
         let reason = "up does not restart a container unless restart_policy has a condition";
-        section.ignore(&["max_attempts", "delay", "window"], reason, errors);
+        section.ignore(&["max_attempts", "delay", "window"], reason, diagnostics);
         RestartPolicy::default()
     };
-    section.finish(errors);
+    section.finish(diagnostics);
     let agrees = |text: &str| parse_condition(text) == Some(policy.condition);
     if fields.text("restart").is_some_and(|text| !agrees(&text)) {
-        fields.no_effect("restart", "deploy.restart_policy takes precedence", errors);
+        fields.no_effect("restart", "deploy.restart_policy takes precedence", diagnostics);
     }
     policy
 }
@@ -54,56 +58,60 @@ fn container_restart(
     fields: &Fields,
     (name_key, name): (&str, &str),
     (attempts_key, attempts): (&str, i64),
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> RestartPolicy {
     let Some(condition) = parse_condition(name) else {
-        fields.invalid(name_key, format!("{name:?} must be one of no, always, on-failure, unless-stopped"), errors);
+        fields.invalid(
+            name_key,
+            format!("{name:?} must be one of no, always, on-failure, unless-stopped"),
+            diagnostics,
+        );
         return RestartPolicy::default();
     };
     if attempts < 0 {
-        fields.invalid(attempts_key, "the number of attempts must not be negative", errors);
+        fields.invalid(attempts_key, "the number of attempts must not be negative", diagnostics);
     } else if attempts > 0 && condition != RestartCondition::OnFailure {
-        fields.invalid(attempts_key, "only on-failure takes a number of attempts", errors);
+        fields.invalid(attempts_key, "only on-failure takes a number of attempts", diagnostics);
     }
     let max_attempts = u64::try_from(attempts).ok().filter(|count| *count > 0);
     RestartPolicy { condition, max_attempts, ..RestartPolicy::default() }
 }
 
 /// Translates the restart policy of a stack's tasks.
-fn task_restart(section: &Fields, name: Option<&str>, attempts: i64, errors: &mut Vec<Error>) -> RestartPolicy {
+fn task_restart(section: &Fields, name: Option<&str>, attempts: i64, diagnostics: &mut Diagnostics) -> RestartPolicy {
     let condition = match name {
         None | Some("any") => RestartCondition::Always,
         Some("on-failure") => RestartCondition::OnFailure,
         Some("none") => RestartCondition::No,
         Some(other) => {
-            section.invalid("condition", format!("{other:?} must be one of none, on-failure, any"), errors);
+            section.invalid("condition", format!("{other:?} must be one of none, on-failure, any"), diagnostics);
             RestartCondition::No
         }
     };
     RestartPolicy {
         condition,
         max_attempts: u64::try_from(attempts).ok().filter(|count| *count > 0),
-        delay: section.duration("delay", errors),
-        window: section.duration("window", errors),
+        delay: section.duration("delay", diagnostics),
+        window: section.duration("window", diagnostics),
         ..RestartPolicy::default()
     }
 }
 
 /// Translates `healthcheck`. `disable: true` and `test: [NONE]` disable the image's health check.
-pub fn healthcheck(fields: &Fields, errors: &mut Vec<Error>) -> Option<Healthcheck> {
+pub fn healthcheck(fields: &Fields, diagnostics: &mut Diagnostics) -> Option<Healthcheck> {
     let check = fields.nested("healthcheck")?;
     let test = HealthTest::from_words(&check.texts("test"));
     if matches!(&test, Some(HealthTest::Exec(words)) if words.is_empty()) {
-        check.no_effect("test", "CMD is not followed by a program", errors);
+        check.no_effect("test", "CMD is not followed by a program", diagnostics);
     }
     let retries = check.integer("retries").unwrap_or(0);
     if retries < 0 {
-        check.invalid("retries", "must not be negative", errors);
+        check.invalid("retries", "must not be negative", diagnostics);
     }
     let mut duration = |key| {
-        let duration = check.duration(key, errors).filter(|duration| !duration.is_zero())?;
+        let duration = check.duration(key, diagnostics).filter(|duration| !duration.is_zero())?;
         if duration < Duration::from_millis(1) {
-            check.invalid(key, "must be at least 1ms", errors);
+            check.invalid(key, "must be at least 1ms", diagnostics);
         }
         Some(duration)
     };
@@ -115,12 +123,12 @@ pub fn healthcheck(fields: &Fields, errors: &mut Vec<Error>) -> Option<Healthche
         start_period: duration("start_period"),
         start_interval: duration("start_interval"),
     };
-    check.finish(errors);
+    check.finish(diagnostics);
     Some(spec)
 }
 
 /// Translates the log driver and its options. Without a driver, the node's default is used.
-pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
+pub fn log(fields: &Fields, diagnostics: &mut Diagnostics) -> LogConfig {
     let Some(logging) = fields.nested("logging") else { return LogConfig::default() };
     let driver = match logging.text("driver").as_deref().map(LogDriver::parse) {
         None => LogDriver::Default,
@@ -129,30 +137,34 @@ pub fn log(fields: &Fields, errors: &mut Vec<Error>) -> LogConfig {
             logging.unsupported(
                 "driver",
                 Some("use json-file, local, journald, syslog, fluentd, gelf or none"),
-                errors,
+                diagnostics,
             );
             LogDriver::Default
         }
     };
     let mut options = logging.strings("options");
     if driver == LogDriver::None {
-        logging.ignore(&["options"], "the none driver discards all logs", errors);
+        logging.ignore(&["options"], "the none driver discards all logs", diagnostics);
         options.clear();
     }
     let is_rotated = options.contains_key("max-size");
     if driver == LogDriver::JsonFile && !is_rotated && options.get("max-file").is_some_and(|count| count != "1") {
-        logging.no_effect("options.max-file", "the log is never rotated without max-size", errors);
+        logging.no_effect("options.max-file", "the log is never rotated without max-size", diagnostics);
     }
     let log = LogConfig { driver, options };
     match log.check() {
         Err(LogError::Option { option, .. }) => {
-            logging.unsupported(&format!("options.{option}"), Some("unknown option for this logging driver"), errors);
+            logging.unsupported(
+                &format!("options.{option}"),
+                Some("unknown option for this logging driver"),
+                diagnostics,
+            );
         }
         Err(LogError::Value { option, value, reason }) => {
-            logging.invalid(&format!("options.{option}"), format!("{value:?}: {reason}"), errors);
+            logging.invalid(&format!("options.{option}"), format!("{value:?}: {reason}"), diagnostics);
         }
         Err(LogError::Driver(_)) | Ok(()) => {}
     }
-    logging.finish(errors);
+    logging.finish(diagnostics);
     log
 }

@@ -2,8 +2,8 @@
 
 use model::{AttachmentSpec, NetworkMode, NetworkSpec, PortRange, PortSpec, Protocol, PublishMode, Stack};
 
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
-use crate::error::Error;
 
 /// Returns the ports that a service publishes in the given network mode. Like dockerd, discards those that the host
 /// cannot forward.
@@ -12,14 +12,14 @@ pub fn published(
     network: &NetworkMode,
     stack: &Stack,
     is_stack: bool,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> Vec<PortSpec> {
     let mut ports = Vec::new();
     for (index, node) in fields.list("ports").iter().enumerate() {
         let entry = Fields::new(node, format!("{}[{index}]", fields.path("ports")));
-        if let Some(port) = port(&entry, is_stack, errors) {
+        if let Some(port) = port(&entry, is_stack, diagnostics) {
             ports.push(port);
-            entry.finish(errors);
+            entry.finish(diagnostics);
         }
     }
     let bypasses_host = |attachment: &AttachmentSpec| {
@@ -36,11 +36,11 @@ pub fn published(
         NetworkMode::Container(_) | NetworkMode::Service(_) => {
             let reason =
                 "cannot be combined with the network of another container: publish the ports on that container";
-            fields.invalid("ports", reason, errors);
+            fields.invalid("ports", reason, diagnostics);
             return Vec::new();
         }
     };
-    fields.no_effect("ports", reason, errors);
+    fields.no_effect("ports", reason, diagnostics);
     Vec::new()
 }
 
@@ -51,14 +51,14 @@ fn range(text: &str) -> Option<PortRange> {
     (0 < first && first <= last).then_some(PortRange { first, last })
 }
 
-fn port(fields: &Fields, is_stack: bool, errors: &mut Vec<Error>) -> Option<PortSpec> {
+fn port(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -> Option<PortSpec> {
     // `app_protocol` is only a hint for other tools.
     fields.take("app_protocol");
     let name = fields.text("name");
-    let snat = fields.is_alternative("x-orca-source", "client", "snat", errors);
+    let snat = fields.is_alternative("x-orca-source", "client", "snat", diagnostics);
     let target = fields.integer("target").and_then(|port| u16::try_from(port).ok()).filter(|port| *port > 0);
     let Some(target) = target else {
-        fields.invalid("target", "expected a port from 1 to 65535", errors);
+        fields.invalid("target", "expected a port from 1 to 65535", diagnostics);
         return None;
     };
     let (published, choose_from) = match fields.text("published").as_deref() {
@@ -67,7 +67,7 @@ fn port(fields: &Fields, is_stack: bool, errors: &mut Vec<Error>) -> Option<Port
             (Ok(port), _) => (Some(port), None),
             (Err(_), Some(range)) => (None, Some(range)),
             (Err(_), None) => {
-                fields.invalid("published", format!("{text:?} is neither a port nor a range of ports"), errors);
+                fields.invalid("published", format!("{text:?} is neither a port nor a range of ports"), diagnostics);
                 (None, None)
             }
         },
@@ -77,7 +77,7 @@ fn port(fields: &Fields, is_stack: bool, errors: &mut Vec<Error>) -> Option<Port
         Some("udp") => Protocol::Udp,
         Some("sctp") => Protocol::Sctp,
         Some(_) => {
-            fields.unsupported("protocol", Some("use tcp, udp or sctp"), errors);
+            fields.unsupported("protocol", Some("use tcp, udp or sctp"), diagnostics);
             return None;
         }
     };
@@ -86,13 +86,13 @@ fn port(fields: &Fields, is_stack: bool, errors: &mut Vec<Error>) -> Option<Port
         // Each container of `up` publishes its own ports, which is what `host` asks for.
         Some(mode) if !is_stack => {
             if mode != "host" {
-                fields.no_effect("mode", "it is neither ingress nor host", errors);
+                fields.no_effect("mode", "it is neither ingress nor host", diagnostics);
             }
             PublishMode::default()
         }
         Some("host") => PublishMode::Host,
         Some(other) => {
-            fields.invalid("mode", format!("{other:?} is neither ingress nor host"), errors);
+            fields.invalid("mode", format!("{other:?} is neither ingress nor host"), diagnostics);
             return None;
         }
     };

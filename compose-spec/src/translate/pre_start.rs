@@ -12,6 +12,7 @@ use model::{
     ServiceMode, ServiceSpec, StackMember,
 };
 
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
 use crate::error::Error;
 use crate::project::Project;
@@ -25,7 +26,7 @@ pub fn hook_services(
     project: &Project,
     service: Service,
     spec: &mut ServiceSpec,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> Vec<ServiceSpec> {
     let mut steps: Vec<ServiceSpec> = Vec::new();
     for (index, node) in service.list(&["pre_start"]).iter().enumerate() {
@@ -33,7 +34,11 @@ pub fn hook_services(
         let key = format!("{}-pre_start-{index}", service.name);
         if project.any_service(&key).is_some() {
             let reason = format!("the hook's generated name conflicts with service {key:?}: rename that service");
-            errors.push(Error::invalid(node.span, format!("services.{}.pre_start[{index}]", service.name), reason));
+            diagnostics.push(Error::invalid(
+                node.span,
+                format!("services.{}.pre_start[{index}]", service.name),
+                reason,
+            ));
         }
         let mut depends_on = spec.depends_on.clone();
         depends_on.extend(steps.last().map(|before| (before.key().to_owned(), completed())));
@@ -42,14 +47,14 @@ pub fn hook_services(
             container_prefix: super::container_prefix(project, &key),
             stack: Some(StackMember { stack: project.name.clone(), key }),
             mode: hook_mode(spec.mode),
-            container: container(project, service, &spec.container, &hook, errors),
+            container: container(project, service, &spec.container, &hook, diagnostics),
             network: network(&spec.network),
             endpoint_mode: spec.endpoint_mode,
             depends_on,
             step_of: Some(service.name.to_owned()),
             ..ServiceSpec::default()
         });
-        hook.finish(errors);
+        hook.finish(diagnostics);
     }
     spec.depends_on.extend(steps.last().map(|last| (last.key().to_owned(), completed())));
     steps
@@ -70,11 +75,11 @@ fn container(
     service: Service,
     parent: &ContainerSpec,
     hook: &Fields,
-    errors: &mut Vec<Error>,
+    diagnostics: &mut Diagnostics,
 ) -> ContainerSpec {
     if hook.flag("per_replica") {
         let hint = "a pre_start hook runs once per service; move per-container setup into the service's command";
-        hook.unsupported("per_replica", Some(hint), errors);
+        hook.unsupported("per_replica", Some(hint), diagnostics);
     }
     // The canonical form fills in the service's image if the hook does not specify one.
     let other_image = hook.text("image").filter(|image| Some(image.as_str()) != service.image());

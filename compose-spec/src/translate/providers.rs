@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use model::{Dependency, DependencyCondition};
 
 use super::TranslateOptions;
+use super::diagnostics::Diagnostics;
 use super::fields::Fields;
 use crate::error::{Error, Errors};
 use crate::node::{Map, Node};
@@ -79,7 +80,7 @@ fn texts(node: &Node) -> Vec<String> {
 }
 
 /// Warns about the attributes that have no effect on a provider service, because it has no containers.
-pub fn check_provider(service: Service, fields: Fields, errors: &mut Vec<Error>) {
+pub fn check_provider(service: Service, fields: Fields, diagnostics: &mut Diagnostics) {
     for key in ["provider", "depends_on", "profiles", "develop"] {
         fields.take(key);
     }
@@ -88,10 +89,10 @@ pub fn check_provider(service: Service, fields: Fields, errors: &mut Vec<Error>)
         fields.take("networks");
     }
     if service.node.get_path(&["provider", "type"]).and_then(Node::as_str).is_none() {
-        fields.invalid("provider", "type is required", errors);
+        fields.invalid("provider", "type is required", diagnostics);
     }
     for key in fields.unread() {
-        fields.no_effect(key, "a provider service has no containers", errors);
+        fields.no_effect(key, "a provider service has no containers", diagnostics);
     }
 }
 
@@ -169,7 +170,7 @@ pub fn model_variables(project: &Project, endpoint: &str) -> ServiceVariables {
 }
 
 /// Validates the `models` section, and rejects every model if no model runner is available.
-pub fn check_models(project: &Project, has_model_runner: bool, errors: &mut Vec<Error>) {
+pub fn check_models(project: &Project, has_model_runner: bool, diagnostics: &mut Diagnostics) {
     for (key, node) in &project.models {
         let fields = Fields::new(node, format!("models.{key}"));
         // `name` is only descriptive. Compose does not pass it to anything.
@@ -177,12 +178,12 @@ pub fn check_models(project: &Project, has_model_runner: bool, errors: &mut Vec<
             fields.take(key);
         }
         if !has_model_runner {
-            errors.push(Error::Unsupported {
+            diagnostics.push(Error::Unsupported {
                 at: node.key_span.into(),
                 path: format!("models.{key}"),
                 hint: Some(NO_MODEL_RUNNER),
             });
         }
-        fields.finish(errors);
+        fields.finish(diagnostics);
     }
 }

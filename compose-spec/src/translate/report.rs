@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::diagnostics::Diagnostics;
 use super::{TranslateOptions, build_stack};
 use crate::error::{Error, Errors};
 use crate::files::Files;
@@ -65,20 +66,21 @@ pub struct ReportRow {
 /// Each nested key that is rejected or has no effect gets a separate row.
 pub fn report(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Vec<ReportRow> {
     let mut selected = project.clone();
-    let mut errors = Vec::new();
-    let failure = build_stack(&mut selected, options, files, &mut errors).err();
-    errors.extend(failure);
+    let mut found = Diagnostics::default();
+    if let Err(error) = build_stack(&mut selected, options, files, &mut found) {
+        found.push(error);
+    }
     let mut problems: BTreeMap<String, Vec<Support>> = BTreeMap::new();
     let mut rows = Vec::new();
-    for error in Errors(errors).with_file_names(&project.sources).0 {
-        let support = match &error {
-            Error::NoEffect { reason, .. } => Support::NoEffect(reason.clone()),
-            error => Support::Rejected(error.to_string()),
-        };
+    for error in Errors(found.rejected).with_file_names(&project.sources).0 {
+        let support = Support::Rejected(error.to_string());
         match error_path(&error) {
             Some(path) => problems.entry(path).or_default().push(support),
             None => rows.push(ReportRow { path: project.name.clone(), support }),
         }
+    }
+    for setting in found.ignored {
+        problems.entry(setting.path).or_default().push(Support::NoEffect(setting.reason));
     }
     let sections = [
         ("services", &selected.services),
@@ -138,10 +140,7 @@ fn resource_rows(
 /// Returns the key path that an error refers to.
 fn error_path(error: &Error) -> Option<String> {
     match error {
-        Error::Unsupported { path, .. }
-        | Error::Invalid { path, .. }
-        | Error::Type { path, .. }
-        | Error::NoEffect { path, .. } => Some(path.clone()),
+        Error::Unsupported { path, .. } | Error::Invalid { path, .. } | Error::Type { path, .. } => Some(path.clone()),
         _ => None,
     }
 }

@@ -311,10 +311,10 @@ fn invalid_ipam_settings_are_reported_with_key_path() {
     let found = translation_errors(
         r#"
 name: shop
-services: {a: {image: a, networks: [a, b, c, d]}}
+services: {a: {image: a, networks: {a: {}, b: {ipv4_address: 10.6.0.1}, c: {}, d: {}}}}
 networks:
   a: {enable_ipv4: false}
-  b: {ipam: {config: [{subnet: "fd00:7::/64"}]}}
+  b: {}
   c:
     driver_opts: {com.docker.network.bridge.default_bridge: "true"}
     ipam:
@@ -325,8 +325,8 @@ networks:
 "#,
     );
     for expected in [
+        "services.a.networks.b.ipv4_address: 10.6.0.1 is outside the subnets of network shop_b",
         "networks.a.enable_ipv4: a network without IPv4",
-        "networks.b.ipam.config[0].subnet: fd00:7::/64 is IPv6: set enable_ipv6",
         "networks.c.driver_opts: option com.docker.network.bridge.default_bridge=true",
         "networks.c.ipam.config[0].ip_range: 10.8.0.0/25 is outside subnet",
         "networks.c.ipam.config[0].gateway: 10.7.0.255 is not a usable",

@@ -16,6 +16,7 @@ fn setting_without_effect_gets_one_warning_with_its_position() {
         ("networks: [lan], ports: ['80:80']", "ports"),
         ("network_mode: none, mac_address: '02:42:00:00:00:08'", "mac_address"),
         ("networks: {default: {driver_opts: {a.b: c}}}", "networks.default.driver_opts.a.b"),
+        ("networks: {default: {ipv6_address: 'fd00::9'}}", "networks.default.ipv6_address"),
         ("logging: {driver: none, options: {max-size: 1m}}", "logging.options"),
         ("build: {context: ., sbom: true}", "build.sbom"),
         ("secrets: [{source: key, mode: 0400}]", "secrets[0].mode"),
@@ -33,6 +34,18 @@ fn setting_without_effect_gets_one_warning_with_its_position() {
             text.starts_with("/p/compose.yaml:2:") && text.contains(&format!(" services.a.{path} has no effect: "))
         };
         assert!(matches!(&found[..], [text] if is_expected(text)), "{setting}: {found:?}");
+    }
+}
+
+#[test]
+fn network_setting_without_effect_gets_one_warning() {
+    for (setting, path) in [
+        ("driver_opts: {com.docker.network.enable_ipv6: 'false'}", "driver_opts.com.docker.network.enable_ipv6"),
+        ("ipam: {config: [{subnet: 'fd00::/64', gateway: 'fd00::1'}]}", "ipam.config[0].subnet"),
+        ("external: true, driver: bridge", "driver"),
+    ] {
+        let found = warnings(format!("services: {{a: {{image: x}}}}\nnetworks: {{default: {{{setting}}}}}").leak());
+        assert!(matches!(&found[..], [text] if text.contains(&format!("default.{path} has no effect"))), "{found:?}");
     }
 }
 
