@@ -8,7 +8,10 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::{Backend, EndpointNetwork, Health, PortSpec, Protocol, ServiceEndpoint, ServiceId, TaskId};
+use model::{
+    Attachment, Backend, EndpointMode, Health, NetworkId, NodeId, PortSpec, Protocol, ServiceEndpoint, ServiceId,
+    TaskId,
+};
 use net::netlink::{self, netns};
 use net::plan::{Family, NodePlan};
 use net::probe::{self, Echo};
@@ -40,7 +43,7 @@ const MAX_PROBED_TASKS: usize = 64;
 pub struct Diagnosis {
     /// The findings, in the order in which a packet passes the checked components.
     pub findings: Vec<Finding>,
-    /// For each service known to this node, the tasks that it routes traffic to.
+    /// For each load-balanced service known to this node, the tasks that it routes traffic to.
     pub serving: BTreeMap<ServiceId, Vec<TaskId>>,
 }
 
@@ -80,8 +83,8 @@ impl NetworkController {
         let is_selected =
             |service: Option<ServiceId>| services.is_empty() || service.is_some_and(|id| services.contains(&id));
         let node = self.node();
-        let endpoints: Vec<ServiceEndpoint> =
-            assigned.endpoints.values().filter(|endpoint| is_selected(Some(endpoint.service))).cloned().collect();
+        let selected = assigned.endpoints.values().filter(|endpoint| is_selected(Some(endpoint.service)));
+        let endpoints: Vec<_> = selected.map(|endpoint| with_local_replicas(endpoint, node, &active)).collect();
         let views: Vec<ContainerView> =
             views.into_iter().filter(|view| is_selected(view.task.map(|owner| owner.service))).collect();
         findings.extend(
@@ -90,8 +93,9 @@ impl NetworkController {
                     .iter()
                     .filter_map(|view| inspect_container(view, active.get(&view.id)?, &node_plan, &endpoints));
                 let mut findings: Vec<Finding> = members.flat_map(|member| check_container(&member)).collect();
-                let service_networks =
-                    endpoints.iter().flat_map(|endpoint| endpoint.networks.iter().map(move |on| (endpoint, on)));
+                let service_networks = endpoints.iter().flat_map(|endpoint| {
+                    named_networks(endpoint, &active, &tables).into_iter().map(move |network| (endpoint, network))
+                });
                 let plans = service_networks
                     .filter_map(|(endpoint, on)| prepare_probe(endpoint, on, node, &active, &node_plan, &tables));
                 findings.extend(run_probes(plans.collect()).iter().flat_map(check_probe));
@@ -105,7 +109,8 @@ impl NetworkController {
             endpoint.backends.iter().filter(|task| task.is_serving).map(|task| task.task).collect()
         };
         let known = self.assignments();
-        let known = known.endpoints.values().filter(|endpoint| is_selected(Some(endpoint.service)));
+        let balanced = known.endpoints.values().filter(|endpoint| endpoint.mode != EndpointMode::Container);
+        let known = balanced.filter(|endpoint| is_selected(Some(endpoint.service)));
         let serving = known.map(|endpoint| (endpoint.service, serving(endpoint))).collect();
         Ok(Diagnosis { findings, serving })
     }
@@ -137,20 +142,51 @@ fn inspect_container(
     })
 }
 
+fn containers_of<'a>(
+    endpoint: &'a ServiceEndpoint,
+    active: &'a plan::Sandboxes,
+) -> impl Iterator<Item = &'a Sandbox> + Clone {
+    active.values().map(|container| &**container).filter(move |container| container.service == Some(endpoint.service))
+}
+
+/// Returns the endpoint, with the local backends of a Compose service taken from its containers, as DNS does.
+fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &plan::Sandboxes) -> ServiceEndpoint {
+    let mut complete = endpoint.clone();
+    if endpoint.mode == EndpointMode::Container {
+        let attachment =
+            |on: &plan::SandboxAttachment| Attachment { network: on.network, addresses: on.addresses.clone() };
+        let backend = |container: &Sandbox| {
+            let attachments = container.attachments.iter().map(attachment).collect();
+            Some(Backend { task: container.task?, name: container.name.clone(), node, attachments, is_serving: true })
+        };
+        complete.backends.retain(|backend| backend.node != node);
+        complete.backends.extend(containers_of(endpoint, active).filter_map(backend));
+    }
+    complete
+}
+
+/// Returns the networks on which the service has a DNS name. The managers do not know the local ones.
+fn named_networks(endpoint: &ServiceEndpoint, active: &plan::Sandboxes, tables: &Tables) -> BTreeSet<NetworkId> {
+    let replicas = containers_of(endpoint, active).filter(|container| !container.is_balanced);
+    let local = replicas.flat_map(|container| &container.attachments).map(|on| on.network);
+    let all = endpoint.networks.iter().map(|on| on.network).chain(local);
+    all.filter(|network| tables.zones.contains_key(network)).collect()
+}
+
 /// Prepares a probe of a service on one network from a local container. Returns `None` if no local container has a
 /// usable address on that network.
 fn prepare_probe(
     endpoint: &ServiceEndpoint,
-    on: &EndpointNetwork,
-    node: model::NodeId,
+    on: NetworkId,
+    node: NodeId,
     active: &plan::Sandboxes,
     plan: &NodePlan,
     tables: &Tables,
 ) -> Option<ServiceProbe> {
-    let network = plan.network(on.network)?;
+    let network = plan.network(on)?;
     let family = Family::ALL.into_iter().find(|family| network.subnet(*family).is_some())?;
     let address = |client: &Sandbox| {
-        let here = client.attachments.iter().find(|attachment| attachment.network == on.network)?;
+        let here = client.attachments.iter().find(|attachment| attachment.network == on)?;
         here.addresses.iter().copied().find(|address| Family::of(*address) == family)
     };
     // Prefer a client that is not a task of the probed service.
@@ -160,7 +196,7 @@ fn prepare_probe(
     let own = address(client);
     let serving: Vec<&Backend> = endpoint.backends.iter().filter(|backend| backend.is_serving).collect();
     let at = |backend: &Backend| {
-        let here = backend.attachments.iter().find(|attachment| attachment.network == on.network)?;
+        let here = backend.attachments.iter().find(|attachment| attachment.network == on)?;
         here.addresses.iter().copied().find(|address| Family::of(*address) == family)
     };
     let reachable = |backend: &&&Backend| !network.isolate_containers && at(backend) != own;
@@ -179,7 +215,9 @@ fn prepare_probe(
         _ => BTreeSet::new(),
     };
     let service_addr: Option<IpAddr> = expected.iter().next().copied();
-    let tcp = endpoint.ports.iter().filter(|port| port.protocol == Protocol::Tcp).map(|port| port.target);
+    let own_ports = containers_of(endpoint, active).take(1).flat_map(|container| &container.ports);
+    let tcp =
+        endpoint.ports.iter().chain(own_ports).filter(|port| port.protocol == Protocol::Tcp).map(|port| port.target);
     let service_addrs = service_addr
         .into_iter()
         .flat_map(|service_addr| tcp.clone().map(move |port| SocketAddr::new(service_addr, port)));
