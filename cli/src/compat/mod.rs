@@ -75,16 +75,6 @@ pub fn parse_args(mut root: Command, args: &[OsString]) -> Result<ArgMatches, Us
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let program = std::iter::once(OsString::from("orca"));
     let matches = root.try_get_matches_from_mut(program.chain(args.iter().cloned()));
-    let matches = matches.and_then(|matches| match walk(&root, &words).unknown {
-        // Report unknown flags that clap accepted. In commands with trailing arguments, such as `run`, clap mistakes an
-        // unknown flag for the first trailing argument.
-        Some(flag) => {
-            let mut error = clap::Error::new(ErrorKind::UnknownArgument).with_cmd(&root);
-            error.insert(ContextKind::InvalidArg, ContextValue::String(flag));
-            Err(error)
-        }
-        None => Ok(matches),
-    });
     matches.map_err(|error| usage_error(&root, &words, error))
 }
 
@@ -168,8 +158,6 @@ struct CommandPosition<'a> {
     /// The subcommand names from the root.
     path: Vec<String>,
     rest: &'a [String],
-    /// The unknown flag that ended the walk.
-    unknown: Option<String>,
 }
 
 /// Matches the arguments against the command tree, and stops at the first one that is not a known flag or subcommand.
@@ -177,19 +165,13 @@ fn walk<'a>(root: &Command, args: &'a [String]) -> CommandPosition<'a> {
     let mut command = root;
     let mut path: Vec<&str> = Vec::new();
     let mut index = 0;
-    let mut unknown = None;
     while let Some(word) = args.get(index) {
         if word == "-" || word == "--" {
             break;
         }
         if word.starts_with('-') {
-            match flag_arg_count(command, word) {
-                Ok(words) => index += words,
-                Err(UnknownFlag(flag)) => {
-                    unknown = Some(flag);
-                    break;
-                }
-            }
+            let Some(words) = flag_arg_count(command, word) else { break };
+            index += words;
         } else {
             let Some(next) = command.find_subcommand(word) else { break };
             path.push(next.get_name());
@@ -202,7 +184,7 @@ fn walk<'a>(root: &Command, args: &'a [String]) -> CommandPosition<'a> {
     if matches!(path.first(), Some(&("up" | "down"))) {
         path.insert(0, "compose");
     }
-    CommandPosition { command: path.join(" "), path: typed, rest: args.get(index..).unwrap_or_default(), unknown }
+    CommandPosition { command: path.join(" "), path: typed, rest: args.get(index..).unwrap_or_default() }
 }
 
 /// Returns the top-level alias of a command: `up` for `compose up`, and `down` for `compose down`.
@@ -210,29 +192,25 @@ fn top_level_alias(command: &str) -> Option<&str> {
     command.strip_prefix("compose ").filter(|subcommand| matches!(*subcommand, "up" | "down"))
 }
 
-/// The name of a flag that the command does not have, including its dashes.
-#[derive(Debug)]
-pub struct UnknownFlag(String);
-
-/// Returns the number of arguments that a flag occupies, including its value.
-pub fn flag_arg_count(command: &Command, word: &str) -> Result<usize, UnknownFlag> {
+/// Returns the number of arguments that a flag occupies, including its value, or `None` if the flag is unknown.
+pub fn flag_arg_count(command: &Command, word: &str) -> Option<usize> {
     if let Some(long) = word.strip_prefix("--") {
         let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
-        let arg = find(command, |arg| has_long(arg, name)).ok_or_else(|| UnknownFlag(format!("--{name}")))?;
-        return Ok(if value.is_none() && takes_value(arg) { 2 } else { 1 });
+        let arg = find(command, |arg| has_long(arg, name))?;
+        return Some(if value.is_none() && takes_value(arg) { 2 } else { 1 });
     }
     let letters: Vec<char> = word.chars().skip(1).collect();
     for (index, letter) in letters.iter().enumerate() {
-        let arg = find(command, |arg| has_short(arg, *letter)).ok_or_else(|| UnknownFlag(format!("-{letter}")))?;
+        let arg = find(command, |arg| has_short(arg, *letter))?;
         let last = index + 1 == letters.len();
         if takes_value(arg) {
-            return Ok(if last { 2 } else { 1 });
+            return Some(if last { 2 } else { 1 });
         }
         if letters.get(index + 1) == Some(&'=') {
             break;
         }
     }
-    Ok(1)
+    Some(1)
 }
 
 /// Returns the first argument of `command` that satisfies `predicate`.

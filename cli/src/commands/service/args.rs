@@ -248,7 +248,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "LIMIT", value_parser = flags::ulimit)]
     pub ulimit: Vec<(String, Ulimit)>,
     /// Image, followed by an optional command and its arguments
-    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true, value_name = "IMAGE")]
+    #[arg(required = true, trailing_var_arg = true, value_name = "IMAGE")]
     pub image_and_command: Vec<String>,
 }
 
