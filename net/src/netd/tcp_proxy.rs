@@ -135,6 +135,8 @@ impl Drop for Proxy {
         if self.is_listening {
             // The socket stays bound but refuses connections again.
             let _ = shutdown(self.socket.as_raw_fd(), Shutdown::Both);
+            // Otherwise another process could bind the port now that the socket no longer listens.
+            let _ = setsockopt(&self.socket, sockopt::ReuseAddr, &false);
         }
     }
 }
@@ -158,6 +160,10 @@ impl Proxy {
         let backends = Backends(Arc::new(Mutex::new(backends)));
         let is_listening = reservation.protocol != Protocol::Udp;
         let task = if is_listening {
+            // Accepted connections inherit this option. Without it, the port could not be published again while one of
+            // them is in TIME_WAIT.
+            let result = setsockopt(&socket, sockopt::ReuseAddr, &true);
+            result.map_err(|errno| failed("configure the socket of a published port")(errno.into()))?;
             listen(&socket, Backlog::MAXCONN).map_err(|errno| failed("listen on a published port")(errno.into()))?;
             let listener = TcpListener::from(duplicate);
             listener.set_nonblocking(true).map_err(failed("configure the socket of a published port"))?;
