@@ -13,6 +13,7 @@ docker compose up -d 2>&1 | grep -o 'Network .* Created' | tr -s ' ' | uniq
 quiet docker network create after
 subnets before app_default after
 addresses app-db-1 app-web-1
+docker inspect -f '{{json .NetworkSettings.Networks.app_default.Aliases}}' app-web-1
 docker network inspect -f '{{.Driver}} {{.Scope}} {{.Attachable}} {{index .Labels "com.docker.compose.project"}} {{index .Labels "com.docker.compose.network"}}' app_default
 docker compose down -t 0 2>&1 | grep -o 'Network .* Removed' | tr -s ' ' | uniq
 docker network ls --filter type=custom --format '{{.Name}}'

@@ -49,11 +49,11 @@ pub struct Ipam {
 #[serde(rename_all = "PascalCase")]
 pub struct IpamConfig {
     pub subnet: String,
-    #[serde(skip_serializing_if = "is_default")]
-    pub gateway: String,
     /// The part of the subnet from which addresses are allocated.
     #[serde(rename = "IPRange", skip_serializing_if = "is_default")]
     pub ip_range: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub gateway: String,
     #[serde(skip_serializing_if = "is_default")]
     pub auxiliary_addresses: BTreeMap<String, String>,
 }

@@ -77,7 +77,7 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSett
     EndpointSettings {
         ipam_config: requested.map(ipam_config).and_then(non_empty),
         links: non_empty(links(container, &attachment.network)),
-        aliases: non_empty(attachment.aliases.clone()),
+        aliases: non_empty(aliases(container, attachment)),
         mac_address: found.mac,
         driver_opts: options(container, &attachment.network),
         gw_priority: requested.map_or(0, |spec| spec.gateway_priority),
@@ -92,6 +92,14 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSett
         global_ipv6_prefix_len: found.v6_prefix,
         dns_names: non_empty(dns_names(container, attachment)),
     }
+}
+
+/// Returns the container's aliases on a network. Compose also makes the container's name an alias.
+fn aliases(container: &Container, attachment: &NamedAttachment) -> Vec<String> {
+    let is_compose = container.labels.contains_key(model::compose_label::CONFIG_HASH)
+        && container.labels.contains_key(model::compose_label::VERSION);
+    let name = dns_names(container, attachment).into_iter().next().filter(|_| is_compose);
+    name.into_iter().chain(attachment.aliases.iter().cloned()).collect()
 }
 
 /// Returns the container's names on a network. The default network and the network modes `host` and `none` have no DNS.
