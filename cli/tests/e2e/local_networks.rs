@@ -294,3 +294,53 @@ fn project_subnets_avoid_host_subnets() {
     });
     assert!(exec(&node, "near-web-1", "ip route").contains("default"));
 }
+
+fn subnet(node: &Node, network: &str) -> Value {
+    inspect(node, network)["IPAM"]["Config"][0]["Subnet"].take()
+}
+
+#[test]
+fn default_network_avoids_docker_and_moves_only_while_unused() {
+    let mut node = Node::prepare(&[]);
+    node.in_host(&["sh", "-ec", "ip link add docker0 type bridge; ip address add 172.17.0.1/16 dev docker0"]);
+    node.start_daemon();
+    let mut node = node.with_busybox();
+    node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]);
+    node.ok(&["stop", "-t", "0", "box"]);
+    node.in_host(&["ip", "link", "delete", "docker0"]);
+    node.kill_daemon();
+    node.start_daemon();
+    assert_eq!(subnet(&node, "bridge"), "172.18.0.0/16");
+
+    node.ok(&["start", "box"]);
+    node.add_args(&["--bip", "10.77.0.1/24"]);
+    node.kill_daemon();
+    node.start_daemon();
+    assert_eq!(subnet(&node, "bridge"), "172.18.0.0/16", "a container is running");
+
+    node.ok(&["stop", "-t", "0", "box"]);
+    node.wait_for("the container's namespace is removed", || {
+        std::fs::read_dir(node.run_dir().join("netns")).unwrap().next().is_none()
+    });
+    node.kill_daemon();
+    node.start_daemon();
+    node.ok(&["start", "box"]);
+    assert!(exec(&node, "box", "ip -4 addr show eth0; ping -c 1 -w 5 10.77.0.1").contains("10.77.0.2/24"));
+    assert!(!node.in_host(&["ip", "route"]).contains("172.18."));
+}
+
+#[test]
+fn local_and_overlay_networks_never_overlap() {
+    let node = Node::start().with_busybox();
+    node.ok(&["network", "create", "before"]);
+    node.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
+    // The node does not take part in an overlay network that has no tasks and is not attachable.
+    node.ok(&["network", "create", "-d", "overlay", "--subnet", "172.19.0.0/24", "far"]);
+    node.ok(&["network", "create", "after"]);
+    let file = node.file("compose.yml", "name: near\nservices: { web: { image: busybox, command: ['true'] } }\n");
+    node.ok(&["compose", "-f", file.to_str().unwrap(), "create"]);
+    assert_eq!([subnet(&node, "after"), subnet(&node, "near_default")], ["172.20.0.0/16", "172.21.0.0/16"]);
+    assert!(node.fails(1, &["network", "create", "--subnet", "172.19.0.0/16", "other"]).contains("network far"));
+    let overlay = ["network", "create", "-d", "overlay", "--subnet", "172.18.7.0/24", "other"];
+    assert!(node.fails(1, &overlay).contains("network before"));
+}
