@@ -178,6 +178,12 @@ impl Project {
         service.image().map_or_else(|| self.scoped_name(&[service.name]), str::to_owned)
     }
 
+    /// Returns the platform that a service's image is pulled or built for: its `platform`, or `DOCKER_DEFAULT_PLATFORM`.
+    pub fn platform(&self, service: Service) -> Option<String> {
+        let default = self.environment.get("DOCKER_DEFAULT_PLATFORM").filter(|platform| !platform.is_empty());
+        service.text("platform").map(str::to_owned).or_else(|| default.cloned())
+    }
+
     /// Returns the name of a service's first container: its `container_name`, or `PROJECT-SERVICE-1`.
     pub fn first_container_name(&self, service: &str) -> String {
         let chosen = self.any_service(service).and_then(|service| service.text("container_name"));

@@ -103,7 +103,7 @@ pub async fn create<H: Hooks>(
     let volumes = VolumeChanges::find(session, &stack, &app.unused_volumes).await?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
     Orphans::find(app.project, &view, &containers)
-        .to_remove(session, &view, options.orphans)
+        .apply_policy(session, &view, options.orphans)
         .remove(lifecycle, &view)
         .await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
@@ -142,7 +142,7 @@ pub async fn dry_run<H: Hooks>(
     let PreparedRequest { before, implicit, request, .. } = prepare(session, hooks, app, stack, options).await?;
     session.report_dry_run(before);
     let (view, containers) = ProjectState::with_containers(session, &project.name).await?;
-    let orphans = Orphans::find(project, &view, &containers).to_remove(session, &view, options.orphans);
+    let orphans = Orphans::find(project, &view, &containers).apply_policy(session, &view, options.orphans);
     down::dry_run_containers(Lifecycle::new(session, &project.name), &view, &orphans.services, &orphans.one_offs)
         .await?;
     session.report_dry_run(implicit);

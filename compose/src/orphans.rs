@@ -47,7 +47,7 @@ impl Orphans {
     }
 
     /// Returns the orphans that `policy` removes, and warns about those that it keeps.
-    pub(crate) fn to_remove(self, session: &Session, view: &ProjectState, policy: OrphanPolicy) -> Self {
+    pub(crate) fn apply_policy(self, session: &Session, view: &ProjectState, policy: OrphanPolicy) -> Self {
         if policy == OrphanPolicy::Remove {
             return self;
         }

@@ -21,6 +21,9 @@ pub struct OutputArgs {
     /// Control when to print ANSI control characters: never, always or auto
     #[arg(long, value_enum, value_name = "WHEN", hide_possible_values = true)]
     ansi: Option<Ansi>,
+    /// Do not print ANSI control characters (deprecated: use --ansi never)
+    #[arg(long, hide = true, conflicts_with = "ansi")]
+    no_ansi: bool,
     /// Set type of progress output: auto, tty, plain, json or quiet
     #[arg(long, value_enum, value_name = "KIND", hide_possible_values = true, global = true)]
     progress: Option<ProgressMode>,
@@ -95,7 +98,7 @@ impl OutputArgs {
     }
 
     fn resolve(&self, variable: impl Fn(&str) -> Option<String>) -> Result<OutputOptions> {
-        let ansi = match (self.ansi, variable("COMPOSE_ANSI")) {
+        let ansi = match (self.no_ansi.then_some(Ansi::Never).or(self.ansi), variable("COMPOSE_ANSI")) {
             (Some(ansi), _) => ansi,
             (None, Some(text)) => parse("COMPOSE_ANSI", text)?,
             (None, None) => Ansi::Auto,
@@ -251,7 +254,12 @@ mod tests {
         };
         let resolved = OutputArgs::default().resolve(environment).unwrap();
         assert_eq!((resolved.ansi, resolved.kind, resolved.parallel), (Ansi::Never, ProgressMode::Json, Some(2)));
-        let args = OutputArgs { ansi: Some(Ansi::Auto), progress: Some(ProgressMode::Tty), parallel: Some(-1) };
+        let args = OutputArgs {
+            ansi: Some(Ansi::Auto),
+            progress: Some(ProgressMode::Tty),
+            parallel: Some(-1),
+            no_ansi: false,
+        };
         let resolved = args.resolve(environment).unwrap();
         assert_eq!((resolved.ansi, resolved.kind, resolved.parallel), (Ansi::Auto, ProgressMode::Tty, Some(-1)));
         assert!(OutputArgs::default().resolve(|_| Some("rainbow".into())).is_err());
@@ -260,8 +268,9 @@ mod tests {
     #[test]
     fn resolves_style_and_rejects_conflicting_flags() {
         let none = |_: &str| None;
-        let resolve =
-            |ansi, progress| OutputArgs { ansi: Some(ansi), progress: Some(progress), parallel: None }.resolve(none);
+        let resolve = |ansi, progress| {
+            OutputArgs { ansi: Some(ansi), progress: Some(progress), ..OutputArgs::default() }.resolve(none)
+        };
         assert!(
             resolve(Ansi::Never, ProgressMode::Tty).is_err() && resolve(Ansi::Always, ProgressMode::Plain).is_err()
         );

@@ -123,7 +123,7 @@ pub(super) fn spec(
         no_cache: fields.flag("no_cache"),
         no_cache_filter: fields.texts("no_cache_filter"),
         pull: fields.flag("pull"),
-        platform: service.text("platform").map(str::to_owned),
+        platform: project.platform(service),
         platforms: fields.texts("platforms"),
         contexts,
         depends_on,

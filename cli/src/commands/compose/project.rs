@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use super::consent::{self, Inputs};
 use super::{models, provider, remote};
 use crate::client::DaemonTarget;
+use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
 use crate::output::dry_run;
 use crate::output::options::{self, OutputArgs};
@@ -56,6 +57,9 @@ pub struct ProjectArgs {
     /// Whether the daemon runs on another machine.
     #[arg(skip)]
     is_daemon_remote: bool,
+    /// The proxy variables that the user's Docker configuration sets for the daemon's containers.
+    #[arg(skip)]
+    proxies: Vec<(String, String)>,
 }
 
 /// Gives the Compose loader access to the local filesystem.
@@ -109,6 +113,7 @@ pub struct LoadedProject {
     /// The absolute paths given with `--env-file`.
     env_files: Vec<String>,
     is_daemon_remote: bool,
+    proxies: Vec<(String, String)>,
     inputs: Inputs,
 }
 
@@ -142,7 +147,8 @@ impl ProjectArgs {
 
     /// Returns a copy that prepares the project for the daemon at `host`.
     pub fn for_daemon(&self, host: &DaemonTarget) -> Self {
-        Self { is_daemon_remote: !host.address.starts_with("unix://"), ..self.clone() }
+        let proxies = DockerConfig::read().proxies(&host.address);
+        Self { is_daemon_remote: !host.address.starts_with("unix://"), proxies, ..self.clone() }
     }
 
     /// Configures output for this process from the output flags and the project's environment.
@@ -200,6 +206,7 @@ impl ProjectArgs {
             manner,
             read_only: false,
             is_daemon_remote: false,
+            proxies: Vec::new(),
         }
     }
 
@@ -234,6 +241,7 @@ impl ProjectArgs {
             all_resources: self.all_resources,
             env_files,
             is_daemon_remote: self.is_daemon_remote,
+            proxies: self.proxies.clone(),
             inputs,
         };
         if !inspect_only {
@@ -549,7 +557,14 @@ impl LoadedProject {
         let translation = compose_spec::translate(&self.project, &options, &LocalFiles);
         let translation = translation.map_err(|errors| Error::Compose(errors.to_string()))?;
         warn_once(translation.warnings.iter());
-        Ok(translation.stack)
+        let mut stack = translation.stack;
+        for service in &mut stack.services {
+            let container = &mut service.container;
+            for (name, value) in self.proxies.iter().filter(|(name, _)| !container.unset_env.contains(name)) {
+                container.env.entry(name.clone()).or_insert_with(|| value.clone());
+            }
+        }
+        Ok(stack)
     }
 }
 

@@ -183,7 +183,7 @@ fn required_images(
     for service in loaded.project.services().filter(|service| keys.contains(service.name)) {
         let (own_policy, policy) = policies_of(&service);
         let own = service.image().map(|image| (image.to_owned(), own_policy));
-        let platform = service.text("platform").map(str::to_owned);
+        let platform = loaded.project.platform(service);
         // Images that are mounted as volumes are pulled only if they are missing.
         let mounted = mounted_images(&service).into_iter().map(|image| (image, policy.min(PullPolicy::Missing)));
         let steps = service.list(&["pre_start"]).iter().filter_map(|step| step.get("image")?.as_str());
