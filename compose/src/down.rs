@@ -42,15 +42,18 @@ impl Data {
     /// Removes the networks, volumes and images. As in Compose, one that is still in use is reported and kept.
     pub async fn remove(self, session: &Session) -> Result<()> {
         for network in self.networks {
+            session.reporter().working("Network", &network, "Removing");
             let request = RemoveRequest { network: network.clone(), force: false };
             report_removal(session, "Network", &network, session.networks().remove_network(request).await.map(drop))?;
         }
         remove_anonymous(session, self.anonymous_volumes).await?;
         for volume in self.named_volumes {
+            session.reporter().working("Volume", &volume, "Removing");
             let request = RemoveVolumeRequest { volume: volume.clone(), force: false };
             report_removal(session, "Volume", &volume, session.node().remove_volume(request).await.map(drop))?;
         }
         for image in self.images {
+            session.reporter().working("Image", &image, "Removing");
             let request = RemoveImageRequest { image: image.clone(), force: false, platform: None };
             report_removal(session, "Image", &image, session.node().remove_image(request).await.map(drop))?;
         }

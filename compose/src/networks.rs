@@ -103,6 +103,7 @@ pub async fn create(session: &Session, mut specs: Vec<NetworkSpec>) -> Result<Ve
     for spec in specs {
         let name = spec.name.clone();
         let request = CreateRequest { cluster_subnets: cluster_subnets.clone(), ..spec.into() };
+        session.reporter().working("Network", &name, "Creating");
         match session.networks().create_network(request).await {
             Ok(reply) => {
                 reply.into_inner().warnings.iter().for_each(|warning| session.reporter().warn(warning));

@@ -11,6 +11,9 @@ pub trait Reporter: Send + Sync {
     /// Reports a problem that does not stop the workflow.
     fn warn(&self, message: &str);
 
+    /// Reports that a step has begun, such as kind `Volume` and status `Removing`.
+    fn working(&self, kind: &str, name: &str, status: &str);
+
     /// Reports a completed step in Compose's wording, such as kind `Volume` and status `Removed`.
     fn done(&self, kind: &str, name: &str, status: &str);
 

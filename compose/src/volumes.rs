@@ -106,6 +106,7 @@ fn foreign_warning(volume: &Volume, project: &str) -> String {
 }
 
 async fn create(session: &Session, name: String, spec: VolumeSpec) -> Result<()> {
+    session.reporter().working("Volume", &name, "Creating");
     session.node().create_volume(CreateVolumeRequest { name: Some(name.clone()), spec: Some(spec.into()) }).await?;
     session.reporter().done("Volume", &name, "Created");
     Ok(())

@@ -22,6 +22,13 @@ impl Reporter for StderrReporter {
         options::warn(message);
     }
 
+    fn working(&self, kind: &str, name: &str, status: &str) {
+        // On a terminal, Compose leaves only the last step of each resource on the screen.
+        if options::style() != options::Style::Tty {
+            progress::report(kind, name, status, false);
+        }
+    }
+
     fn done(&self, kind: &str, name: &str, status: &str) {
         progress::done(kind, name, status);
     }

@@ -52,9 +52,10 @@ pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs
         {
             known.insert(container.image_id.clone(), image);
         }
-        if let Some(image) = known.get(&container.image_id) {
-            rows.push(row(container, image.clone()));
-        }
+        // `rmi --force` can remove the image of an existing container.
+        let removed = || Image { id: container.image_id.clone(), ..Image::default() };
+        let image = known.get(&container.image_id).cloned().unwrap_or_else(removed);
+        rows.push(row(container, image));
     }
     let now = clock::now();
     let ids = args.quiet.then(|| {
@@ -71,7 +72,7 @@ pub async fn images(host: &DaemonTarget, project: &ProjectArgs, args: ImagesArgs
                 format!("{}/{}", row.image.os, row.image.architecture),
                 short_id(&row.image.id),
                 human::size(row.image.size),
-                human::ago(Timestamp(row.image.created_at), now),
+                if row.image.created_at == 0 { "N/A".into() } else { human::ago(Timestamp(row.image.created_at), now) },
             ]);
         }
         table
