@@ -395,6 +395,18 @@ fn seccomp_filter(input: &BundleInput<'_>) -> Result<Option<LinuxSeccomp>> {
     }
 }
 
+/// Returns whether the container has its own cgroup namespace.
+///
+/// As in Docker, the default is a private namespace on cgroup v2, even for a privileged container, and the host's
+/// namespace on cgroup v1. systemd needs a private namespace on both, or it would look for its cgroups in the wrong place.
+pub fn has_private_cgroupns(spec: &ContainerSpec, host: &HostInfo) -> bool {
+    match spec.cgroupns {
+        CgroupnsMode::Default => host.unified_cgroups || systemd::has_delegated_cgroup(spec),
+        CgroupnsMode::Private => true,
+        CgroupnsMode::Host => false,
+    }
+}
+
 fn namespaces(input: &BundleInput<'_>) -> Result<Vec<LinuxNamespace>> {
     let own = |kind| LinuxNamespaceBuilder::default().typ(kind).build();
     let of = |kind, name, peer: Option<NamespaceOwner>| {
@@ -415,15 +427,7 @@ fn namespaces(input: &BundleInput<'_>) -> Result<Vec<LinuxNamespace>> {
         IpcMode::Host => {}
         IpcMode::Container(_) => list.push(of(LinuxNamespaceType::Ipc, "ipc", input.peers.ipc)?),
     }
-    // As in Docker, the default is a private cgroup namespace on cgroup v2, even for a privileged container, and the
-    // host's namespace on cgroup v1. Without a private namespace, software that creates child cgroups, such as systemd
-    // or a nested container engine, would modify the host's cgroup tree.
-    let private = match input.spec.cgroupns {
-        CgroupnsMode::Default => input.host.unified_cgroups || systemd::has_delegated_cgroup(input.spec),
-        CgroupnsMode::Private => true,
-        CgroupnsMode::Host => false,
-    };
-    if private {
+    if has_private_cgroupns(input.spec, input.host) {
         list.push(own(LinuxNamespaceType::Cgroup)?);
     }
     if let Some((path, _)) = input.users {

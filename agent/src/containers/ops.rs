@@ -26,6 +26,7 @@ impl ContainerManager {
     /// from [`kill`](Self::kill).
     pub fn record_signal(&self, id: ContainerId, signal: &str) {
         let Ok(signal) = signal::parse(signal) else { return };
+        self.shared.emit_event(id, "kill", &[("signal", signal.to_string())]);
         let terminates =
             self.shared.state.lock().get(id).is_ok_and(|entry| entry.machine.policy().is_termination_signal(signal));
         if terminates {

@@ -176,6 +176,9 @@ pub async fn inspect_container(
     let host = &service.node().host;
     let profile = crate::bundle::apparmor_profile(&view.spec, host).map(str::to_owned);
     let labels = crate::bundle::labels(&view.spec, id, host);
+    if !crate::bundle::has_private_cgroupns(&view.spec, host) {
+        view.spec.cgroupns = model::CgroupnsMode::Host;
+    }
     let mut container = convert::container(view);
     container.apparmor_profile = profile.unwrap_or_else(|| match host.apparmor {
         true => crate::bundle::UNCONFINED.into(),

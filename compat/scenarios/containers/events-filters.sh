@@ -15,3 +15,4 @@ docker events --since "$since" --until "$middle" --format "$format"
 docker events --until "$middle" --filter label=tier --format "$format" | tail -1
 status docker events --since "$middle" --until "$since"
 events_since "$since" --filter event=destroy | cut -d' ' -f2-
+for format in '{{badFunc}}' '{{.BadField}}'; do status timeout 20 docker events --format "$format"; done

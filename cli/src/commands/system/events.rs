@@ -49,6 +49,8 @@ pub async fn events(host: &DaemonTarget, args: EventsArgs) -> Result<()> {
         let reason = "events have no table format: use json or a template".into();
         return Err(Error::Flag { flag: "--format", value: "table".into(), reason });
     }
+    // Report an invalid template now, not at the first event, which may never come.
+    format_event(&Event::default(), &format).map_err(|error| error.with_exit_code(64))?;
     if let Some(items) = cluster_events::follow(&client, request.clone()).await? {
         let sort_window = match (request.since, request.until) {
             (_, Some(until)) if until <= clock::now().0 => Duration::MAX,
