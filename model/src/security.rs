@@ -289,8 +289,9 @@ impl SecurityOptions {
                 self.seccomp = SeccompProfile::Custom(read(path).map_err(SecurityOptionError::ReadProfile)?)
             }
             ("systempaths", "unconfined") => self.systempaths_unconfined = true,
-            ("apparmor", profile) if !profile.is_empty() => self.apparmor = Some(profile.to_owned()),
-            ("label", value) if value == "disable" => self.labels.push(value.to_owned()),
+            ("apparmor", profile) => self.apparmor = (!profile.is_empty()).then(|| profile.to_owned()),
+            // `nested` is Podman's option. dockerd accepts it unless SELinux is active.
+            ("label", value @ ("disable" | "nested")) => self.labels.push(value.to_owned()),
             ("label", value) => match value.split_once(':') {
                 Some(("user" | "role" | "type" | "filetype" | "level", part)) if !part.is_empty() => {
                     self.labels.push(value.to_owned())
@@ -351,7 +352,6 @@ mod tests {
         for bad in [
             "seccomp=other.json",
             "seccomp",
-            "apparmor=",
             "label=x:y",
             "label",
             "systempaths=x",

@@ -138,6 +138,9 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
 fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     let security = &spec.security;
     for label in security.labels.iter().filter(|label| *label != "disable") {
+        if !label.contains(':') {
+            return Err(invalid_spec("label", label, "expected disable or KEY:VALUE"));
+        }
         // The label is embedded in mount options, so restrict its characters.
         if let Some(odd) = label.chars().find(|c| !c.is_ascii_alphanumeric() && !":._,-".contains(*c)) {
             return Err(invalid_spec("label", label, format!("{odd:?} is not allowed in an SELinux label")));

@@ -39,6 +39,23 @@ fn invalid_compose_files_are_rejected() {
 }
 
 #[test]
+fn node_findings_name_the_file_line_and_key_once() {
+    let node = Node::start().with_busybox();
+    let up = |setting: &str| {
+        let text = format!("services:\n  a: &a\n    image: busybox\n    ipc: none\n    {setting}\n  b: *a\n");
+        let output = node.orca(&["compose", "-f", node.file("compose.yml", &text).to_str().unwrap(), "create"]);
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        let located: Vec<&str> = stderr.lines().filter_map(|line| Some(line.split_once("compose.yml:")?.1)).collect();
+        (output.status.success(), located.join("\n"))
+    };
+    let error = "5:22: services.a.cap_add[1]: capability FLY: unknown capability";
+    assert_eq!(up("cap_add: [CHOWN, FLY]"), (false, error.into()));
+    assert_eq!(node.ok(&["ps", "-aq"]), "");
+    let warning = "5:5: services.a.shm_size has no effect: a container with ipc none has no private /dev/shm";
+    assert_eq!(up("shm_size: 1g"), (true, warning.into()));
+}
+
+#[test]
 fn invalid_workdir_hostname_and_domainname_are_rejected() {
     let node = Node::start().with_busybox();
     let long = "x".repeat(65);

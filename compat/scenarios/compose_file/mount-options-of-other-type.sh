@@ -5,4 +5,4 @@ service 'network_mode: none, volumes: [
   {type: volume, source: data, target: /a, tmpfs: {size: 1m}, consistency: cached},
   {type: tmpfs, target: /b, bind: {propagation: rslave}, volume: {nocopy: true}}]' 'volumes: {data: {}}'
 up
-inspect '{{range .Mounts}}{{println .Destination .Type}}{{end}}' | grep . | sort
+inside 'head -c 2000000 /dev/zero >/a/large && echo no size limit; stat -f -c %T /b'

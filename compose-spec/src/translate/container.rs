@@ -179,7 +179,9 @@ fn devices(fields: &Fields, diagnostics: &mut Diagnostics) -> (Vec<Device>, Vec<
                 diagnostics,
             );
         }
+        // In `/dev/ttyUSB0:rw`, Compose takes `rw` for the target, and runc creates the device at `/rw`.
         let target = device.text("target").unwrap_or_else(|| source.clone());
+        let target = if target.starts_with('/') { target } else { format!("/{target}") };
         let permissions = device.text("permissions").unwrap_or_else(|| "rwm".into());
         if permissions.is_empty() || !permissions.chars().all(|c| "rwm".contains(c)) {
             device.invalid("permissions", format!("{permissions:?} must be a combination of r, w and m"), diagnostics);

@@ -68,8 +68,6 @@ fn translate_mount(project: &Project, mount: &Fields, diagnostics: &mut Diagnost
 fn ignore_other_options(mount: &Fields, kind: &str, diagnostics: &mut Diagnostics) {
     for other in ["bind", "volume", "tmpfs", "image"].into_iter().filter(|other| *other != kind) {
         let Some(options) = mount.nested(other) else { continue };
-        // The short syntax adds this key to the options that the user wrote.
-        options.take("create_host_path");
         let reason = format!("it applies only to mounts of type {other}");
         options.unread().into_iter().for_each(|key| options.no_effect(key, &reason, diagnostics));
     }
@@ -102,7 +100,9 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, diagnostics: &
 /// Translates the top-level volume `key`, and adds the Compose labels unless the volume is external.
 pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut Diagnostics) -> VolumeSpec {
     let fields = Fields::new(node, format!("volumes.{key}"));
-    fields.take("name");
+    if let Some(Err(error)) = fields.text("name").map(|name| model::check_object_name("volume", &name)) {
+        fields.invalid("name", error.to_string(), diagnostics);
+    }
     if fields.text("driver").is_some_and(|driver| driver != "local") {
         fields.unsupported("driver", Some("only the local driver is available"), diagnostics);
     }

@@ -1,5 +1,7 @@
 //! Translates `ports`.
 
+use std::collections::HashSet;
+
 use model::{AttachmentSpec, NetworkMode, NetworkSpec, PortRange, PortSpec, Protocol, PublishMode, Stack};
 
 use super::diagnostics::Diagnostics;
@@ -14,10 +16,15 @@ pub fn published(
     is_stack: bool,
     diagnostics: &mut Diagnostics,
 ) -> Vec<PortSpec> {
-    let mut ports = Vec::new();
+    let (mut ports, mut bound) = (Vec::new(), HashSet::new());
     for (index, node) in fields.list("ports").iter().enumerate() {
         let entry = Fields::new(node, format!("{}[{index}]", fields.path("ports")));
         if let Some(port) = port(&entry, is_stack, diagnostics) {
+            let is_forwarded = matches!(network, NetworkMode::Networks(_));
+            if port.published.is_some_and(|number| is_forwarded && !bound.insert((port.host_ip, number, port.protocol)))
+            {
+                entry.invalid("published", "an earlier entry already publishes this host port", diagnostics);
+            }
             ports.push(port);
             entry.finish(diagnostics);
         }
