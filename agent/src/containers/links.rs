@@ -1,7 +1,7 @@
 //! Links on the default bridge (`--link`), which has no DNS names.
 //!
 //! When a container starts, each of its links adds a line to its `/etc/hosts` and variables to its environment. On
-//! other networks, a link is only a DNS alias. Source: moby's `daemon/links`.
+//! other networks, a link is only a DNS alias. Source: `Link.ToEnv` in moby.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,10 +25,16 @@ const MIN_RANGE_PORTS: usize = 3;
 /// Replaces the container names in links on the default bridge with IDs, so that those links survive a rename.
 ///
 /// # Errors
-/// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
+/// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`]. As in Docker, also rejects network aliases on
+/// the default bridge, where they would never resolve.
 pub(super) fn resolve_links(state: &State, mut network: NetworkMode) -> Result<NetworkMode> {
-    if let NetworkMode::Networks(specs) = &mut network {
-        for name in specs.iter_mut().filter(|spec| spec.network == BRIDGE).flat_map(|spec| spec.links.values_mut()) {
+    let NetworkMode::Networks(specs) = &mut network else { return Ok(network) };
+    for spec in specs.iter_mut().filter(|spec| spec.network == BRIDGE) {
+        if !spec.aliases.is_empty() {
+            let reason = "aliases are supported only on user-defined networks: use `orca network create`".into();
+            return Err(Error::Network { name: BRIDGE.into(), reason });
+        }
+        for name in spec.links.values_mut() {
             *name = state.resolve(name)?.short();
         }
     }

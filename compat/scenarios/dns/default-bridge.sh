@@ -8,3 +8,4 @@ docker exec one cat /etc/resolv.conf | settings
 lookup one
 status docker exec one nslookup -type=a one
 docker exec one nslookup -type=txt who.example | grep -o 'at .* over udp'
+status docker run --rm --network-alias other busybox true
