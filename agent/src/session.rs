@@ -227,6 +227,9 @@ impl Session {
         // An address claim may have been added since the hello.
         containers.mark_changed();
         let mut images = self.images.changes();
+        let mut networks = self.networks.watch_local_networks();
+        // A network may have been created since the hello.
+        networks.mark_changed();
         let mut next_poll = tokio::time::Instant::now() + SUBNET_POLL_INTERVAL;
         loop {
             let mut subnets = last_sent.subnets.clone();
@@ -235,6 +238,11 @@ impl Session {
                 changed = managers.changed() => changed,
                 changed = coalesced(&mut containers) => changed,
                 changed = coalesced(&mut images) => changed,
+                // Until the managers know a new local subnet, they could give it to an overlay network.
+                changed = networks.changed() => {
+                    subnets = self.subnets(subnets).await;
+                    changed
+                }
                 () = tokio::time::sleep_until(next_poll) => {
                     subnets = self.subnets(subnets).await;
                     next_poll = tokio::time::Instant::now() + SUBNET_POLL_INTERVAL;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::ipam::{self, CreateNetwork, Families, IpamRequest, UsedSubnet};
 use model::{AddressRange, AttachmentSpec, DriverOptions, LocalNetwork, NetworkDriver, NetworkId};
+use tokio::sync::watch;
 
 use super::address_space::{address_space, host_address_in, minimal_network, used_by};
 use super::resolved::ResolvedNetwork;
@@ -214,6 +215,12 @@ impl NetworkController {
     fn update_local<T>(&self, change: impl FnOnce(&mut BTreeMap<NetworkId, LocalNetwork>) -> T) {
         change(Arc::make_mut(&mut self.state.lock().local));
         self.request_apply();
+        self.local_changes.send_replace(());
+    }
+
+    /// Returns a receiver that is notified whenever a local network is created or removed.
+    pub fn watch_local_networks(&self) -> watch::Receiver<()> {
+        self.local_changes.subscribe()
     }
 
     /// Updates a running container's attachments to match its record. After a failure, call this again with the

@@ -93,6 +93,8 @@ pub struct NetworkController {
     /// This node's WireGuard endpoint, while the mesh is up. It is separate from `status` so that its subscribers are
     /// not woken by every pass.
     mesh_endpoint: watch::Sender<Option<WireGuardEndpoint>>,
+    /// Signals that a local network was created or removed.
+    local_changes: watch::Sender<()>,
     /// Held while choosing the subnet of a new network.
     creating: Mutex<()>,
     /// Held while the plan is applied to the kernel or compared with it, and during teardown.
@@ -158,6 +160,7 @@ impl NetworkController {
             apply_requests: watch::Sender::new(0),
             status: watch::Sender::default(),
             mesh_endpoint: watch::Sender::new(None),
+            local_changes: watch::Sender::new(()),
             creating: Mutex::default(),
             applying: tokio::sync::Mutex::default(),
             drift,
