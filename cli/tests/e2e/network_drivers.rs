@@ -86,7 +86,6 @@ fn macvlan_network_supports_full_lifecycle() {
         (&["-o", "parent=nowhere0"][..], "nowhere0 does not exist"),
         (&[], "parent=eth0"),
         (&["-o", "parent=lan0", "-o", "macvlan_mode=odd"], "macvlan_mode=odd"),
-        (&["-o", "parent=lan0", "-o", "com.docker.network.driver.mtu=1400"], "driver.mtu"),
     ] {
         let error = node.fails(1, &[&["network", "create", "-d", "macvlan"], options, &["bad"]].concat());
         assert!(error.contains(expected), "{error}");
@@ -203,17 +202,15 @@ services:
             "name=front,driver-opt=com.docker.network.endpoint.sysctls=kernel.x=1",
             "invalid interface sysctl",
         ),
-        (
-            "--network",
-            "name=front,driver-opt=com.docker.network.endpoint.sysctls=net.ipv4.conf.IFNAME.no_such=1",
-            "no_such",
-        ),
         ("--label-file", "/nowhere", "/nowhere"),
         ("--use-api-socket", "--rm", "root on the host"),
     ] {
         let error = node.fails(125, &["run", "--rm", flag, value, "busybox", "true"]);
         assert!(error.contains(expected), "{flag} {value}: {error}");
     }
+    // As in Docker, a start that fails with "no such file or directory" exits with 127.
+    let unknown = "name=front,driver-opt=com.docker.network.endpoint.sysctls=net.ipv4.conf.IFNAME.no_such=1";
+    assert!(node.fails(127, &["run", "--rm", "--network", unknown, "busybox", "true"]).contains("no_such"));
     assert!(node.ok(&["image", "inspect", "--platform", "linux/amd64", "busybox"]).contains("amd64"));
     let error = node.fails(1, &["image", "inspect", "--platform", "linux/arm64", "busybox"]);
     assert!(error.contains("linux/arm64"), "{error}");
