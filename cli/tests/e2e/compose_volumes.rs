@@ -113,8 +113,8 @@ fn recreated_container_inherits_anonymous_volumes() {
     change_project(&node, 4);
     let stderr_file = node.files().join("said");
     let mut up = node.orca_command(&["up", "-d"]).stderr(std::fs::File::create(&stderr_file).unwrap()).spawn().unwrap();
-    node.wait_for("the old container is stopping", || {
-        std::fs::read_to_string(&stderr_file).unwrap().contains("Stopping")
+    node.wait_for("the old container is being replaced", || {
+        std::fs::read_to_string(&stderr_file).unwrap().contains("Recreate")
     });
     node.kill_daemon();
     node.start_daemon();

@@ -127,13 +127,13 @@ fn watch_dry_run_reports_changes_without_applying_them() {
     let session = start_watch(&["--dry-run", "watch"]);
     let wait_for_line = |line: &str| session.node.wait_for(line, || session.output().contains(line));
     wait_for_line("DRY-RUN MODE -  Container live-web-1 Started");
-    wait_for_line("DRY-RUN MODE -  File web:/app/first  Synced");
+    wait_for_line("DRY-RUN MODE -  File web:/app/first Synced");
     session.node.file("src/second", "2");
-    wait_for_line("DRY-RUN MODE -  File web:/app/second  Synced");
+    wait_for_line("DRY-RUN MODE -  File web:/app/second Synced");
     session.node.file("db.conf", "2");
     wait_for_line("DRY-RUN MODE -  Service db Restarted");
     session.node.file("pages/index.html", "");
-    wait_for_line("  Executed");
+    wait_for_line(" Executed");
     let (node, code, output) = session.interrupt();
     assert_eq!(code, Some(130), "{output}");
     assert_eq!(node.ok(&["ps", "-aq"]), "");

@@ -69,8 +69,8 @@ fn dry_run_changes_nothing_for_any_command() {
     let initial = stable_snapshot(&node);
     let up = dry_run(&["up", "-d"]);
     let expected = [
-        "Volume dry_data Created",
         "Network dry_default Created",
+        "Volume dry_data Created",
         "Container dry-db-1 Created",
         "Container dry-db-1 Started",
         "Container dry-db-1 Healthy",

@@ -236,11 +236,11 @@ services:
     let mut lines: Vec<String> = compose(&["logs"]).lines().map(str::to_owned).collect();
     lines.sort();
     assert_eq!(lines, ["web-1  | one", "web-1  | two", "web-2  | one", "web-2  | two"]);
-    assert_eq!(compose(&["logs", "--no-log-prefix", "--index", "2", "--tail", "1"]), "two\n");
+    assert_eq!(compose(&["logs", "--no-log-prefix", "--index", "2", "--tail", "1", "web"]), "two\n");
     let stamped = compose(&["logs", "-t", "--index", "1", "web"]);
     let (first, time) = stamped.lines().map(|line| (line, line.split(' ').nth(3).unwrap())).next().unwrap();
     assert!(first.starts_with("web-1  | 20") && first.ends_with("Z one"), "{first}");
-    assert!(compose(&["logs", "--index", "1", "--since", time]).starts_with("web-1  | one\n"));
+    assert!(compose(&["logs", "--index", "1", "--since", time, "web"]).starts_with("web-1  | one\n"));
     assert_eq!(compose(&["logs", "--until", "1h"]), "");
     // `logs -f` picks up new containers, follows them across restarts, and exits when none is left. No line is
     // repeated.
