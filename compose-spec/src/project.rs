@@ -178,7 +178,8 @@ impl Project {
         service.image().map_or_else(|| self.scoped_name(&[service.name]), str::to_owned)
     }
 
-    /// Returns the platform that a service's image is pulled or built for: its `platform`, or `DOCKER_DEFAULT_PLATFORM`.
+    /// Returns the platform that a service's image is pulled or built for: its `platform`, or
+    /// `DOCKER_DEFAULT_PLATFORM`.
     pub fn platform(&self, service: Service) -> Option<String> {
         let default = self.environment.get("DOCKER_DEFAULT_PLATFORM").filter(|platform| !platform.is_empty());
         service.text("platform").map(str::to_owned).or_else(|| default.cloned())

@@ -271,8 +271,8 @@ async fn submit(
     let (baseline, startup) = (Baseline::new(&view, &keys), Startup::new(graph, &view));
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
     lifecycle.stop_within_timeout(&[removed, replaced].concat()).await?;
-    // The managers order only the starts of new containers. If an existing container must start too, they would take its
-    // previous run for the one that its dependents wait for, so the client starts all containers.
+    // The managers order only the starts of new containers. If an existing container must start too, they would take
+    // its previous run for the one that its dependents wait for, so the client starts all containers.
     let no_start = request.no_start || startup.has_stopped_containers();
     let submitted_at = now();
     let request = ApplyStackRequest { start_stopped: !no_start, no_start, ..request };

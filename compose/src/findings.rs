@@ -7,8 +7,8 @@ use compose_spec::Project;
 
 use crate::reporter::Reporter;
 
-/// Warns about each setting that has no effect, and returns the messages for the invalid ones. Text that several services
-/// share through an anchor is reported once.
+/// Warns about each setting that has no effect, and returns the messages for the invalid ones. Text that several
+/// services share through an anchor is reported once.
 pub fn report(reporter: &dyn Reporter, project: &Project, findings: Vec<SettingFinding>) -> Vec<String> {
     let (mut problems, mut seen) = (Vec::new(), BTreeSet::new());
     for SettingFinding { service, setting, value, reason, is_error } in findings {

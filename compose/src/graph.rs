@@ -107,8 +107,8 @@ impl ServiceGraph {
         self.without_dangling_edges()
     }
 
-    /// Groups the keys into levels, each of which depends only on earlier levels. Services blocked by a dependency cycle
-    /// form the last level.
+    /// Groups the keys into levels, each of which depends only on earlier levels. Services blocked by a dependency
+    /// cycle form the last level.
     pub(crate) fn levels(&self) -> Vec<Vec<String>> {
         let mut left: BTreeSet<&String> = self.0.keys().collect();
         let mut levels = Vec::new();

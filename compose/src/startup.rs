@@ -45,7 +45,8 @@ pub struct Requests {
 }
 
 impl Startup {
-    /// Prepares to start the containers that are not running. `before` is the state before the command changed anything.
+    /// Prepares to start the containers that are not running. `before` is the state before the command changed
+    /// anything.
     pub fn new(graph: ServiceGraph, before: &ProjectState) -> Self {
         let order = graph.levels().concat();
         let old = before.tasks.iter().filter(|task| task.status.state >= TaskState::Running).map(|task| task.id);

@@ -232,9 +232,9 @@ fn interrupted_wait_is_reported_and_operation_continues() {
     let state = ["service", "inspect", "-f", "{{.UpdateStatus.State}}", "slow"];
     cluster.wait_for("the update is in progress", || host.orca(&state).stdout == b"updating\n");
     cluster.kill_daemon(1);
-    cluster.wait_for("the client reports the lost connection", || text().contains("to the managers  Lost"));
+    cluster.wait_for("the client reports the lost connection", || text().contains("to the managers Lost"));
     cluster.start_daemon(1);
-    cluster.wait_for("the client reports that it has reconnected", || text().contains("to the managers  Restored"));
+    cluster.wait_for("the client reports that it has reconnected", || text().contains("to the managers Restored"));
     let pid = rustix::process::Pid::from_child(&waiting);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
     assert_eq!(waiting.wait().unwrap().code(), Some(130), "{}", text());

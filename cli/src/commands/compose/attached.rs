@@ -274,8 +274,8 @@ impl AttachedApp {
         self.printer.print_exits(&mut self.pending, &self.project, Some(&self.outputs));
     }
 
-    /// Prints the remaining logs of the containers that have exited. Containers that keep running, such as dependencies,
-    /// delay this only briefly.
+    /// Prints the remaining logs of the containers that have exited. Containers that keep running, such as
+    /// dependencies, delay this only briefly.
     async fn drain(&mut self) {
         let deadline = tokio::time::Instant::now() + DRAIN_TIMEOUT;
         while self.outputs.is_active() && (!self.pending.is_empty() || tokio::time::Instant::now() < deadline) {
@@ -299,8 +299,8 @@ impl AttachedApp {
         Err(Error::Exit(INTERRUPTED))
     }
 
-    /// Stops the services gracefully while still printing logs, and kills them on Ctrl-C. As in Compose, dependencies of
-    /// the named services keep running.
+    /// Stops the services gracefully while still printing logs, and kills them on Ctrl-C. As in Compose, dependencies
+    /// of the named services keep running.
     async fn stop(&mut self, reason: &str) -> Result<()> {
         progress::report("Compose", "Stopping", reason, false);
         let (session, project) = (self.session.clone(), self.project.clone());

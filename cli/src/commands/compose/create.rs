@@ -20,7 +20,8 @@ use crate::{compat, registry};
 /// Flags that control container creation, shared by `up` and `create`.
 #[derive(Debug, Default, Args)]
 pub struct CreateFlags {
-    /// Pull images before creating containers: always, missing, never, build, or policy (use each service's pull_policy)
+    /// Pull images before creating containers: always, missing, never, build, or policy (use each service's
+    /// pull_policy)
     #[arg(long, value_enum, default_value_t, value_name = "POLICY", hide_possible_values = true)]
     pull: pull::PullFlag,
     /// Pull without printing progress information

@@ -316,8 +316,8 @@ impl ProjectArgs {
         Ok(loaded.project.name)
     }
 
-    /// Returns the project name, and the project with the given services selected. As in Compose, the files are not read
-    /// with `-p` and no `-f`, and need not exist if `COMPOSE_PROJECT_NAME` is set.
+    /// Returns the project name, and the project with the given services selected. As in Compose, the files are not
+    /// read with `-p` and no `-f`, and need not exist if `COMPOSE_PROJECT_NAME` is set.
     pub fn name_and_file(&self, services: &[String]) -> Result<(String, Option<LoadedProject>)> {
         let name = self.name()?;
         if self.file.is_empty() && self.project_name.is_some() || !self.has_file()? {

@@ -273,8 +273,8 @@ fn network_mode(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
     NetworkMode::Networks(attachments.iter().map(attachment).collect())
 }
 
-/// Reads the files of `--env-from-file`, which have the syntax of `.env` and may refer to the `given` variables. The first
-/// file that sets a variable wins.
+/// Reads the files of `--env-from-file`, which have the syntax of `.env` and may refer to the `given` variables. The
+/// first file that sets a variable wins.
 fn env_files(paths: &[PathBuf], given: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
     let mut env = BTreeMap::new();
     for path in paths.iter().rev() {

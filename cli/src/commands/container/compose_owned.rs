@@ -1,7 +1,7 @@
 //! Removes containers that belong to the services of Compose projects.
 //!
-//! The managers would replace a container that disappears, so they are asked to remove it and to scale its service down.
-//! The next `up` restores the replica count.
+//! The managers would replace a container that disappears, so they are asked to remove it and to scale its service
+//! down. The next `up` restores the replica count.
 
 use std::collections::BTreeMap;
 
@@ -41,8 +41,8 @@ pub async fn remove(client: &mut Client, containers: &[&Container], volumes: boo
     Ok(down::remove_anonymous(&session, anonymous).await?)
 }
 
-/// Removes those of the `stopped` containers that belong to a Compose service, except those that a running `up` is about
-/// to start or replace. Returns the removed containers.
+/// Removes those of the `stopped` containers that belong to a Compose service, except those that a running `up` is
+/// about to start or replace. Returns the removed containers.
 pub async fn prune<'a>(client: &Client, stopped: impl Iterator<Item = &'a Container>) -> Result<Vec<&'a Container>> {
     let (session, mut removed) = (reporter::session(client), Vec::new());
     for (project, mut replicas) in by_project(stopped) {
