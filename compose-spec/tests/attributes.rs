@@ -2,8 +2,9 @@
 //!
 //! Each line of `attributes.tsv` has a key, a sample value that includes its nested keys, and an optional note for the
 //! page. A key is *supported* if removing it from the sample changes the stack, *has no effect* if translation
-//! warns about it, and is *rejected* if translation reports it as unsupported. Any other key would be silently ignored, which fails the test unless [`NO_EFFECT`] explains why
-//! the key has no effect. `ORCA_BLESS=1 cargo test -p compose-spec` regenerates the tables in the page.
+//! warns about it, and is *rejected* if translation reports it as unsupported. Any other key would be silently ignored,
+//! which fails the test unless [`NO_EFFECT`] explains why the key has no effect. `ORCA_BLESS=1 cargo test -p
+//! compose-spec` regenerates the tables in the page.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -72,8 +73,8 @@ fn project(section: &str, key: Option<&str>, sample: Option<&Value>) -> Value {
     top
 }
 
-/// Loads and translates a project. Returns a dump of the stack, or the paths that are rejected or have no effect. Returns
-/// `Err(None)` if the project is invalid.
+/// Loads and translates a project. Returns a dump of the stack, or the paths that are rejected or have no effect.
+/// Returns `Err(None)` if the project is invalid.
 fn translate_project(project: &Value, is_stack: bool) -> Result<String, Option<Vec<(String, KeyStatus)>>> {
     let file = |name: &str, text: &str| (Path::new("/p").join(name), text.as_bytes().to_vec());
     let files = MemoryFiles(HashMap::from([
@@ -213,7 +214,7 @@ fn classify_keys(
     let (section, rest) = target.split_once('.').unwrap();
     let key = rest.strip_prefix("*.");
     // Under `up`, many of these keys have no effect. The notes in `attributes.tsv` list them.
-    let is_stack = matches!(key.unwrap_or(section), "deploy" | "secrets" | "configs");
+    let is_stack = matches!(key.unwrap_or(section), "deploy" | "ports" | "secrets" | "configs");
     let steps = target.split('.').count();
     let mut remaining = Some(sample.clone());
     let mut stack = None;

@@ -35,8 +35,8 @@ pub enum HealthTest {
 }
 
 impl HealthTest {
-    /// Parses Docker's form of a test: `[NONE]`, `[CMD, PROGRAM, ARGUMENT…]` or `[CMD-SHELL, COMMAND, ARGUMENT…]`. Returns
-    /// `None` for any other list.
+    /// Parses Docker's form of a test: `[NONE]`, `[CMD, PROGRAM, ARGUMENT…]` or `[CMD-SHELL, COMMAND, ARGUMENT…]`.
+    /// Returns `None` for any other list.
     pub fn from_words(words: &[String]) -> Option<Self> {
         match words.split_first().map(|(form, rest)| (form.as_str(), rest))? {
             ("NONE", _) => Some(Self::Disabled),

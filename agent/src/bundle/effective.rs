@@ -1,5 +1,5 @@
-//! Discards the settings that have no effect on this host. Like dockerd, Orca warns about them and runs the container, so
-//! that one Compose file works on hosts with different kernels.
+//! Discards the settings that have no effect on this host. Like dockerd, Orca warns about them and runs the container,
+//! so that one Compose file works on hosts with different kernels.
 
 use model::{BlockIo, ContainerSpec, IpcMode};
 

@@ -114,8 +114,8 @@ pub struct HostInfo {
 }
 
 impl HostInfo {
-    /// Returns whether `name` selects the built-in runtime. Docker's names for its default runtime do, unless the daemon
-    /// has a runtime of that name.
+    /// Returns whether `name` selects the built-in runtime. Docker's names for its default runtime do, unless the
+    /// daemon has a runtime of that name.
     pub fn is_built_in_runtime(&self, name: &str) -> bool {
         name == BUILT_IN_RUNTIME || matches!(name, "runc" | "io.containerd.runc.v2") && !self.runtimes.contains(name)
     }
@@ -398,7 +398,8 @@ fn seccomp_filter(input: &BundleInput<'_>) -> Result<Option<LinuxSeccomp>> {
 /// Returns whether the container has its own cgroup namespace.
 ///
 /// As in Docker, the default is a private namespace on cgroup v2, even for a privileged container, and the host's
-/// namespace on cgroup v1. systemd needs a private namespace on both, or it would look for its cgroups in the wrong place.
+/// namespace on cgroup v1. systemd needs a private namespace on both, or it would look for its cgroups in the wrong
+/// place.
 pub fn has_private_cgroupns(spec: &ContainerSpec, host: &HostInfo) -> bool {
     match spec.cgroupns {
         CgroupnsMode::Default => host.unified_cgroups || systemd::has_delegated_cgroup(spec),

@@ -133,7 +133,7 @@ fn compose_plan_predicts_changes_made_by_up() {
     );
     let up = node.orca(&["up", "-d"]);
     assert!(
-        combined_output(&up).contains("services.web.deploy.update_config: applies only to stacks and services"),
+        combined_output(&up).contains("services.web.deploy.update_config has no effect"),
         "{}",
         combined_output(&up)
     );

@@ -1,7 +1,7 @@
 //! Translates secrets and configs.
 //!
-//! Under `up`, one that comes from a file is a read-only bind mount, as in Docker Compose. All others are stored with the
-//! managers, and the agent writes them to files.
+//! Under `up`, one that comes from a file is a read-only bind mount, as in Docker Compose. All others are stored with
+//! the managers, and the agent writes them to files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -78,8 +78,8 @@ pub struct Translation {
 /// Translates a project into a stack. The contents of secrets and configs are read through `files`.
 ///
 /// # Errors
-/// Reports invalid values, unreadable files and unknown services. Returns [`Error::Unsupported`] for a setting that Orca
-/// does not implement and that cannot be ignored safely.
+/// Reports invalid values, unreadable files and unknown services. Returns [`Error::Unsupported`] for a setting that
+/// Orca does not implement and that cannot be ignored safely.
 pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Translation, Errors> {
     let (mut project, mut diagnostics) = (project.clone(), Diagnostics::default());
     let stack = build_stack(&mut project, options, files, &mut diagnostics);

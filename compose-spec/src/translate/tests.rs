@@ -316,7 +316,7 @@ networks:
   a: {enable_ipv4: false}
   b: {}
   c:
-    driver_opts: {com.docker.network.bridge.default_bridge: "true"}
+    driver_opts: {com.docker.network.driver.mtu: "7"}
     ipam:
       config:
         - {subnet: 10.7.0.0/24, ip_range: 10.8.0.0/25, gateway: 10.7.0.255, aux_addresses: {x: 10.9.0.1}}
@@ -327,7 +327,7 @@ networks:
     for expected in [
         "services.a.networks.b.ipv4_address: 10.6.0.1 is outside the subnets of network shop_b",
         "networks.a.enable_ipv4: a network without IPv4",
-        "networks.c.driver_opts: option com.docker.network.bridge.default_bridge=true",
+        "networks.c.driver_opts: option com.docker.network.driver.mtu=7",
         "networks.c.ipam.config[0].ip_range: 10.8.0.0/25 is outside subnet",
         "networks.c.ipam.config[0].gateway: 10.7.0.255 is not a usable",
         "networks.c.ipam.config[0].aux_addresses: x: \"10.9.0.1\"",

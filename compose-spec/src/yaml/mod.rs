@@ -1,5 +1,5 @@
-//! Parses YAML into [`Node`] trees with go-yaml's syntax and scalar rules. Supports merge keys, `!reset` and `!override`,
-//! rejects non-string and duplicate keys, and limits alias expansion to stop alias bombs.
+//! Parses YAML into [`Node`] trees with go-yaml's syntax and scalar rules. Supports merge keys, `!reset` and
+//! `!override`, rejects non-string and duplicate keys, and limits alias expansion to stop alias bombs.
 
 mod builder;
 mod cursor;

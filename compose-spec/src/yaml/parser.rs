@@ -1,8 +1,8 @@
 //! A recursive-descent parser for the YAML syntax that go-yaml accepts. [`TreeBuilder`] limits the depth of the
 //! recursion.
 //!
-//! Unlike YAML 1.2, go-yaml ignores indentation inside flow collections and needs no space before a comment that follows
-//! a quote or bracket. Many Compose files rely on this.
+//! Unlike YAML 1.2, go-yaml ignores indentation inside flow collections and needs no space before a comment that
+//! follows a quote or bracket. Many Compose files rely on this.
 
 use std::collections::HashMap;
 

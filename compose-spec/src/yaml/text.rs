@@ -166,8 +166,8 @@ fn block_indentation(cursor: &mut Cursor, column: u32) -> (usize, u32) {
     }
 }
 
-/// Reads a literal (`|`) or folded (`>`) scalar in a collection at column `parent`. Leaves the cursor in the indentation
-/// of the first line after it.
+/// Reads a literal (`|`) or folded (`>`) scalar in a collection at column `parent`. Leaves the cursor in the
+/// indentation of the first line after it.
 pub fn block(cursor: &mut Cursor, parent: u32) -> Result<String, Error> {
     let is_folded = cursor.bump() == Some('>');
     let header = block_header(cursor)?;

@@ -83,9 +83,11 @@ fn remote_compose_files_need_confirmation_before_anything_runs() {
         ]);
     for args in commands {
         let message = run_unconfirmed(&git_server, &args);
-        for shown in [&greedy, "CLOUD_TOKEN", "your environment", "cap_add: SYS_ADMIN", "private.env", "--yes"] {
+        for shown in [&greedy, "CLOUD_TOKEN", "your environment", "cap_add: SYS_ADMIN", "--yes"] {
             assert!(message.contains(shown), "{args}: {shown}: {message}");
         }
+        let reads_env_files = !["build", "pull", "push"].iter().any(|subcommand| args.ends_with(subcommand));
+        assert_eq!(message.contains("private.env"), reads_env_files, "{args}: {message}");
     }
     for subcommand in ["down", "stop"] {
         let message = run_unconfirmed(&git_server, &format!("compose -p app -f {} {subcommand}", url("provider.yaml")));
