@@ -16,7 +16,7 @@ services:
     stop_grace_period: 0s
     cap_add: [NET_ADMIN]
     networks: {net: {ipv4_address: 10.97.0.5}}
-networks: {net: {attachable: true, ipam: {config: [{subnet: 10.97.0.0/24}]}}}
+networks: {net: {driver: overlay, attachable: true, ipam: {config: [{subnet: 10.97.0.0/24}]}}}
 ";
 
 #[test]
@@ -43,7 +43,7 @@ fn import_needs_approval_of_exact_content() {
     assert_eq!(requested_id(&joiner.fails(&join)), first);
     let shown = manager.ok(&["swarm", "import", "approve", "--yes", &first]);
     for text in
-        ["mine-web (project mine)", "NET_ADMIN", "10.97.0.0/24", "managers will send their traffic", &joiner.address()]
+        ["mine-web (project mine)", "NET_ADMIN", "10.97.0.0/24", "EVERY node will send its traffic", &joiner.address()]
     {
         assert!(shown.contains(text), "{text}: {shown}");
     }
