@@ -70,6 +70,7 @@ fn change_skipped_by_no_recreate_applies_on_next_deploy() {
     let mut world = TestCluster::new(1);
     let other = || web(|spec| spec.container.image = "other".into());
     world.up(web(|_| ())).unwrap();
+    world.converge();
     world.up_with(other(), |apply| apply.recreate = Recreate::Never).unwrap();
     assert_eq!(version(&world, "web"), 1);
     world.up(other()).unwrap();
