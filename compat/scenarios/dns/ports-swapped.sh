@@ -8,6 +8,8 @@ services:
   b: {<<: *httpd, hostname: b, ports: ["$B:80"]}
 YAML
 before=$(docker compose ps -q a)
+A=8092 B=8091 quiet docker compose up -d --no-recreate
+docker compose port a 80
 A=8092 B=8091 quiet docker compose up -d
 [ "$(docker compose ps -q a)" = "$before" ] || echo recreated
 for port in 8091 8092; do

@@ -227,7 +227,9 @@ impl Draft<'_> {
     fn has_outdated_task(&self, service: &Service, spec: &ServiceSpec) -> bool {
         let is_kept = |task: &&Task| task.is_live() && task.spec_version == service.spec_version;
         let differs = |task: &Task| {
-            task.spec.network != spec.network || !is_same_container(&task.spec.container, &spec.container)
+            task.spec.network != spec.network
+                || task.spec.ports != spec.container_ports().unwrap_or_default()
+                || !is_same_container(&task.spec.container, &spec.container)
         };
         !spec.uses_rolling_updates() && self.state.tasks_of(service.id).filter(is_kept).any(differs)
     }
