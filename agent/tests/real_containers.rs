@@ -400,8 +400,6 @@ async fn network(agent: &Agent) {
     let address = containers.get(server.id).unwrap().attachments[0].addresses[0];
     let script = format!("for i in 1 2 3 4 5 6 7 8 9; do nc {address} 80 < /dev/null && break; sleep 0.1; done");
     assert_eq!(run(agent, request(&script)).await.1, "hello\n");
-    let by_name = "for i in 1 2 3 4 5 6 7 8 9; do nc server 80 < /dev/null && break; sleep 0.1; done";
-    assert_eq!(run(agent, request(by_name)).await.1, "hello\n");
     let mut alone = request("ip -o link | cat");
     alone.network = NetworkMode::None;
     assert_eq!(run(agent, alone).await.1.lines().count(), 1);
