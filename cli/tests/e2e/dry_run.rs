@@ -111,7 +111,7 @@ fn dry_run_changes_nothing_for_any_command() {
     assert_eq!(dry_run(&["exec", "web", "rm", "-rf", "/"]), ["Command \"rm -rf /\" in dry-web-1 Executed"]);
     assert_eq!(dry_run(&["cp", file, "web:/x"]).len(), 1);
     assert_eq!(dry_run(&["commit", "web", "mine"]), ["Container dry-web-1 Committed"]);
-    assert_eq!(dry_run(&["pull", "--policy", "missing"]), [""; 0]);
+    assert_eq!(dry_run(&["pull", "--policy", "missing"]), ["Image busybox Pulled"], "`latest` is always pulled");
     assert_eq!(dry_run(&["publish", "-y", "127.0.0.1:1/app"]), ["Application 127.0.0.1:1/app Published"]);
     assert_eq!(dry_run(&["rm", "-sf", "web"]), ["Container dry-web-1 Stopped", "Container dry-web-1 Removed"]);
     let down = dry_run(&["down", "-v"]);
