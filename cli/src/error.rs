@@ -109,6 +109,10 @@ pub enum Error {
     /// Exits with this code and prints no message. Used, for example, to pass on a container's exit code.
     #[error("exit code {0}")]
     Exit(u8),
+    /// The user typed the detach keys in `attach` or `exec`. As in Docker, this is an error, so that a script does not
+    /// take it for the success of the process.
+    #[error("read escape sequence: detached, and the process keeps running")]
+    Detached,
     /// The daemon or one of its helper processes failed.
     #[error("the daemon cannot {action}: {reason}")]
     Start {

@@ -102,12 +102,12 @@ fn terminal_can_detach_and_reattach() {
     session.send_keys("echo mark$((40+2))\r");
     session.wait_for("mark42");
     session.send_keys("\x01d");
-    assert_eq!(session.exit_code(), Some(0));
+    assert_eq!(session.exit_code(), Some(1));
 
     let session = PtySession::start(&node, &["exec", "-it", "--detach-keys", "x,y", "term", "sh"]);
     session.wait_for("# ");
     session.send_keys("xy");
-    assert_eq!(session.exit_code(), Some(0));
+    assert_eq!(session.exit_code(), Some(1));
 
     let resize_script = "trap 'stty size | grep \"50 110\" && exit 5' WINCH; echo ready; while :; do sleep 0.05; done";
     let session = PtySession::start(&node, &["exec", "-it", "term", "sh", "-c", resize_script]);

@@ -103,11 +103,12 @@ fn container_lifecycle_emits_events_in_order() {
 #[test]
 fn terminal_and_image_operations_emit_events() {
     let node = Node::start().with_busybox();
-    for args in [&["run", "-it", "--name", "term", "busybox", "sh"][..], &["exec", "-it", "term", "sh"]] {
+    let run = ["run", "-it", "--name", "term", "busybox", "sh"];
+    for (args, code) in [(&run[..], 0), (&["exec", "-it", "term", "sh"][..], 1)] {
         let session = PtySession::spawn(node.orca_command(args));
         session.wait_for("# ");
         session.send_keys("\x10\x11");
-        assert_eq!(session.exit_code(), Some(0));
+        assert_eq!(session.exit_code(), Some(code));
     }
     let detach_events = || actions(&node, &["event=detach", "event=exec_detach"]);
     node.wait_for("both detach events are emitted", || detach_events() == ["detach", "exec_detach"]);

@@ -51,7 +51,8 @@ pub async fn attach(host: &DaemonTarget, args: AttachArgs) -> Result<()> {
     attach_to(&mut client, &container, start, &args.keys, args.proxy.sig_proxy).await
 }
 
-/// Attaches the terminal to a container. Standard input is forwarded only if the container has it open.
+/// Attaches the terminal to a container. Standard input is forwarded only if the container has it open. Returns
+/// [`Error::Detached`] if the user detaches.
 pub async fn attach_to(
     client: &mut Client,
     container: &Container,
@@ -73,8 +74,10 @@ pub async fn attach_to(
     let signals = signals && !spec.tty;
     let options = stdio::AttachOptions { stdin, tty: spec.tty, signals, detach, ..stdio::AttachOptions::default() };
     let size = if spec.tty { terminal::size() } else { None };
-    let code = attach_streams(client, AttachStart { stdin, size, ..start }, options).await?;
-    exit_result(code)
+    match attach_streams(client, AttachStart { stdin, size, ..start }, options).await? {
+        None => Err(Error::Detached),
+        code => exit_result(code),
+    }
 }
 
 fn check_attachable(container: &Container) -> Result<()> {
@@ -91,7 +94,8 @@ fn check_attachable(container: &Container) -> Result<()> {
     }
 }
 
-/// Converts a container's exit code into the command's result. `None` means that the user detached, which is a success.
+/// Converts a container's exit code into the command's result. `None` means that the user detached, which is a success
+/// for `run`.
 pub fn exit_result(code: Option<i32>) -> Result<()> {
     match code {
         None | Some(0) => Ok(()),

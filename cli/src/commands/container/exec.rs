@@ -136,7 +136,8 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         ..stdio::AttachOptions::default()
     };
     match stdio::attach(outputs, inputs, pipes, options).await? {
-        AttachEnd::Exited(0) | AttachEnd::Detached => Ok(()),
+        AttachEnd::Exited(0) => Ok(()),
+        AttachEnd::Detached => Err(Error::Detached),
         AttachEnd::Exited(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
         AttachEnd::OutputEnded => Err(Error::NotConverged("the exec stream ended without an exit code".into())),
     }

@@ -73,11 +73,12 @@ async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
         None => start.start_container = !is_up(&container),
     }
     let container = inspect(&mut client, name).await?;
-    attach::attach_to(&mut client, &container, start, &args.keys, true).await.map_err(|error| match error {
+    match attach::attach_to(&mut client, &container, start, &args.keys, true).await {
         // Unlike `run`, `start` exits with 1 whatever keeps the container from starting.
-        Error::Daemon { .. } => error.with_exit_code(1),
+        Err(error @ Error::Daemon { .. }) => Err(error.with_exit_code(1)),
+        Err(Error::Detached) => Ok(()),
         other => other,
-    })
+    }
 }
 
 /// Returns the action that starts a container's task: `Restart` if the container exited on its own, and `Start`
