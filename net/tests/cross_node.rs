@@ -141,6 +141,11 @@ fn direct_connections_to_orphaned_task_are_reset() {
         assert_eq!(t.request(from, kind, far, 80), "ConnectionRefusedError", "{kind} from {from}");
     }
     assert_eq!(t.request("c", "tcp", far, 80), "TimeoutError", "a container on another network must get no response");
+
+    // A load-balanced SYN can still follow a stale conntrack entry to the task. This DNAT rule stands in for the entry.
+    let chain = "chain output { type nat hook output priority -150; tcp dport 81 dnat to 10.1.0.200:80; }";
+    assert!(t.run("host", "nft", &[&format!("table ip stale {{ {chain}; }}")]).status.success());
+    assert_eq!(t.request("host", "tcp", far, 81), "TimeoutError", "the client must retransmit, not be refused");
 }
 
 #[test]

@@ -37,6 +37,8 @@ use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
 
 /// The chain that rejects every packet: TCP with a reset, and other protocols with ICMP.
 pub(super) const REJECT_CHAIN: &str = "reject_all";
+/// The chain for packets to a backend that no longer exists.
+const LOST_BACKEND_CHAIN: &str = "lost_backend";
 
 /// The name of the set of container subnets that external packets must not use as their source. Traffic from these
 /// subnets is masqueraded, so their addresses never appear outside.
@@ -77,7 +79,7 @@ impl Ruleset {
         sets.extend(host_input::ports(family, plan).into_iter().flatten());
         keep_capacity(previous, &mut sets);
 
-        let mut chains = vec![reject_all()];
+        let mut chains = vec![reject_all(), lost_backend()];
         chains.extend(Protected::ALL.map(Protected::chain));
         let cross_node = CrossNode { mesh: mesh.as_ref(), ingress: ingress.as_ref() };
         chains.extend(networks.iter().map(|resolved| from_network(resolved, cross_node)));
@@ -242,6 +244,19 @@ fn reject_all() -> Chain {
     Chain { name: REJECT_CHAIN.into(), hook: None, rules }
 }
 
+/// Rejects packets, except for the SYN of a load-balanced connection.
+///
+/// Such a SYN follows a stale conntrack entry, which is deleted shortly after the rules change. The client's next
+/// retransmission then reaches another backend, whereas a reset would fail the connection.
+fn lost_backend() -> Chain {
+    let handshake = vec![Match::ProtocolIs(Protocol::Tcp), Match::IsDnat, Match::IsSyn];
+    let rules = vec![
+        rule("let the client retransmit", handshake, Action::Drop),
+        rule("other packets", Vec::new(), Action::Goto(REJECT_CHAIN.into())),
+    ];
+    Chain { name: LOST_BACKEND_CHAIN.into(), hook: None, rules }
+}
+
 /// Builds the chain that decides which destinations a routed network's containers may reach.
 ///
 /// Unassigned addresses in the network's subnet are rejected immediately, for example a VIP without backends or a
@@ -259,7 +274,7 @@ fn from_network(resolved: &TableNetwork<'_>, cross_node: CrossNode<'_>) -> Chain
     if let Some(mesh) = mesh.filter(|mesh| mesh.to_remote(network.id).is_some()) {
         let lost = vec![Match::InPrefix(Field::Destination, resolved.subnet), mesh.to_orphaned()];
         rules.extend([
-            rule("orphaned task on a down node", lost, Action::Goto(REJECT_CHAIN.into())),
+            rule("orphaned task on a down node", lost, Action::Goto(LOST_BACKEND_CHAIN.into())),
             rule("remote containers on the same network", others, Action::Accept),
         ]);
     }
@@ -338,7 +353,7 @@ fn forward(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
         rule(
             "container was removed",
             gone(&[Match::OriginalDirection, Match::IsDnat]),
-            Action::Goto(REJECT_CHAIN.into()),
+            Action::Goto(LOST_BACKEND_CHAIN.into()),
         ),
         // Otherwise the connection's packets would loop through `lo` until their TTL expires.
         rule("connection of a removed container", gone(&looping), Action::Goto(REJECT_CHAIN.into())),
@@ -387,9 +402,9 @@ fn output(cross_node: CrossNode<'_>) -> Chain {
         Match::LocalDestination(false),
     ];
     unassigned.extend(cross_node.not_remote());
-    let lost = cross_node
-        .mesh
-        .map(|mesh| rule("orphaned task on a down node", vec![mesh.to_orphaned()], Action::Goto(REJECT_CHAIN.into())));
+    let lost = cross_node.mesh.map(|mesh| {
+        rule("orphaned task on a down node", vec![mesh.to_orphaned()], Action::Goto(LOST_BACKEND_CHAIN.into()))
+    });
     let unassigned = rule("unassigned address", unassigned, Action::Goto(REJECT_CHAIN.into()));
     chain("output", Hook::FilterOutput, lost.into_iter().chain([unassigned]).collect())
 }
