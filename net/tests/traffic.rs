@@ -18,6 +18,8 @@ fn normalize(text: &str) -> Vec<String> {
         .replace(",\n", ", ")
         .replace("ip protocol tcp reject", "reject")
         .replace("meta l4proto tcp reject", "reject")
+        .replace("ip protocol tcp ct status dnat tcp", "ct status dnat tcp")
+        .replace("meta l4proto tcp ct status dnat tcp", "ct status dnat tcp")
         .replace("reject with icmp port-unreachable", "reject")
         .replace("reject with icmpv6 port-unreachable", "reject")
         .replace("dnat ip6 addr . port to", "dnat ip6 to")
