@@ -96,10 +96,10 @@ class Sandbox:
         def remaining():
             pids = {pid for pid, _ in self.processes()}
             for cgroup in self._cgroup_dirs():
-                for procs in cgroup.rglob("cgroup.procs"):
-                    # The cgroup may be removed concurrently.
+                # A cgroup may be removed concurrently. Unlike `rglob`, `os.walk` then skips it.
+                for directory, _, _ in os.walk(cgroup):
                     with contextlib.suppress(OSError):
-                        pids.update(map(int, procs.read_text().split()))
+                        pids.update(map(int, Path(directory, "cgroup.procs").read_text().split()))
             return pids - {os.getpid()}
 
         deadline = time.monotonic() + 10
