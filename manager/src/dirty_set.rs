@@ -125,9 +125,15 @@ impl DirtySet {
             if is_new_on_node || !new.is_some_and(|new| new.needs_networks()) {
                 self.nodes.extend(left.and_then(|old| old.node));
             }
-            // Removing a task frees nothing if its service still has the same spec version, because the service
-            // references the same objects.
-            let is_declared = |service: &Service| service.spec_version == task.spec_version;
+            // Removing a task frees nothing if its service references the same objects. The spec version proves that
+            // only for rolling updates, because `up --no-recreate` changes a spec and keeps its version.
+            let is_declared = |service: &Service| {
+                let (declared, own) = (&service.spec.container, &task.spec.container);
+                service.spec_version == task.spec_version
+                    && (service.spec.uses_rolling_updates()
+                        || (&declared.secrets, &declared.configs, &service.spec.network)
+                            == (&own.secrets, &own.configs, &task.spec.network))
+            };
             if new.is_none() && !after.services.get(&task.service).is_some_and(is_declared) {
                 self.needs_gc = true;
             }
