@@ -7,7 +7,7 @@ use model::{Dependency, ServiceSpec};
 
 use crate::state::ProjectState;
 
-/// A set of services and their `depends_on` edges. A `pre_start` step is a service of its own, and is selected together
+/// A set of services and their `depends_on` edges. A `pre_start` step is a separate service, and is selected together
 /// with the service that owns it.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceGraph(BTreeMap<String, Node>);

@@ -1,6 +1,6 @@
 //! Decides when each service starts: as soon as its dependencies have started and meet their conditions. Pure.
 //!
-//! The managers start new containers in the same order by themselves. For those, this module only follows the progress.
+//! The managers start new containers in the same order automatically. For those, this module only follows the progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,7 +160,7 @@ impl Startup {
         Ok(are_met)
     }
 
-    /// Requests the start of the tasks that the managers do not start by themselves.
+    /// Requests the start of the tasks that the managers do not start automatically.
     fn begin(&self, tasks: &[&Task], progress: &mut Progress, requests: &mut Requests) -> Result<Stage, String> {
         let mut runs = BTreeMap::new();
         for &task in tasks {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// What the replica count does not tell about the slots of a service. Always empty for a service with rolling updates.
+/// Slot numbering that does not follow from the replica count. Always empty for a service with rolling updates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotHistory {
     /// The numbers below the highest slot whose container a user has removed. As in Compose, they stay unused.

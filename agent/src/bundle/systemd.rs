@@ -34,13 +34,13 @@ pub fn is_other_init(name: &[u8]) -> bool {
     name != b"systemd" && name != b"init"
 }
 
-/// Returns whether the container gets a cgroup subtree of its own to manage. In the host's cgroup namespace, it gets
+/// Returns whether the container gets a delegated cgroup subtree. In the host's cgroup namespace, it gets
 /// only what the user mounts.
 pub fn has_delegated_cgroup(spec: &ContainerSpec) -> bool {
     spec.systemd == SystemdMode::Always && spec.cgroupns != CgroupnsMode::Host
 }
 
-/// Returns the variables that tell systemd that it runs in a container, and give it a stable machine ID.
+/// Returns the variables that make systemd detect the container and use a stable machine ID.
 pub fn variables(id: ContainerId) -> [(String, String); 2] {
     [("container".into(), "orca".into()), ("container_uuid".into(), id.to_string().chars().take(32).collect())]
 }

@@ -51,7 +51,7 @@ impl ContainerManagerInner {
 }
 
 impl State {
-    /// Returns the containers of tasks that have been told to stop and that publish a port which the task's container
+    /// Returns the containers of stopping tasks that publish a port which the task's container
     /// `id` needs. Compose stops all outdated containers before it starts any, so a port can move between services.
     fn previous_port_owners(&self, id: ContainerId) -> impl Iterator<Item = &Entry> {
         let is_task = |entry: &Entry| entry.record.task.is_some() && !entry.record.ports.is_empty();

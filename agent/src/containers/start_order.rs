@@ -52,7 +52,7 @@ impl State {
         let record = &entry.record;
         let names = [bundle::ipc_namespace_owner(&record.spec.ipc), bundle::pid_namespace_owner(&record.spec.pid)];
         let owners = names.into_iter().flatten().flat_map(|name| self.named(name));
-        // A container exits with the owner of its PID namespace, and the restart policies then start both at once.
+        // A container exits with the owner of its PID namespace, and the restart policies then start both together.
         let is_restart = entry.machine.restart_count() > 0;
         let mut owners = owners.chain(self.network_owners(record).unwrap_or_default());
         owners.any(|owner| owner.record.id != id && (is_booting(owner) || is_restart && is_about_to_run(owner)))

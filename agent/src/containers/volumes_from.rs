@@ -14,7 +14,7 @@ use crate::{Error, Result};
 /// them. A service's anonymous volumes are excluded, because they pass to the next container in the slot.
 ///
 /// # Errors
-/// Returns [`Error::NoSuchContainer`], or [`Error::Spec`] if two of its own mounts have the same cleaned target.
+/// Returns [`Error::NoSuchContainer`], or [`Error::Spec`] if two declared mounts have the same cleaned target.
 pub fn mounts(state: &State, record: &ContainerRecord) -> Result<(Vec<Mount>, Vec<VolumeUse>)> {
     let is_inherited = |mount: &&Mount| matches!(mount.source, MountSource::VolumesOf { .. });
     let mut mounts: Vec<Mount> = record.spec.mounts.iter().filter(|mount| !is_inherited(mount)).cloned().collect();

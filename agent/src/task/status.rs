@@ -116,7 +116,7 @@ impl StateMachine {
 
     /// Returns the exit status to record for a start that has just failed with `code`.
     pub(super) fn failed_start_exit(&self, code: i32, now: Timestamp) -> Exit {
-        // As in Docker, the time of the last exit stays. A task needs a new time to tell its failures apart.
+        // As in Docker, the time of the last exit stays. A task needs a new time to distinguish its failures.
         let last = self.last_exit.map_or(Timestamp::NEVER, |exit| exit.finished_at);
         let finished_at = if self.policy.standalone { last } else { now };
         Exit { code, oom_killed: false, started_at: Timestamp::NEVER, finished_at }

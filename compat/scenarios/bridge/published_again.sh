@@ -1,4 +1,4 @@
-# A port can be published again at once, although a connection to its last container is still in TIME_WAIT.
+# A port can be published again immediately, although a connection to its last container is still in TIME_WAIT.
 # Source: https://docs.docker.com/engine/network/port-publishing/
 quiet docker network create --subnet 10.71.0.0/24 net
 for name in first second; do

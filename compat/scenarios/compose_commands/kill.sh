@@ -1,4 +1,4 @@
-# `kill` signals the services of the file, and orphans only on request. `up` starts them again at once.
+# `kill` signals the services of the file, and orphans only on request. `up` starts them again immediately.
 # Source: docker/compose, kill in pkg/compose/kill.go.
 . "$COMPAT_DIR/compose.sh"
 services old.yaml <<<'  old: *idle'

@@ -1,4 +1,4 @@
-# `pull` skips what it need not pull, and tells which images must be built instead.
+# `pull` skips what it need not pull, and reports which images must be built instead.
 # Source: docker/compose, TestComposePull in pkg/e2e.
 . "$COMPAT_DIR/compose.sh"
 echo 'FROM busybox' >Dockerfile

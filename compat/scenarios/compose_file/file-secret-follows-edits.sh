@@ -1,4 +1,4 @@
-# A container sees an edit of a secret's file at once, and a replaced file after a restart. up does not recreate it.
+# A container sees an edit of a secret's file immediately, and a replaced file after a restart. up does not recreate it.
 # Source: docker/compose, pkg/compose/create.go (buildContainerSecretMounts).
 . "$COMPAT_DIR/scenarios/compose_file/functions.bash"
 echo one >key

@@ -1,4 +1,4 @@
-# `wait` prints the exit code: at once for a container that is not running, and otherwise when it exits.
+# `wait` prints the exit code: immediately for a container that is not running, and otherwise when it exits.
 # Source: TestWaitNonBlocked and TestWaitBlocked in moby's integration/container.
 quiet docker create --name box --network none busybox sh -c 'until [ -e /go ]; do sleep 0.1; done; exit 7'
 docker wait box

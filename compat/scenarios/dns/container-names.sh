@@ -1,4 +1,5 @@
-# A container resolves by name and short ID in any case, also with its network as a suffix. A rename takes effect at once.
+# A container resolves by name and short ID in any case, also with its network as a suffix.
+# A rename takes effect immediately.
 # Source: moby, Sandbox.ResolveName in libnetwork/sandbox.go.
 . "$COMPAT_DIR/dns.sh"
 dns_server 10.98.0.254 lan

@@ -1,4 +1,4 @@
-# A service that joins another service's network namespace resolves names, but has none of its own.
+# A service that joins another service's network namespace resolves names, but has no DNS name.
 # Source: docker/compose, TestNetworkModes in pkg/e2e/networks_test.go.
 . "$COMPAT_DIR/dns.sh"
 dns_server 10.98.0.254 lan

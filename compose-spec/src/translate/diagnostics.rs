@@ -1,4 +1,4 @@
-//! Collects the problems that translation finds, so that all of them are reported at once.
+//! Collects the problems that translation finds, so that all of them are reported together.
 
 use std::collections::HashSet;
 

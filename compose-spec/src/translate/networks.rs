@@ -282,7 +282,7 @@ fn explicit_mode(
         (_, Some(("container", name))) => NetworkMode::Container(name.to_owned()),
         (network, _) => return joined(network, false),
     };
-    let reason = format!("with network_mode: {text}, the container has no network interface of its own");
+    let reason = format!("with network_mode: {text}, the container has no separate network interface");
     fields.ignore(&["mac_address"], &reason, diagnostics);
     match mode {
         _ if attachment.links.is_empty() => {}
@@ -326,7 +326,7 @@ fn links(project: &Project, fields: &Fields) -> BTreeMap<String, String> {
         links.insert(alias, service);
     }
     links.extend(fields.texts("external_links").iter().map(split));
-    // Only the default bridge has no DNS names of its own.
+    // Only the default bridge has no DNS names.
     links.retain(|alias, name| is_on_bridge || alias != name);
     links
 }

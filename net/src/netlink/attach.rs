@@ -117,7 +117,7 @@ fn set_up(
     rtnetlink::set_alias(&mut last, host_side.index, &settings);
     outside.execute(&last, &[])?;
     if network.is_bridge() {
-        // A port forwards only after the kernel has processed its carrier change. Reading the link does that at once.
+        // A port forwards only after the kernel has processed its carrier change. Reading the link forces that.
         rtnetlink::find(outside, &device)?;
     }
     Ok(())

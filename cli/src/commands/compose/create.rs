@@ -291,7 +291,7 @@ impl Hooks for CliHooks<'_> {
     async fn pending_images(&mut self, keys: &BTreeSet<&str>) -> Result<PendingImages> {
         let to_pull = pull::images_to_pull(self.client, self.loaded, keys, self.flags.pull_plan()).await?;
         let to_build = build::images_to_build(self.client, self.loaded, keys, self.flags.build_flags()).await?;
-        // A dry run cannot tell whether a pull would succeed, so it reports the build.
+        // A dry run cannot know whether a pull would succeed, so it reports the build.
         Ok(PendingImages { to_pull: &to_pull - &to_build, to_build })
     }
 

@@ -131,7 +131,7 @@ fn containers_to_remove(
     (services, one_offs)
 }
 
-/// Returns the names of the images that `--rmi` removes. Without a Compose file, the containers tell which images the
+/// Returns the names of the images that `--rmi` removes. Without a Compose file, the containers show which images the
 /// services use.
 async fn images_to_remove(
     client: &mut Client,
