@@ -2,13 +2,15 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use model::NetworkDriver;
+use model::{NetworkDriver, Protocol};
 use net::Network;
-use net::plan::NodePlan;
+use net::plan::{NodePlan, VipPlan};
 use net::ruleset::Protected;
 
 use crate::hostile::FORGE;
-use crate::topology::{HOST, HOST6, OUTSIDE, Topology, apply, attachment, dual_stack_plan, ip, key, next_datagram};
+use crate::topology::{
+    HOST, HOST6, OUTSIDE, Topology, apply, attachment, dual_stack_plan, ip, key, next_datagram, port, vip,
+};
 
 const DAEMON_PORT: u16 = 2377;
 
@@ -29,8 +31,12 @@ fn with_bridges(test: impl Fn(&mut Topology, NodePlan)) {
 
 /// Sends `SOURCE DESTINATION TEXT` datagrams to port 99 from container a, in frames to the given MAC address.
 fn forge(t: &Topology, mac: [u8; 6], packets: &[&str]) {
+    forge_from(t, "a", mac, packets);
+}
+
+fn forge_from(t: &Topology, container: &str, mac: [u8; 6], packets: &[&str]) {
     let mac = mac.map(|octet| format!("{octet:02x}")).join(":");
-    let forged = t.run("a", "python3", &[&["-c", FORGE, &mac], packets].concat());
+    let forged = t.run(container, "python3", &[&["-c", FORGE, &mac], packets].concat());
     assert!(forged.status.success(), "{}", String::from_utf8_lossy(&forged.stderr));
 }
 
@@ -73,6 +79,56 @@ fn forged_packets_do_not_leave_the_bridge_for_other_networks() {
             t.send("host", "0.0.0.0", to, b"end");
             assert_eq!(next_datagram(&listener), "end", "{to}");
         }
+    });
+}
+
+#[test]
+fn forged_frames_do_not_open_connections_for_overlay_networks_or_the_lan() {
+    with_bridges(|t, plan| {
+        apply(t, &Network::new(key()), &plan);
+        t.ip("outside", &format!("route add 10.0.0.0/8 via {HOST}"));
+        t.ip("outside", &format!("route add fd00::/16 via {HOST6}"));
+        let [b, c, d, host, outside] = ["b", "c", "d", "host", "outside"].map(|name| t.listen(name, "[::]:99"));
+        for (client, from, victim, to) in [
+            (&c, "10.2.0.7", &d, "10.3.0.8"),
+            (&c, "10.2.0.7", &host, "192.0.2.1"),
+            (&c, "10.2.0.7", &host, "10.1.0.1"),
+            (&outside, "192.0.2.2", &c, "10.2.0.7"),
+            (&outside, "192.0.2.2", &d, "10.3.0.8"),
+            (&outside, "2001:db8::2", &d, "fd00:3::8"),
+        ] {
+            forge(t, [2, 0x42, 10, 1, 0, 6], &[&format!("{to} {from} request"), "10.1.0.5 10.1.0.6 crossed"]);
+            assert_eq!(next_datagram(&b), "crossed");
+            client.send_to(b"reply", (to, 99)).unwrap();
+            t.listen("host", "[::]:0").send_to(b"end", (to, 99)).unwrap();
+            assert_eq!(next_datagram(victim), "end", "from {from} to {to}");
+        }
+    });
+}
+
+#[test]
+fn container_cannot_send_into_a_neighbours_connections_on_other_networks() {
+    with_bridges(|t, mut plan| {
+        plan.attachments.push(attachment(&t.path("b"), 6, 2, "eth2"));
+        let (address, backends) = (ip("10.2.0.2").into(), [IpAddr::from(ip("10.2.0.7"))].into());
+        plan.vips.push(VipPlan { network: plan.networks[1].id, address, backends, ..vip(&[]) });
+        plan.ports.push(port(Protocol::Udp, 99, &[(6, 99)]));
+        apply(t, &Network::new(key()), &plan);
+        let [b, c, outside] = ["b", "c", "outside"].map(|name| t.listen(name, "0.0.0.0:99"));
+
+        b.send_to(b"request", "10.2.0.2:99").unwrap();
+        assert_eq!(next_datagram(&c), "request");
+        c.send_to(b"reply", "10.2.0.6:99").unwrap();
+        assert_eq!(next_datagram(&b), "reply");
+        forge(t, gateway_mac(&plan), &["10.2.0.6 10.2.0.2 to-vip"]);
+        b.send_to(b"end", "10.2.0.2:99").unwrap();
+        assert_eq!(next_datagram(&c), "end");
+
+        outside.send_to(b"request", (HOST, 99)).unwrap();
+        assert_eq!(next_datagram(&b), "request");
+        forge_from(t, "d", key().bridge_mac(plan.networks[2].id), &["10.1.0.6 192.0.2.2 from-internal-network"]);
+        b.send_to(b"end", (OUTSIDE, 99)).unwrap();
+        assert_eq!(next_datagram(&outside), "end");
     });
 }
 

@@ -194,6 +194,7 @@ fn write_action(a: &mut Attributes, family: Family, action: &Action) {
                 a.be32(4, FIRST_REGISTER);
             });
         }
+        Action::NoTrack => expression(a, "notrack", |_| {}),
         Action::Mark(mark) => {
             immediate(a, &mark.to_ne_bytes());
             set_mark(a);

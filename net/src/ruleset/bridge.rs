@@ -43,12 +43,16 @@ struct SourceCheck {
     foreign: &'static str,
 }
 
+const TRACKING: SourceCheck =
+    SourceCheck { by_bridge: "bridge_tracking", member: "track_from_member", foreign: "track_from_foreign" };
 const FORWARD: SourceCheck =
     SourceCheck { by_bridge: "bridge_forward", member: "forward_from_member", foreign: "forward_from_foreign" };
 const INPUT: SourceCheck =
     SourceCheck { by_bridge: "bridge_input", member: "input_from_member", foreign: "input_from_foreign" };
 
 impl SourceCheck {
+    const ALL: [Self; 3] = [TRACKING, FORWARD, INPUT];
+
     fn subnet_chain(self, network: NetworkId) -> String {
         format!("{}_{network}", self.by_bridge)
     }
@@ -132,7 +136,7 @@ impl<'a> BridgeRules<'a> {
             set(INTERNAL, &[Type::IfName], names(|network| network.internal)),
             set(OTHER_ADDRESSES, &[Type::IfName, Type::Address], self.other_addresses()),
         ];
-        sets.extend([FORWARD, INPUT].map(|check| {
+        sets.extend(SourceCheck::ALL.map(|check| {
             let with_subnet = self.bridges.iter().filter(|(network, _)| network.subnet(self.family).is_some());
             let jumps = with_subnet
                 .map(|(network, name)| (vec![name.clone()], vec![Datum::Jump(check.subnet_chain(network.id))]));
@@ -142,11 +146,12 @@ impl<'a> BridgeRules<'a> {
     }
 
     /// Returns the addresses that containers have besides the one on a bridge. A container sends packets from any of
-    /// its addresses through its default route.
+    /// its addresses through its default route, which is never on an internal network.
     fn other_addresses(&self) -> impl Iterator<Item = Vec<Datum>> {
         let pairs = self.plan.bridge_ports_with_siblings(self.plan.attachments.iter()).into_iter();
         let element = |(port, other): (&AttachmentPlan, &AttachmentPlan)| {
-            let (_, bridge) = self.bridges.iter().find(|(network, _)| network.id == port.network)?;
+            let (_, bridge) =
+                self.bridges.iter().find(|(network, _)| network.id == port.network && !network.internal)?;
             Some(vec![bridge.clone(), Datum::Address(other.address(self.family)?)])
         };
         pairs.filter(|(port, other)| port.network != other.network).filter_map(element)
@@ -154,11 +159,12 @@ impl<'a> BridgeRules<'a> {
 
     pub(super) fn chains(&self, ingress: Option<&IngressRules>) -> Vec<Chain> {
         let mut chains = vec![prerouting(self.family)];
+        chains.extend(TRACKING.chains(vec![rule("tracked", Vec::new(), Action::Accept)], track_from_foreign()));
         chains.extend(FORWARD.chains(forward_from_member(ingress), forward_from_foreign()));
         chains.extend(INPUT.chains(input_from_member(), input_from_foreign()));
         for (network, _) in &self.bridges {
             let Some(side) = network.subnet(self.family) else { continue };
-            chains.extend([FORWARD, INPUT].map(|check| {
+            chains.extend(SourceCheck::ALL.map(|check| {
                 let in_subnet = vec![Match::InPrefix(Field::Source, side.subnet)];
                 let rules = vec![rule("source is in the subnet", in_subnet, Action::Goto(check.member.into()))];
                 Chain { name: check.subnet_chain(network.id), hook: None, rules }
@@ -170,18 +176,30 @@ impl<'a> BridgeRules<'a> {
     /// Returns the name of each per-network chain with its network.
     pub(super) fn chain_owners(&self) -> impl Iterator<Item = (String, &'a NetworkPlan)> {
         let networks = self.bridges.iter().map(|(network, _)| *network);
-        networks.flat_map(|network| [FORWARD, INPUT].map(|check| (check.subnet_chain(network.id), network)))
+        networks.flat_map(|network| SourceCheck::ALL.map(|check| (check.subnet_chain(network.id), network)))
     }
 }
 
 /// Builds the chain that drops the addresses which the host trusts. `route_localnet` on the bridge would otherwise
-/// admit 127.0.0.0/8 (CVE-2020-8558).
+/// admit 127.0.0.0/8 (CVE-2020-8558). The chain then decides whether the packet is tracked.
 fn prerouting(family: Family) -> Chain {
     let reserved = |field| match tunnel_subnet().filter(|_| family == Family::V6) {
         Some(tunnel) => rule("only nodes may use a mesh endpoint", vec![Match::InPrefix(field, tunnel)], Action::Drop),
         None => rule("containers may not use the host loopback", vec![Match::InLoopback(field)], Action::Drop),
     };
-    Chain { name: PREROUTING_CHAIN.into(), hook: None, rules: [Field::Destination, Field::Source].map(reserved).into() }
+    let mut rules = Vec::from([Field::Destination, Field::Source].map(reserved));
+    rules.push(rule("source address of the host", vec![in_set(&[Field::Source], GATEWAY_ADDRESSES)], Action::NoTrack));
+    rules.extend(TRACKING.dispatch());
+    Chain { name: PREROUTING_CHAIN.into(), hook: None, rules }
+}
+
+/// Returns the rules that keep forged packets out of the conntrack table.
+///
+/// With `br_netfilter`, a frame that only crosses its bridge creates an entry. A packet in the opposite direction, from
+/// an overlay network or the LAN, would then be accepted as a reply and reach the owner of the forged address.
+fn track_from_foreign() -> [Rule; 2] {
+    let to_overlay = vec![in_set(&[Field::Destination], "subnets"), not_in_set(&[Field::Destination], BRIDGED_SUBNETS)];
+    [other_network_source(Action::NoTrack), rule("destination on an overlay network", to_overlay, Action::NoTrack)]
 }
 
 fn stays_on_bridge() -> [Rule; 2] {
@@ -199,16 +217,21 @@ fn only_external() -> [Rule; 3] {
     ]
 }
 
-fn other_network_source() -> Rule {
-    rule("source address of another network", vec![in_set(&[Field::Source], "subnets")], Action::Drop)
+fn other_network_source(action: Action) -> Rule {
+    rule("source address of another network", vec![in_set(&[Field::Source], "subnets")], action)
 }
 
 /// Being established is not enough to reach another network. With `br_netfilter`, a container can create a conntrack
-/// entry for any pair of addresses by sending a frame across its own bridge.
+/// entry for any destination by sending a frame across its own bridge. It can also use a neighbour's address on an
+/// overlay network, and so match the neighbour's connections to VIPs.
 fn forward_from_member(ingress: Option<&IngressRules>) -> Vec<Rule> {
     let to_gateway = Match::OriginalDestination { set: GATEWAY_ADDRESSES.into(), negate: false };
-    let mut rules =
-        vec![rule("connections to published ports", vec![Match::Established, Match::IsDnat], Action::Accept)];
+    let not_a_vip = Match::OriginalDestination { set: "subnets".into(), negate: true };
+    let mut rules = vec![rule(
+        "connections to published ports",
+        vec![Match::Established, Match::IsDnat, not_a_vip],
+        Action::Accept,
+    )];
     rules.extend(stays_on_bridge());
     rules.extend(ingress.map(IngressRules::reply_rule));
     rules.extend([
@@ -226,7 +249,7 @@ fn forward_from_foreign() -> Vec<Rule> {
     let to_port = vec![Match::IsDnat, Match::OriginalDirection];
     let mut rules = vec![rule("published ports need a known source", to_port, Action::Drop)];
     rules.extend(stays_on_bridge());
-    rules.extend([other_network_source(), host_isolation::metadata_rule()]);
+    rules.extend([other_network_source(Action::Drop), host_isolation::metadata_rule()]);
     rules.extend(only_external());
     rules
 }
@@ -241,7 +264,7 @@ fn input_from_member() -> Vec<Rule> {
 
 fn input_from_foreign() -> [Rule; 3] {
     [
-        other_network_source(),
+        other_network_source(Action::Drop),
         rule("the daemon's ports", vec![Protected::DaemonPort.destination()], Action::Drop),
         rule("the host", Vec::new(), Action::Accept),
     ]

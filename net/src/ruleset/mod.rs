@@ -346,6 +346,8 @@ pub enum Action {
     ZoneFromMac,
     /// Enables connection tracking for an untracked packet, by assigning it the default conntrack zone.
     Track,
+    /// Disables connection tracking for the packet.
+    NoTrack,
     /// Sets the packet's mark.
     Mark(u32),
     /// Sets the packet's mark to this number, with the conntrack zone in the lower 16 bits.

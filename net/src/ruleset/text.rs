@@ -225,6 +225,7 @@ impl fmt::Display for Action {
             Self::Masquerade => f.write_str("masquerade"),
             Self::ZoneFromMac => f.write_str("ct original zone set @ll,80,16"),
             Self::Track => f.write_str("ct zone set 0"),
+            Self::NoTrack => f.write_str("notrack"),
             Self::Mark(mark) => write!(f, "meta mark set 0x{mark:08x}"),
             Self::MarkFromZone(mark) => write!(f, "meta mark set ct original zone ^ 0x{mark:08x}"),
             Self::MarkFromMap { fields, map } => write!(f, "meta mark set {} map @{map}", join(fields, " . ")),
