@@ -49,7 +49,7 @@ has_state() { [ "$(docker inspect -f "$2" "$1")" = "$3" ]; }
 # events_since TIME [FLAG...]: prints the events from TIME, a result of `date +%s.%N`, until now.
 events_since() { docker events --since "$1" --until "$(date +%s.%N)" "${@:2}"; }
 
-# start_log_server fluentd|gelf tcp|udp|unix PORT|PATH: starts a log server in the background.
+# start_log_server fluentd|gelf tcp|tls|udp|unix PORT|PATH: starts a log server in the background.
 start_log_server() {
   python3 "$COMPAT_DIR/scenarios/logging/receiver.py" "$@" >>received &
   retry rm listening

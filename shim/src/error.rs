@@ -27,6 +27,13 @@ pub enum ShimError {
         action: &'static str,
         source: io::Error,
     },
+    /// The TLS handshake with a log server failed.
+    #[error("cannot connect to {server}: {source}; check that the server uses TLS and that this host trusts its CA")]
+    LogHandshake {
+        /// The driver's name and the server's address.
+        server: String,
+        source: io::Error,
+    },
     /// A logging driver that needs its server at startup cannot reach it.
     #[error("cannot connect to {server}: {source}; start the log server first, or {hint}")]
     LogServer {
@@ -245,6 +252,7 @@ impl ShimError {
             | Self::Usage => ErrorClass::InvalidBundle,
             Self::Io { .. }
             | Self::System { .. }
+            | Self::LogHandshake { .. }
             | Self::LogServer { .. }
             | Self::Overlay { .. }
             | Self::IdMapped { .. }

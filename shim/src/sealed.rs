@@ -60,6 +60,8 @@ impl SealedBinary {
     pub fn shim(&self, bundle: &Path) -> Command {
         let mut command = self.command();
         command.arg("--bundle").arg(bundle);
+        // These variables select the CAs that logging drivers trust.
+        command.envs(std::env::vars_os().filter(|(name, _)| name == "SSL_CERT_FILE" || name == "SSL_CERT_DIR"));
         command
     }
 

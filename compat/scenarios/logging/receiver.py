@@ -1,9 +1,9 @@
-"""usage: receiver.py fluentd|gelf tcp|udp|unix PORT|PATH
+"""usage: receiver.py fluentd|gelf tcp|tls|udp|unix PORT|PATH
 
 A log server that prints each message as one line, including how it was encoded. It creates the file `listening` once
-it is ready. Times, which vary, are replaced by their encoding.
+it is ready. Times, which vary, are replaced by their encoding. TLS uses the files `cert.pem` and `key.pem`.
 """
-import base64, gzip, re, socket, sys, threading, zlib
+import base64, gzip, re, socket, ssl, sys, threading, zlib
 
 protocol, transport, address = sys.argv[1:]
 output = threading.Lock()
@@ -33,6 +33,10 @@ def unpack(stream):
 
 
 def serve_fluentd(connection):
+    if transport == "tls":
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain("cert.pem", "key.pem")
+        connection = context.wrap_socket(connection, server_side=True)
     stream = connection.makefile("rb")
     while stream.peek(1):
         tag, time, record, option = unpack(stream)

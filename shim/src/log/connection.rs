@@ -108,13 +108,21 @@ impl Connection {
         })
     }
 
-    /// Waits for at most `timeout` until a TCP connection is established.
-    pub fn wait_until_connected(&self, timeout: Duration) -> io::Result<()> {
-        let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
-        if poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)], timeout)? == 0 {
-            return Err(ErrorKind::TimedOut.into());
+    /// Waits for at most `timeout` until a TCP connection is established and its TLS handshake, if any, is complete.
+    pub fn wait_until_connected(&mut self, timeout: Duration) -> io::Result<()> {
+        let start = Instant::now();
+        loop {
+            let left = timeout.checked_sub(start.elapsed()).ok_or(ErrorKind::TimedOut)?;
+            let left = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
+            let events = if self.wants_read() { PollFlags::POLLIN } else { PollFlags::POLLOUT };
+            if poll(&mut [PollFd::new(self.socket.as_fd(), events)], left)? == 0 {
+                return Err(ErrorKind::TimedOut.into());
+            }
+            self.socket_error().map_or(Ok(()), Err)?;
+            if self.tls.as_mut().map_or(Ok(true), |tls| tls.handshake(&self.socket))? {
+                return Ok(());
+            }
         }
-        self.socket_error().map_or(Ok(()), Err)
     }
 
     /// Returns whether no packet is partly sent or awaits its acknowledgement.

@@ -107,7 +107,7 @@ impl SendQueue {
 
     /// Connects now, blocking for at most `timeout`.
     pub fn connect(&mut self, timeout: Duration) -> io::Result<()> {
-        let connection = Connection::open(&self.target)?;
+        let mut connection = Connection::open(&self.target)?;
         connection.wait_until_connected(timeout)?;
         self.connection = Some(connection);
         Ok(())

@@ -1,5 +1,6 @@
 //! Forwards lines to a log server, with the format and the delivery rules of each driver.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use model::shim::RemoteLog;
@@ -30,7 +31,7 @@ impl RemoteSink {
     /// Creates the sink. `buffer` is the buffer size in bytes of `mode=non-blocking`.
     ///
     /// # Errors
-    /// As in Docker, fails if Fluentd without `fluentd-async`, or a GELF server on TCP, is unreachable.
+    /// As in Docker, fails if Fluentd without `fluentd-async`, or a GELF server on TCP, is unreachable or not trusted.
     pub fn open(config: &RemoteLog, buffer: Option<u64>) -> Result<Self> {
         let standard = Delivery::new(buffer);
         let server = |driver, address: &LogAddress, tls| Target::Server { driver, address: address.clone(), tls };
@@ -55,7 +56,10 @@ impl RemoteSink {
         let server = target.to_string();
         let mut queue = SendQueue::new(target, delivery);
         if let Some(hint) = hint {
-            queue.connect(CONNECT_TIMEOUT).map_err(|source| ShimError::LogServer { server, source, hint })?;
+            queue.connect(CONNECT_TIMEOUT).map_err(|source| match source.kind() {
+                ErrorKind::InvalidData => ShimError::LogHandshake { server, source },
+                _ => ShimError::LogServer { server, source, hint },
+            })?;
         }
         Ok(Self { config: config.clone(), queue, fragments: Default::default() })
     }

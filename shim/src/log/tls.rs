@@ -46,12 +46,21 @@ impl Tls {
         self.connection.is_handshaking() && !self.connection.wants_write()
     }
 
-    /// Sends `message`, or its unsent remainder. Completes the handshake first.
-    pub fn send(&mut self, socket: &OwnedFd, message: &[u8]) -> io::Result<SendStatus> {
+    /// Continues the handshake without blocking. Returns whether it is complete.
+    pub fn handshake(&mut self, socket: &OwnedFd) -> io::Result<bool> {
         while self.connection.is_handshaking() {
             if !self.flush(socket)? || !self.receive(socket)? {
-                return Ok(SendStatus::Pending);
+                return Ok(false);
             }
+        }
+        // The server still needs the client's last handshake message.
+        self.flush(socket)
+    }
+
+    /// Sends `message`, or its unsent remainder. Completes the handshake first.
+    pub fn send(&mut self, socket: &OwnedFd, message: &[u8]) -> io::Result<SendStatus> {
+        if !self.handshake(socket)? {
+            return Ok(SendStatus::Pending);
         }
         if !self.message_buffered {
             self.connection.writer().write_all(message)?;
@@ -76,13 +85,16 @@ impl Tls {
     /// Sends `close_notify` and waits briefly for the server to close its side. Closing a socket with unread data
     /// resets the connection, and the server would lose the messages that it has not read yet.
     pub fn close(&mut self, socket: &OwnedFd) {
+        if self.connection.is_handshaking() {
+            return;
+        }
         self.connection.send_close_notify();
         // The server may already have disconnected.
         let _ = self.flush(socket);
         let _ = shutdown(socket, Shutdown::Write);
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         let mut rest = [0; 1024];
-        loop {
+        while Instant::now() < deadline {
             match recv(socket, &mut rest, RecvFlags::DONTWAIT) {
                 Ok((count, _)) if count > 0 => {}
                 Err(Errno::INTR) => {}
