@@ -119,7 +119,7 @@ impl ContainerManagerInner {
         let (record, created) = {
             let mut state = self.state.lock();
             record.name = choose_name(&state, name)?;
-            bundle::pid_namespace_owner(&record.spec.pid).map(|owner| state.resolve(owner)).transpose()?;
+            state.resolve_namespace_owners(&mut record.spec)?;
             record.network = match &record.network {
                 NetworkMode::Container(name) => NetworkMode::Container(state.resolve(name)?.to_string()),
                 // In a project's one-off container, links refer to services, so do not resolve them to containers.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ContainerId, Timestamp};
+use model::{ContainerId, ContainerSpec, IpcMode, PidMode, Timestamp};
 
 use super::index::IndexKey;
 use super::state::Entry;
@@ -41,7 +41,7 @@ impl ContainerManagerInner {
             None => None,
             Some(name) => {
                 let (ipc_owner, peer) = running_owner(&state, record, name)?;
-                bundle::check_ipc_shareable(name, &ipc_owner.spec.ipc)?;
+                bundle::check_ipc_shareable(&ipc_owner.name, &ipc_owner.spec.ipc)?;
                 Some(peer)
             }
         };
@@ -88,6 +88,20 @@ impl NamespaceSharer {
 }
 
 impl State {
+    /// Replaces the names of the owners of the PID and IPC namespaces with their IDs, because a name can pass to
+    /// another container. As in Docker, only the owner of the PID namespace must exist already.
+    pub(super) fn resolve_namespace_owners(&self, spec: &mut ContainerSpec) -> Result<()> {
+        if let PidMode::Container(owner) = &mut spec.pid {
+            *owner = self.resolve(owner)?.to_string();
+        }
+        if let IpcMode::Container(owner) = &mut spec.ipc
+            && let Ok(id) = self.resolve(owner)
+        {
+            *owner = id.to_string();
+        }
+        Ok(())
+    }
+
     /// Returns the running containers that have joined another container's namespace, each with the namespace's owners.
     /// Skips one-off and auto-remove containers, because a restart would run their command twice.
     fn sharers(&self) -> Vec<NamespaceSharer> {

@@ -4,7 +4,11 @@ run() { quiet docker run -d --restart always --name "$@" busybox sleep 300; }
 run owner --ipc shareable
 run net --network container:owner
 run link --link owner
+run pid --network none --pid container:owner
+run ipc --network none --ipc container:owner
 reboot_host
-for name in net link; do retry has_state $name '{{.State.Status}}' running; done
-[ "$(docker exec net readlink /proc/self/ns/net)" = "$(docker exec owner readlink /proc/self/ns/net)" ] && echo shared
+for name in net pid ipc link; do retry has_state $name '{{.State.Status}}' running; done
+for ns in net pid ipc; do
+  [ "$(docker exec $ns readlink /proc/self/ns/$ns)" = "$(docker exec owner readlink /proc/self/ns/$ns)" ] && echo shares $ns
+done
 docker exec link grep -c owner /etc/hosts
