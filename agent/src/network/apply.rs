@@ -30,9 +30,24 @@ const DRIFT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which a warning that needs the administrator's attention is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
-/// After a drift check, polling pauses for the check's duration multiplied by this factor. This limits the cost when
-/// other programs change the network often.
+/// A drift check that a change has caused adds its duration, multiplied by this factor, to the [`Cooldown`].
 const DRIFT_CHECK_COOLDOWN_FACTOR: u32 = 100;
+/// How much cooldown may accumulate before polling pauses. This allows at least ten checks in a row.
+const COOLDOWN_ALLOWANCE: Duration = Duration::from_secs(300);
+
+/// Limits the cost of drift checks when the network changes constantly. Occasional changes are not delayed, because
+/// containers are neither isolated nor reachable while their rules are missing.
+struct Cooldown {
+    until: Instant,
+}
+
+impl Cooldown {
+    /// Records a check that ended at `now` after `duration`, and returns the delay before the next poll.
+    fn record_check(&mut self, now: Instant, duration: Duration) -> Duration {
+        self.until = self.until.max(now) + (duration * DRIFT_CHECK_COOLDOWN_FACTOR).min(DRIFT_CHECK_INTERVAL);
+        (self.until - now).saturating_sub(COOLDOWN_ALLOWANCE).clamp(POLL_INTERVAL, DRIFT_CHECK_INTERVAL)
+    }
+}
 
 /// A fully applied plan, used as the starting point for incremental updates.
 struct Baseline {
@@ -108,6 +123,7 @@ impl ApplyLoop {
         // Also handle requests made before this loop started.
         wanted.mark_changed();
         let (mut last_drift_check, mut next_poll) = (Instant::now(), Instant::now() + POLL_INTERVAL);
+        let mut cooldown = Cooldown { until: last_drift_check };
         loop {
             let check_drift = tokio::select! {
                 biased;
@@ -137,9 +153,10 @@ impl ApplyLoop {
             let started = Instant::now();
             let applied = self.apply(request, check_drift).await;
             if check_drift {
+                let is_periodic = started - last_drift_check >= DRIFT_CHECK_INTERVAL;
+                let duration = if is_periodic { Duration::ZERO } else { started.elapsed() };
                 last_drift_check = Instant::now();
-                next_poll = last_drift_check
-                    + (started.elapsed() * DRIFT_CHECK_COOLDOWN_FACTOR).clamp(POLL_INTERVAL, DRIFT_CHECK_INTERVAL);
+                next_poll = last_drift_check + cooldown.record_check(last_drift_check, duration);
             }
             if let Some(reason) = &applied.fatal_error {
                 tracing::error!(%reason, "failed to set up the node's network");
@@ -396,6 +413,20 @@ fn record_failure(applied: &mut ApplyResult, plan: &NodePlan, item: &str, error:
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn polling_slows_down_only_while_changes_continue() {
+        let (mut now, duration) = (Instant::now(), Duration::from_millis(200));
+        let mut cooldown = Cooldown { until: now };
+        let delays = [(); 30].map(|()| {
+            let delay = cooldown.record_check(now, duration);
+            now += delay;
+            delay
+        });
+        assert_eq!(delays[..10], [POLL_INTERVAL; 10]);
+        assert_eq!(delays[29], duration * DRIFT_CHECK_COOLDOWN_FACTOR);
+        assert_eq!(cooldown.record_check(now + DRIFT_CHECK_INTERVAL, duration), POLL_INTERVAL);
+    }
 
     #[test]
     fn failed_apply_is_retried_on_next_poll() {
