@@ -99,6 +99,7 @@ pub async fn create<H: Hooks>(
     hooks.ensure_images(&service_keys(&stack)).await?;
     let lifecycle = Lifecycle { session, project: &app.project.name, timeout: options.recreate.timeout };
     let (mut view, mut containers) = ProjectState::with_containers(session, lifecycle.project).await?;
+    local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let volumes = VolumeChanges::find(session, &stack, &app.unused_volumes).await?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
@@ -161,6 +162,7 @@ pub async fn prepare<H: Hooks>(
     let NetworkChanges { missing: networks, diverged } = bind_to_node(session, &app, &mut stack, options).await?;
     let PendingImages { to_pull: pulled, to_build: built } = hooks.pending_images(&service_keys(&stack)).await?;
     let (view, containers) = ProjectState::with_containers(session, &stack.name).await?;
+    local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let (recreated, implicit) = VolumeChanges::find(session, &stack, &app.unused_volumes).await?.dry_run();
     let stale = options.stale_containers(hooks, &stack, &containers).await?;

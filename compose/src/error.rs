@@ -18,6 +18,11 @@ pub enum Error {
     /// The daemon reported a malformed ID for its own node.
     #[error("the daemon cannot report its node ID: {0}")]
     NodeId(#[source] model::ParseIdError),
+    /// The project's name is in use on the node with this hostname.
+    #[error(
+        "project {project} runs on node {node}: run the command there, choose another name with -p NAME, or remove the project with `orca down -p {project}`"
+    )]
+    OtherNode { project: String, node: String },
     /// The node's preflight checks found these problems.
     #[error("{}", .0.join("\n"))]
     Preflight(Vec<String>),

@@ -187,6 +187,28 @@ fn join_requires_valid_token() {
     assert_eq!(node_ls(first).len(), 2);
 }
 
+#[test]
+fn project_is_not_replaced_by_one_with_the_same_name_on_another_node() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(2, 0);
+    let (first, second) = (cluster.host(1), cluster.host(2));
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("app/compose.yml");
+    std::fs::create_dir(dir.path().join("app")).unwrap();
+    std::fs::write(&file, "services:\n  a: {image: busybox, command: sleep 600, stop_grace_period: 0s}\n").unwrap();
+    let compose = |args: &[&'static str]| [&["compose", "-f", file.to_str().unwrap()], args].concat();
+    first.ok(&compose(&["up", "-d"]));
+    let running = first.ok(&["ps", "-q"]);
+    for args in [&["up", "-d"][..], &["up", "-d", "--dry-run"], &["down"]] {
+        let error = second.fails(&compose(args));
+        assert!(error.contains("project app runs on node host1"), "{error}");
+    }
+    assert_eq!(first.ok(&["ps", "-q"]), running);
+    second.ok(&compose(&["-p", "app", "down"]));
+    second.ok(&compose(&["up", "-d"]));
+}
+
 /// Asks host `via`, which must be running, for the host number of the leader.
 fn leader(cluster: &Cluster, via: usize) -> Option<usize> {
     let nodes = node_ls(cluster.host(via));

@@ -72,6 +72,9 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
     let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
+    if file.is_some_and(|file| file.project.named_by_directory) {
+        compose::local_node::check_owns_project(&session, &target.name, &view).await?;
+    }
     let (services, one_offs) = containers_to_remove(&target, &view, &containers, args.remove_orphans);
     let networks = compose::networks::of_project(&session, &target.name, file.map(|file| &file.project)).await?;
     let mut data = Data { networks, ..Data::default() };
