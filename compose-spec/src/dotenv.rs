@@ -6,6 +6,7 @@
 
 use indexmap::IndexMap;
 
+use crate::budget::Budget;
 use crate::error::{Error, Warning};
 use crate::interpolate::{Lookup, template};
 use crate::node::Span;
@@ -27,7 +28,7 @@ pub fn parse(
 ) -> Result<(), Error> {
     let text = String::from_utf8_lossy(bytes);
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    let mut parser = Parser { rest: text, line: 1, lookup, into, unset: None };
+    let mut parser = Parser { rest: text, line: 1, lookup, into, unset: None, budget: Budget::default() };
     loop {
         let statement = parser.statement();
         if let Some(UnsetVariable { line, key, name }) = parser.unset.take() {
@@ -65,6 +66,7 @@ struct Parser<'a> {
     into: &'a mut Variables,
     /// The first unset variable in the most recently parsed statement.
     unset: Option<UnsetVariable>,
+    budget: Budget,
 }
 
 /// A reference to the unset variable `name` in the value of `key`.
@@ -179,9 +181,9 @@ impl Parser<'_> {
         Err(format!("unterminated quoted value {line}"))
     }
 
-    fn expand(&self, value: &str, unset: &mut Vec<String>) -> Result<String, String> {
+    fn expand(&mut self, value: &str, unset: &mut Vec<String>) -> Result<String, String> {
         let lookup = |name: &str| (self.lookup)(name).or_else(|| self.into.get(name).cloned());
-        template::substitute(value, &lookup, unset).map_err(|error| format!("{error}: {value:?}"))
+        template::substitute(value, &lookup, unset, &mut self.budget).map_err(|error| format!("{error}: {value:?}"))
     }
 }
 

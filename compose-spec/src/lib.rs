@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod budget;
 mod canonical;
 mod config;
 pub mod dotenv;

@@ -181,6 +181,9 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
         let read = environment::ResolveOptions { directory: &project.directory, env_files: !options.no_env_resolution };
         let warnings = &mut loader.warnings;
         errors.extend(environment::resolve(service, &env, &read, loader.files, warnings).err());
+        for resolved in ["environment", "labels"].into_iter().filter_map(|key| service.get(key)) {
+            loader.budget.charge_node(resolved)?;
+        }
     }
     Errors(errors).into_result()?;
     Ok(project)
@@ -233,7 +236,7 @@ fn project_name(
     if let Some(map) = root.as_map_mut() {
         map.insert("name".into(), std::mem::replace(&mut name, Node::new(Value::Null, Span::default())));
     }
-    interpolate::interpolate(&mut root, &|name| env.get(name).cloned(), &mut unused)?;
+    interpolate::interpolate(&mut root, &|name| env.get(name).cloned(), &mut unused, &mut loader.budget)?;
     let name = root.get("name").and_then(Node::as_str).unwrap_or_default();
     Ok(if options.no_normalize { name.to_owned() } else { normalized_name(name) })
 }

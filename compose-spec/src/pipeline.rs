@@ -6,6 +6,7 @@ mod include;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path as FilePath, PathBuf};
 
+use crate::budget::Budget;
 use crate::canonical;
 use crate::env::Env;
 use crate::error::{Error, Errors, Warning};
@@ -51,6 +52,8 @@ pub struct Loader<'f> {
     pub env_contents: BTreeMap<(String, String), String>,
     /// Whether the project name was derived from the directory name.
     pub named_by_directory: bool,
+    /// Limits the total size of all documents, extended services and substituted variables.
+    pub budget: Budget,
     opened: usize,
     /// Files that were already parsed to find `name:`, cached to avoid parsing them twice.
     peeked: HashMap<PathBuf, Vec<Node>>,
@@ -67,6 +70,7 @@ impl<'f> Loader<'f> {
             uninterpolated: false,
             env_contents: BTreeMap::new(),
             named_by_directory: false,
+            budget: Budget::default(),
             opened: 0,
             peeked: HashMap::new(),
         }
@@ -102,7 +106,9 @@ impl<'f> Loader<'f> {
             },
         };
         let source = self.sources.add(&name);
-        yaml::parse(&bytes, source)
+        let documents = yaml::parse(&bytes, source)?;
+        documents.iter().try_for_each(|document| self.budget.charge_node(document))?;
+        Ok(documents)
     }
 
     /// Loads a set of files as one model, with defaults applied and paths resolved.
@@ -207,7 +213,7 @@ impl<'f> Loader<'f> {
         let resets = Resets::take(document);
         if !self.uninterpolated {
             references::check(document, file, env, self.files)?;
-            interpolate::interpolate(document, &|name| env.get(name).cloned(), &mut self.warnings)?;
+            interpolate::interpolate(document, &|name| env.get(name).cloned(), &mut self.warnings, &mut self.budget)?;
         }
         if let Some(services) = document.get("services").filter(|node| !node.is_null()) {
             let map = services.as_map().ok_or_else(|| Error::wrong_type(services, "services", "a mapping"))?;

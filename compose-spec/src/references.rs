@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::budget::Budget;
 use crate::env::Env;
 use crate::error::Error;
 use crate::files::Files;
@@ -26,7 +27,9 @@ pub fn check(document: &Node, file: &Path, env: &Env, files: &dyn Files) -> Resu
             Some(value.clone())
         };
         // Skip invalid templates. Interpolating the document reports them before anything is fetched.
-        let Some(Ok(path)) = node.as_str().map(|text| template::substitute(text, &lookup, &mut Vec::new())) else {
+        let Some(Ok(path)) =
+            node.as_str().map(|text| template::substitute(text, &lookup, &mut Vec::new(), &mut Budget::default()))
+        else {
             continue;
         };
         let checked = files.check_reference(file, &path, &variables.borrow());

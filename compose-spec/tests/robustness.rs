@@ -281,3 +281,24 @@ fn naming_a_service_activates_its_profiles_and_its_dependencies() {
     assert_eq!(named(text, &["db", "web"]).unwrap().project.service_names(), ["db", "web"]);
     assert!(named(text, &["web"]).unwrap_err().to_string().contains("--profile p"));
 }
+
+#[test]
+fn small_files_cannot_expand_without_limit() {
+    let text = "x".repeat(100_000);
+    let services = |body: &str| (0..2_000).map(|at| format!("  s{at}: {body}\n")).collect::<Vec<_>>().concat();
+    let doubling = |times: usize| format!("A=x\n{}", "A=$A$A\n".repeat(times));
+    let anchors = (0..90).map(|at| format!("&a{at} [")).collect::<Vec<_>>().concat();
+    for (kind, file, env) in [
+        ("aliases", format!("x-a: &a {text}\nservices:\n{}", services("{image: *a}")), String::new()),
+        ("nested anchors", format!("x-a: {anchors}{}{}", "1,".repeat(20_000), "]".repeat(90)), String::new()),
+        ("extends", format!("services:\n  a: {{image: {text}}}\n{}", services("{extends: a}")), String::new()),
+        ("key paths", format!("x-{text}:\n{}", services("!reset")), String::new()),
+        ("variables", format!("services:\n{}", services("{image: $A}")), doubling(20)),
+        ("env_file", format!("services:\n{}", services("{image: x, env_file: .env}")), doubling(20)),
+        (".env", "services: {}".into(), doubling(30)),
+    ] {
+        let result = read(&project(&[("compose.yaml", file.as_bytes()), (".env", env.as_bytes())]));
+        let message = result.map(drop).expect_err(kind).to_string();
+        assert_eq!(message.matches("expands to more than 128 MiB").count(), 1, "{kind}");
+    }
+}

@@ -5,6 +5,9 @@ mod cast;
 pub mod template;
 pub mod variables;
 
+use std::collections::HashSet;
+
+use crate::budget::Budget;
 use crate::error::{Error, Errors, Warning};
 use crate::key_path::KeyPath;
 use crate::node::{Node, Value};
@@ -17,8 +20,14 @@ pub type Lookup<'a> = dyn Fn(&str) -> Option<String> + 'a;
 ///
 /// # Errors
 /// Returns all [`Error::InvalidTemplate`] and [`Error::Interpolation`] errors, sorted by path.
-pub fn interpolate(root: &mut Node, lookup: &Lookup, warnings: &mut Vec<Warning>) -> Result<(), Errors> {
-    let mut interpolator = Interpolator { lookup, warnings, errors: Vec::new() };
+pub fn interpolate(
+    root: &mut Node,
+    lookup: &Lookup,
+    warnings: &mut Vec<Warning>,
+    budget: &mut Budget,
+) -> Result<(), Errors> {
+    let warned = warnings.iter().map(|warning| warning.message.clone()).collect();
+    let mut interpolator = Interpolator { lookup, warnings, warned, budget, is_too_large: false, errors: Vec::new() };
     interpolator.node(root, &KeyPath::ROOT);
     let mut errors = interpolator.errors;
     errors.sort_by(|a, b| a.0.cmp(&b.0));
@@ -28,6 +37,11 @@ pub fn interpolate(root: &mut Node, lookup: &Lookup, warnings: &mut Vec<Warning>
 struct Interpolator<'a> {
     lookup: &'a Lookup<'a>,
     warnings: &'a mut Vec<Warning>,
+    /// The messages in `warnings`.
+    warned: HashSet<String>,
+    budget: &'a mut Budget,
+    /// Whether the budget is used up. The remaining values would only repeat that error.
+    is_too_large: bool,
     errors: Vec<(String, Error)>,
 }
 
@@ -44,7 +58,7 @@ impl Interpolator<'_> {
                     self.node(child, &path.index(index));
                 }
             }
-            Value::String(_) => self.string(node, path),
+            Value::String(_) if !self.is_too_large => self.string(node, path),
             _ => {}
         }
     }
@@ -56,11 +70,15 @@ impl Interpolator<'_> {
             return;
         }
         let mut missing = Vec::new();
-        let result =
-            if text.contains('$') { template::substitute(text, self.lookup, &mut missing) } else { Ok(text.clone()) };
+        let result = if text.contains('$') {
+            template::substitute(text, self.lookup, &mut missing, self.budget)
+        } else {
+            Ok(text.clone())
+        };
+        self.is_too_large = result == Err(TemplateError::TooLarge);
         for name in missing {
             let message = format!("The {name:?} variable is not set. Defaulting to a blank string.");
-            if !self.warnings.iter().any(|warning| warning.message == message) {
+            if self.warned.insert(message.clone()) {
                 self.warnings.push(Warning::new(node.span, message));
             }
         }

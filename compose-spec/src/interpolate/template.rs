@@ -7,6 +7,7 @@
 //! `w` is also interpolated, but only if it is used. A `$` followed by anything else is literal.
 
 use super::Lookup;
+use crate::budget::{Budget, TooLarge};
 
 /// Maximum nesting depth of `${A:-${B:-…}}`.
 const DEPTH_LIMIT: usize = 32;
@@ -20,6 +21,8 @@ pub enum TemplateError {
     Required { name: String, reason: String },
     /// Substitutions are nested deeper than [`DEPTH_LIMIT`].
     TooDeep,
+    /// The substituted values exceed the [`Budget`].
+    TooLarge,
 }
 
 impl std::fmt::Display for TemplateError {
@@ -30,6 +33,7 @@ impl std::fmt::Display for TemplateError {
                 write!(f, "required variable {name} is missing a value")
             }
             Self::Required { name, reason } => write!(f, "required variable {name} is missing a value: {reason}"),
+            Self::TooLarge => write!(f, "{TooLarge}"),
             Self::TooDeep => write!(f, "variable substitutions are nested deeper than {DEPTH_LIMIT} levels"),
         }
     }
@@ -37,14 +41,20 @@ impl std::fmt::Display for TemplateError {
 
 /// Substitutes all variables in `text`. Adds to `missing` the names of unset variables that were replaced by an empty
 /// string.
-pub fn substitute(text: &str, lookup: &Lookup, missing: &mut Vec<String>) -> Result<String, TemplateError> {
-    substitute_at_depth(text, lookup, missing, 0)
+pub fn substitute(
+    text: &str,
+    lookup: &Lookup,
+    missing: &mut Vec<String>,
+    budget: &mut Budget,
+) -> Result<String, TemplateError> {
+    substitute_at_depth(text, lookup, missing, budget, 0)
 }
 
 fn substitute_at_depth(
     text: &str,
     lookup: &Lookup,
     missing: &mut Vec<String>,
+    budget: &mut Budget,
     depth: usize,
 ) -> Result<String, TemplateError> {
     if depth > DEPTH_LIMIT {
@@ -54,7 +64,7 @@ fn substitute_at_depth(
     let mut rest = text;
     while let Some(dollar) = rest.find('$') {
         out.push_str(&rest[..dollar]);
-        let after = &rest[dollar + 1..];
+        let (after, length) = (&rest[dollar + 1..], out.len());
         rest = match after.as_bytes().first() {
             Some(b'$') => {
                 out.push('$');
@@ -62,7 +72,7 @@ fn substitute_at_depth(
             }
             Some(b'{') => {
                 let (expression, tail) = split_braced(after)?;
-                out.push_str(&evaluate(expression, lookup, missing, depth)?);
+                out.push_str(&evaluate(expression, lookup, missing, budget, depth)?);
                 tail
             }
             _ => {
@@ -75,6 +85,7 @@ fn substitute_at_depth(
                 &after[name.len()..]
             }
         };
+        budget.charge(out.len() - length).map_err(|TooLarge| TemplateError::TooLarge)?;
     }
     out.push_str(rest);
     Ok(out)
@@ -102,31 +113,24 @@ pub(super) fn leading_name(text: &str) -> &str {
 /// Finds the closing brace the same way as compose-go: braces must balance, but the character after an opening brace is
 /// skipped. If they do not balance, the last closing brace on the line ends the expression.
 pub(super) fn split_braced(text: &str) -> Result<(&str, &str), TemplateError> {
-    let line = text.split('\n').next().unwrap_or_default();
-    let last = line.rfind('}').ok_or(TemplateError::Invalid)?;
     let after_name = 1 + leading_name(&text[1..]).len();
     if text.as_bytes().get(after_name) == Some(&b'}') {
         return Ok((&text[1..after_name], &text[after_name + 1..]));
     }
-    let mut open = 0usize;
-    let mut end = last;
-    let mut bytes = text.bytes().enumerate().take(last + 1);
-    while let Some((at, byte)) = bytes.next() {
+    let (mut open, mut end, mut is_skipped) = (0usize, None, false);
+    for (at, byte) in text.bytes().take_while(|byte| *byte != b'\n').enumerate() {
+        if byte == b'}' {
+            end = Some(at);
+        }
         match byte {
-            b'{' => {
-                open += 1;
-                bytes.next();
-            }
-            b'}' => {
-                open -= 1;
-                if open == 0 {
-                    end = at;
-                    break;
-                }
-            }
+            _ if is_skipped => is_skipped = false,
+            b'{' => (open, is_skipped) = (open + 1, true),
+            b'}' if open <= 1 => break,
+            b'}' => open -= 1,
             _ => {}
         }
     }
+    let end = end.ok_or(TemplateError::Invalid)?;
     Ok((&text[1..end], &text[end + 1..]))
 }
 
@@ -134,6 +138,7 @@ fn evaluate(
     expression: &str,
     lookup: &Lookup,
     missing: &mut Vec<String>,
+    budget: &mut Budget,
     depth: usize,
 ) -> Result<String, TemplateError> {
     let name = leading_name(expression);
@@ -152,10 +157,10 @@ fn evaluate(
     let value = lookup(name).filter(|value| !(blank_is_unset && value.is_empty()));
     match (operator, value) {
         ("-", Some(value)) | ("?", Some(value)) => Ok(value),
-        ("-", None) | ("+", Some(_)) => substitute_at_depth(word, lookup, missing, depth + 1),
+        ("-", None) | ("+", Some(_)) => substitute_at_depth(word, lookup, missing, budget, depth + 1),
         ("+", None) => Ok(String::new()),
         ("?", None) => {
-            let reason = substitute_at_depth(word, lookup, missing, depth + 1)?;
+            let reason = substitute_at_depth(word, lookup, missing, budget, depth + 1)?;
             Err(TemplateError::Required { name: name.to_owned(), reason })
         }
         _ => Err(TemplateError::Invalid),
@@ -177,7 +182,7 @@ mod tests {
     }
 
     fn sub(text: &str) -> Result<String, TemplateError> {
-        substitute(text, &env, &mut Vec::new())
+        substitute(text, &env, &mut Vec::new(), &mut Budget::default())
     }
 
     #[test]

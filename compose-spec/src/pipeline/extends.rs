@@ -81,6 +81,7 @@ impl ExtendsResolver<'_, '_, '_> {
         self.chain.pop();
         let Some(slot) = services.get_mut(name) else { return Ok(()) };
         if let Some(mut base) = base.filter(|base| !base.is_null()) {
+            self.loader.budget.charge_node(&base)?;
             resets.apply_to_entry("services", name, &mut base);
             let own = std::mem::replace(slot, Node::map(extends.span));
             let root = KeyPath::ROOT.key("services");

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::scalar::{self, CORE_TAG_PREFIX};
 use super::{DEPTH_LIMIT, NODE_BUDGET};
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::node::{Directive, Map, Node, Span, Value};
 
@@ -67,6 +68,8 @@ pub struct TreeBuilder<'a> {
     anchors: HashMap<&'a str, Anchor>,
     nodes: usize,
     copied: usize,
+    /// Limits the bytes that anchors and aliases copy.
+    budget: Budget,
     done: Vec<Node>,
 }
 
@@ -102,10 +105,12 @@ impl<'a> TreeBuilder<'a> {
         Ok(())
     }
 
-    fn define(&mut self, anchor: Option<&'a str>, node: &Node) {
+    fn define(&mut self, anchor: Option<&'a str>, node: &Node) -> Result<(), Error> {
         if let Some(name) = anchor {
+            self.budget.charge_node(node)?;
             self.anchors.insert(name, Anchor::Closed { node: node.clone(), size: node.size(), depth: node.depth() });
         }
+        Ok(())
     }
 
     /// Adds a key or a scalar value. The type of a `plain` scalar without a tag follows from its text.
@@ -123,7 +128,7 @@ impl<'a> TreeBuilder<'a> {
                 return self.merge_key(span);
             }
             let node = Node::new(value, span);
-            self.define(properties.anchor, &node);
+            self.define(properties.anchor, &node)?;
             let Value::String(key) = node.value else {
                 let (at, key) = (span.into(), if text.is_empty() { "null".into() } else { text.to_owned() });
                 return Err(Error::NonStringKey { at, place: self.location(), key });
@@ -138,7 +143,7 @@ impl<'a> TreeBuilder<'a> {
             return Err(Self::error(span, format!("{text} is not a finite number; quote it if it is a string")));
         }
         let node = Node { directive, ..Node::new(value, span) };
-        self.define(properties.anchor, &node);
+        self.define(properties.anchor, &node)?;
         self.push_value(node)
     }
 
@@ -188,7 +193,7 @@ impl<'a> TreeBuilder<'a> {
         let is_own =
             |name: &&str| matches!(self.anchors.get(*name), Some(Anchor::Open(depth)) if *depth == self.stack.len());
         let anchor = frame.anchor.filter(is_own);
-        self.define(anchor, &frame.node);
+        self.define(anchor, &frame.node)?;
         self.push_value(frame.node)
     }
 
@@ -209,6 +214,7 @@ impl<'a> TreeBuilder<'a> {
         if self.copied > NODE_BUDGET || (total > 1_000 && self.copied * 100 > total * 99) {
             return Err(Self::error(span, "document contains excessive aliasing"));
         }
+        self.budget.charge_node(target)?;
         if matches!(self.slot(), Slot::Key) {
             let Some(key) = target.as_str().map(str::to_owned) else {
                 return Err(Error::NonStringKey { at: span.into(), place: self.location(), key: target.kind().into() });
