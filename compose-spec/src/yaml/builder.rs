@@ -258,7 +258,7 @@ fn expand_merge(map: &mut Map, merged: Node) -> Result<(), Error> {
             return Err(TreeBuilder::error(merged.span, "the YAML merge key << needs a mapping or a list of mappings"));
         }
     };
-    for source in sources {
+    for source in sources.into_iter().filter(|source| source.directive != Some(Directive::Reset)) {
         let span = source.span;
         let Value::Map(entries) = source.value else {
             return Err(TreeBuilder::error(span, "the YAML merge key << needs a mapping or a list of mappings"));

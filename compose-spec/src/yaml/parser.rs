@@ -118,7 +118,7 @@ impl<'a> Parser<'a> {
         let mut ahead = self.cursor;
         for _ in 0..2 {
             if matches!(ahead.peek(), Some('&' | '!')) {
-                ahead.take_while(|at, c| !at.at_separator() && !is_flow_indicator(c));
+                property_text(&mut ahead);
                 ahead.take_blanks();
             }
         }
@@ -148,7 +148,7 @@ impl<'a> Parser<'a> {
     fn tag(&mut self) -> Result<String, Error> {
         let at = self.cursor;
         let is_verbatim = at.second() == Some('<');
-        let tag = self.cursor.take_while(|at, c| !at.at_separator() && (is_verbatim || !is_flow_indicator(c)));
+        let tag = property_text(&mut self.cursor);
         let invalid = || at.error("invalid tag: quote a value that starts with !");
         if is_verbatim {
             return tag[2..].strip_suffix('>').map(str::to_owned).ok_or_else(invalid);
@@ -336,6 +336,12 @@ impl<'a> Parser<'a> {
 /// Returns the context in which a key is read. In a block mapping, no line is indented enough to continue a key.
 fn key_context(context: Context) -> Context {
     if context == Context::Flow { context } else { Context::Block(u32::MAX) }
+}
+
+/// Consumes an anchor or a tag. A verbatim tag, `!<URI>`, may contain commas and brackets.
+fn property_text<'a>(cursor: &mut Cursor<'a>) -> &'a str {
+    let is_verbatim = cursor.peek() == Some('!') && cursor.second() == Some('<');
+    cursor.take_while(|at, c| !at.at_separator() && (is_verbatim || !is_flow_indicator(c)))
 }
 
 /// Reads `&NAME` or `*NAME`, and returns the name.

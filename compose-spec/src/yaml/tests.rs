@@ -111,6 +111,8 @@ fn parses_block_collections() {
         ("a:\n- x\n-\n- - y\n  - z\nb:\n  - c: 1\n    d:\n", r#"{"a":["x",null,["y","z"]],"b":[{"c":1,"d":null}]}"#),
         ("? a\n: - x\n? b\n'c d' : e:f\n", r#"{"a":["x"],"b":null,"c d":"e:f"}"#),
         ("a: &m\n  &k b: 1\nc: *m\n*k : &n\nd: *n\n", r#"{"a":{"b":1},"b":null,"c":{"b":1},"d":null}"#),
+        ("!<tag:yaml.org,2002:str> 1: a\n", r#"{"1":"a"}"#),
+        ("<<: !reset {a: 1}\nb: 2\n", r#"{"b":2}"#),
         ("a: &x {b: &x 1}\nc: *x\n", r#"{"a":{"b":1},"c":1}"#),
         ("%YAML 1.1\n%TAG !y! tag:yaml.org,2002:\n--- # c\na: !y!str 1\n...\n", r#"{"a":"1"}"#),
         ("a: &a {x: 1}\nb:\n  !!merge <<: *a\n  y: !!binary aGk=\n", r#"{"a":{"x":1},"b":{"x":1,"y":"hi"}}"#),
