@@ -72,4 +72,4 @@ pub use translate::{
     translate, unused_resources,
 };
 pub use uninterpolated::UninterpolatedModel;
-pub use validate::dependency_order;
+pub use validate::{check_container_names, dependency_order};

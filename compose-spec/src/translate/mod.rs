@@ -33,7 +33,7 @@ use crate::node::Node;
 use crate::profiles;
 use crate::project::Project;
 use crate::service::Service;
-use crate::validate::dependency_order;
+use crate::validate::{check_container_names, dependency_order};
 use diagnostics::Diagnostics;
 use fields::Fields;
 
@@ -84,6 +84,7 @@ pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn File
     let (mut project, mut diagnostics) = (project.clone(), Diagnostics::default());
     let stack = build_stack(&mut project, options, files, &mut diagnostics);
     let stack = stack.map_err(|error| Errors::from(error).with_file_names(&project.sources))?;
+    check_container_names(&project)?;
     Ok(Translation { stack, warnings: diagnostics.finish(&project.sources)? })
 }
 

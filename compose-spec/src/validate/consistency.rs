@@ -9,6 +9,22 @@ use crate::project::Project;
 use crate::service::Service;
 use crate::suggest;
 
+/// Checks the names of the containers that the selected services would have. Loading does not check them, because
+/// services can share a `container_name` if they are started separately.
+///
+/// # Errors
+/// Reports each service whose `container_name` an earlier service has.
+pub fn check_container_names(project: &Project) -> Result<(), Errors> {
+    let mut names: HashMap<&str, &str> = HashMap::new();
+    let conflicts = project.services().filter_map(|service| {
+        let name = service.text("container_name")?;
+        let other = names.insert(name, service.name)?;
+        let reason = format!("container name {name:?} is already in use by service {other}");
+        Some(Error::invalid(service.span("container_name"), format!("services.{}", service.name), reason))
+    });
+    Errors(conflicts.collect()).with_file_names(&project.sources).into_result()
+}
+
 /// Checks the enabled services of a project. A service listed in `requested` is a valid dependency even if its profiles
 /// are inactive, because selecting a service enables it.
 ///
@@ -16,7 +32,6 @@ use crate::suggest;
 /// Returns all errors found. A dependency cycle is reported only if there are no other errors.
 pub fn check_consistency(project: &Project, requested: &[String]) -> Result<(), Errors> {
     let mut errors = Vec::new();
-    let mut names: HashMap<&str, &str> = HashMap::new();
     for service in project.services() {
         check_build(project, service, &mut errors);
         check_references(project, requested, service, &mut errors);
@@ -24,12 +39,6 @@ pub fn check_consistency(project: &Project, requested: &[String]) -> Result<(), 
         check_duplicate_limits(service, &mut errors);
         check_mount_targets(service, &mut errors);
         check_attributes(service, &mut errors);
-        if let Some(name) = service.text("container_name")
-            && let Some(other) = names.insert(name, service.name)
-        {
-            let reason = format!("container name {name:?} is already in use by service {other}");
-            errors.push(Error::invalid(service.span("container_name"), format!("services.{}", service.name), reason));
-        }
     }
     for (name, secret) in &project.secrets {
         let external = secret.get("external").and_then(Node::as_bool) == Some(true);

@@ -4,6 +4,6 @@ mod consistency;
 mod graph;
 mod structure;
 
-pub use consistency::check_consistency;
+pub use consistency::{check_consistency, check_container_names};
 pub use graph::dependency_order;
 pub use structure::check_structure;

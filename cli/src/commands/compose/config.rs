@@ -184,10 +184,11 @@ fn render_interpolated(project: &Project, args: &ConfigArgs) -> Result<String> {
         digests::warn_unlocked_pre_start(project);
         let lock = digests::lock_file(project);
         if args.json() { format!("{lock:#}\n") } else { compose_spec::yaml(&lock) }
-    } else if args.json() {
-        format!("{:#}\n", project.config_json())
     } else {
-        project.config_yaml()
+        if !args.no_consistency {
+            compose_spec::check_container_names(project).map_err(|errors| Error::Compose(errors.to_string()))?;
+        }
+        if args.json() { format!("{:#}\n", project.config_json()) } else { project.config_yaml() }
     })
 }
 
