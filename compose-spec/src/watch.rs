@@ -119,7 +119,10 @@ fn trigger(service: &Service<'_>, item: &Node) -> Result<Trigger, &'static str> 
         target: text("target"),
         ignore: texts("ignore"),
         include: texts("include"),
-        initial_sync: item.get("initial_sync").and_then(Node::as_bool).unwrap_or(false),
+        // Docker Compose still honours the earlier name of the attribute.
+        initial_sync: ["initial_sync", "x-initialSync"]
+            .iter()
+            .any(|key| item.get(key).and_then(Node::as_bool) == Some(true)),
         exec,
     })
 }

@@ -56,7 +56,7 @@ pub struct ExtractOptions {
     pub owner: Owner,
     /// The action to take when a directory and a non-directory have the same path.
     pub on_conflict: OnConflict,
-    /// Whether existing directories keep their owner, mode and mtime.
+    /// Whether existing directories keep their owner, mode and mtime. A symlink to a directory is kept too.
     pub keep_directories: bool,
     /// How symlinks in paths are resolved.
     pub resolve_mode: ResolveMode,
@@ -256,8 +256,7 @@ impl<'a> Extraction<'a> {
         let old = stat_at(&parent, &name).map_err(|error| write_error(entry, error))?;
         self.check_conflict(entry, old.as_ref())?;
         if entry.kind == Kind::Directory {
-            let exists = old.as_ref().is_some_and(|old| FileType::from_raw_mode(old.st_mode) == FileType::Directory);
-            if self.options.keep_directories && exists {
+            if self.options.keep_directories && self.open(&parts.join(&b'/')).is_ok() {
                 return Ok(());
             }
             self.directory(&parent, &name, entry, old.as_ref())?;

@@ -106,8 +106,12 @@ pub async fn reject_provider_deps(_: Stack, provider: &compose_spec::Provider) -
 }
 
 /// Creates and starts the given services without attaching to them.
-pub async fn start(client: &mut Client, loaded: &LoadedProject, services: &[String], quiet_build: bool) -> Result<()> {
-    let create_options = CreateFlags::with_quiet_build(quiet_build);
+pub async fn start(
+    client: &mut Client,
+    loaded: &LoadedProject,
+    services: &[String],
+    create_options: CreateFlags,
+) -> Result<()> {
     let mut provider_client = client.clone();
     let before = async |part: Stack, provider: &compose_spec::Provider| {
         create_options.start_provider_deps(&mut provider_client, loaded, part, provider).await
@@ -202,6 +206,11 @@ impl CreateFlags {
     /// Returns the build flags. `--pull build` implies `--build`.
     fn build_flags(&self) -> build::BuildFlags {
         build::BuildFlags { build: self.build.build || self.pull == pull::PullFlag::Build, ..self.build }
+    }
+
+    /// Returns the flags with which `watch` recreates containers after a rebuild, even if their image is unchanged.
+    pub fn for_rebuild(quiet_build: bool) -> Self {
+        Self { force_recreate: true, ..Self::with_quiet_build(quiet_build) }
     }
 
     /// Returns whether build output is suppressed.

@@ -26,7 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::create;
+use super::create::{self, CreateFlags};
 use super::interrupt::INTERRUPTED;
 use super::project::{LoadedProject, LocalFiles, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
@@ -70,7 +70,7 @@ pub async fn watch(host: &DaemonTarget, project: &ProjectArgs, args: WatchArgs) 
         if !args.no_up && host.dry_run {
             create::dry_run_start(&mut client, &loaded, &args.services).await?;
         } else if !args.no_up {
-            create::start(&mut client, &loaded, &args.services, args.quiet).await?;
+            create::start(&mut client, &loaded, &args.services, CreateFlags::with_quiet_build(args.quiet)).await?;
         }
         watching.run(&mut client, &loaded, RebuildOptions { quiet: args.quiet, prune: args.prune }).await
     };
@@ -161,6 +161,7 @@ async fn apply_plan(
     if !plan.rebuild.is_empty() {
         print_line(&format!("Rebuilding service(s) {} after changes were detected...", quoted(&plan.rebuild)));
         rebuild::rebuild(client, loaded, &plan.rebuild, rebuild_options).await?;
+        print_line(&format!("service(s) {} successfully built", quoted(&plan.rebuild)));
     }
     for (service, copies) in &plan.sync {
         print_line(&format!("Syncing service {service:?} after {} changes were detected", copies.len()));

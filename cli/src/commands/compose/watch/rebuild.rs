@@ -38,7 +38,7 @@ pub async fn rebuild(
 ) -> Result<()> {
     build::build_services(client, loaded, services, options.quiet).await?;
     let services: Vec<String> = services.iter().cloned().collect();
-    create::start(client, loaded, &services, options.quiet).await?;
+    create::start(client, loaded, &services, create::CreateFlags::for_rebuild(options.quiet)).await?;
     if options.prune {
         let filters = vec![format!("label=com.docker.compose.project={}", loaded.name())];
         client.images.prune(PruneRequest { all: false, filters }).await?;
