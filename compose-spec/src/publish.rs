@@ -10,13 +10,15 @@ use crate::yaml;
 /// The local files that a Compose file references, and the parts of it that may be sensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileSummary {
+    /// The text of the file, converted to UTF-8.
+    pub text: String,
     /// Local files referenced by `include`.
     pub includes: Vec<String>,
     /// Files referenced by `env_file`.
     pub env_files: Vec<FileReference>,
     /// Local files referenced by `extends`.
     pub extends: Vec<FileReference>,
-    /// Services that set environment variables to literal values.
+    /// Services that set a variable with a name such as `DB_PASSWORD` to a literal value.
     pub services_with_env: Vec<String>,
     /// Configs with inline `content`.
     pub inline_configs: Vec<String>,
@@ -45,8 +47,10 @@ pub fn is_remote(path: &str) -> bool {
 pub fn summarize(name: &str, text: &[u8]) -> Result<FileSummary, Errors> {
     let mut sources = SourceFiles::default();
     let source = sources.add(name);
-    let documents = yaml::parse(text, source).map_err(|error| Errors::from(error).with_file_names(&sources))?;
-    let mut contents = FileSummary::default();
+    let located = |error: Error| Errors::from(error).with_file_names(&sources);
+    let documents = yaml::parse(text, source).map_err(located)?;
+    let text = yaml::read_text(text, source).map_err(located)?.into_owned();
+    let mut contents = FileSummary { text, ..FileSummary::default() };
     for document in &documents {
         contents.document(document);
     }
@@ -71,7 +75,7 @@ impl FileSummary {
             {
                 self.extends.push(FileReference { service: name.clone(), path: path.to_owned(), at: file.span });
             }
-            if service.get("environment").is_some_and(has_literal_values) {
+            if service.get("environment").is_some_and(has_literal_secret) {
                 self.services_with_env.push(name.clone());
             }
         }
@@ -84,13 +88,18 @@ fn entries<'n>(document: &'n Node, section: &str) -> impl Iterator<Item = (&'n S
     document.get(section).and_then(Node::as_map).into_iter().flat_map(Map::iter)
 }
 
-/// Returns whether any variable has a literal value, rather than one supplied by the user who runs the project.
-fn has_literal_values(environment: &Node) -> bool {
-    let is_fixed = |value: &str| !value.is_empty() && !value.starts_with('$');
+/// Returns whether a variable whose name suggests a secret has a literal value, rather than one supplied by the user
+/// who runs the project.
+fn has_literal_secret(environment: &Node) -> bool {
+    let is_secret = |name: &str, value: &str| {
+        let name = name.to_lowercase();
+        let is_literal = !value.is_empty() && (!value.starts_with('$') || value.starts_with("$$"));
+        is_literal && ["pass", "pwd", "secret", "token", "key", "credential"].iter().any(|word| name.contains(word))
+    };
     match (environment.as_map(), environment.as_list()) {
-        (Some(map), _) => map.values().filter_map(Node::scalar_text).any(|value| is_fixed(&value)),
+        (Some(map), _) => map.iter().any(|(name, value)| is_secret(name, &value.scalar_text().unwrap_or_default())),
         (_, Some(list)) => {
-            list.iter().filter_map(|item| item.as_str()?.split_once('=')).any(|(_, value)| is_fixed(value))
+            list.iter().filter_map(|item| item.as_str()?.split_once('=')).any(|(name, value)| is_secret(name, value))
         }
         _ => false,
     }
@@ -166,11 +175,11 @@ services:
   a:
     env_file: *env
     extends: {service: b, file: base/b.yml}
-    environment: {A: $A, B: ~}
+    environment: {TOKEN: $A, KEY: ~, MODE: 1}
   b:
     env_file: [./one.env, {path: 'two.env', required: false}]
     extends: {service: b, file: oci://host/y}
-    environment: [A=1]
+    environment: [DB_PASSWORD=1]
 ---
 configs: {c: {content: x}, d: {file: x}}
 ";
@@ -196,6 +205,12 @@ configs: {c: {content: x}, d: {file: x}}
         assert!(text.contains("[new-9, {path: 'new-7', required: false}]") && text.contains("file: new-10}"), "{text}");
         assert!(text.contains("file: oci://host/y}"), "{text}");
         assert_eq!(summarize("compose.yml", text.as_bytes()).unwrap().env_files[2].path, "new-7");
+    }
+
+    #[test]
+    fn converts_utf16_to_utf8() {
+        let bytes: Vec<u8> = TEXT.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(summarize("compose.yml", &bytes).unwrap().text, TEXT);
     }
 
     #[test]

@@ -25,11 +25,19 @@ pub const DEPTH_LIMIT: usize = 100;
 /// # Errors
 /// Returns [`Error::Yaml`], [`Error::DuplicateKey`] or [`Error::NonStringKey`], with the position.
 pub fn parse(bytes: &[u8], source: SourceId) -> Result<Vec<Node>, Error> {
-    let text = decode(bytes).map_err(|(line, reason)| {
+    let text = read_text(bytes, source)?;
+    parser::Parser::new(text.strip_prefix('\u{feff}').unwrap_or(&text), source).documents()
+}
+
+/// Returns the text of a YAML file.
+///
+/// # Errors
+/// Returns [`Error::Yaml`] for an invalid encoding or a control character.
+pub fn read_text(bytes: &[u8], source: SourceId) -> Result<Cow<'_, str>, Error> {
+    decode(bytes).map_err(|(line, reason)| {
         let line = u32::try_from(line).unwrap_or(u32::MAX);
         Error::Yaml { at: Span { source, line, column: 1 }.into(), reason: reason.into() }
-    })?;
-    parser::Parser::new(text.strip_prefix('\u{feff}').unwrap_or(&text), source).documents()
+    })
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes. Fails with a line and a reason.

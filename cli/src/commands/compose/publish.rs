@@ -13,6 +13,7 @@ use image::manifest::{Descriptor, MEDIA_INDEX};
 use image::{Digest, Reference};
 use serde_json::json;
 
+use super::interrupt::INTERRUPTED;
 use super::project::{LoadMode, LoadedProject, ProjectArgs};
 use super::remote::{
     EMPTY_CONFIG_MEDIA_TYPE, ENV_FILE_MEDIA_TYPE, ENV_FILE_NAME_ANNOTATION, EXTENDS_ANNOTATION, FILE_MEDIA_TYPE,
@@ -61,7 +62,6 @@ struct SourceFile {
     path: PathBuf,
     /// The base directory for the file's relative paths.
     base: PathBuf,
-    text: String,
     contents: FileSummary,
     /// The name under which the file is published if it is the target of an `extends`, or `None` for a top-level file.
     extended_as: Option<String>,
@@ -84,7 +84,7 @@ pub async fn publish(host: &DaemonTarget, project: &ProjectArgs, args: PublishAr
     let bundle = Bundle::collect(&loaded)?;
     require_image_names(&loaded)?;
     if !confirm_sensitive_data(&loaded, &bundle, &args)? {
-        return Err(Error::NotConverged("publishing has been cancelled".into()));
+        return Err(Error::NotConverged("publishing has been cancelled".into()).with_exit_code(INTERRUPTED));
     }
     push::push_built_images(host, &loaded).await?;
     let mut parts = bundle.parts(args.with_env)?;
@@ -202,7 +202,7 @@ impl Bundle {
             let extends = own.extends.iter().map(|named| (named, name(named, "yaml")));
             let names: Vec<(&FileReference, String)> = env_files.chain(extends).collect();
             let display_path = source.path.display().to_string();
-            let text = rewrite_references(&display_path, &source.text, &names)
+            let text = rewrite_references(&display_path, &source.contents.text, &names)
                 .map_err(|errors| Error::Compose(errors.to_string()))?;
             let base = source.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let mut part = compose_file(source.extended_as.as_deref().unwrap_or(&base), text);
@@ -258,9 +258,7 @@ impl SourceFile {
                 instead: "write the path without variables".into(),
             });
         }
-        // The file was already parsed as YAML, so it is valid UTF-8.
-        let text = String::from_utf8_lossy(&bytes).into_owned();
-        Ok(Self { path, base, text, contents, extended_as })
+        Ok(Self { path, base, contents, extended_as })
     }
 }
 
@@ -313,20 +311,16 @@ fn require_image_names(loaded: &LoadedProject) -> Result<()> {
 
 /// Asks the user to confirm publishing variables, bind mount paths and suspected secrets. Returns `false` if the user
 /// declines.
-///
-/// # Errors
-/// Fails if the files set variables and `--with-env` was not given.
 fn confirm_sensitive_data(loaded: &LoadedProject, bundle: &Bundle, args: &PublishArgs) -> Result<bool> {
+    let mut questions = Vec::new();
     let variables = variable_warnings(bundle);
     if !args.with_env && !variables.is_empty() {
-        return Err(Error::NotConverged(format!(
-            "{}\nthese values may be secret: use --with-env to publish them, or remove them from the files",
-            variables.join("\n")
-        )));
+        questions.push(("these declarations (env files are included only with --with-env)", variables));
     }
-    let mut questions = Vec::new();
-    if !variables.is_empty() {
-        questions.push(("variables", variables));
+    let configs = bundle.sources.iter().flat_map(|source| &source.contents.inline_configs);
+    let configs: Vec<String> = configs.map(|config| format!("config {config:?}")).collect();
+    if !configs.is_empty() {
+        questions.push(("the inline content of these configs", configs));
     }
     let binds = bind_mount_warnings(loaded);
     if !binds.is_empty() {
@@ -347,14 +341,11 @@ fn confirm_sensitive_data(loaded: &LoadedProject, bundle: &Bundle, args: &Publis
 
 fn variable_warnings(bundle: &Bundle) -> Vec<String> {
     let mut lines = Vec::new();
-    for FileSummary { env_files, services_with_env, inline_configs, .. } in
-        bundle.sources.iter().map(|source| &source.contents)
-    {
+    for FileSummary { env_files, services_with_env, .. } in bundle.sources.iter().map(|source| &source.contents) {
         lines.extend(
             env_files.iter().map(|named| format!("service {:?} has the env_file {}", named.service, named.path)),
         );
-        lines.extend(services_with_env.iter().map(|service| format!("service {service:?} sets variables")));
-        lines.extend(inline_configs.iter().map(|config| format!("config {config:?} has inline content")));
+        lines.extend(services_with_env.iter().map(|service| format!("service {service:?} may set a secret variable")));
     }
     lines
 }
@@ -377,7 +368,7 @@ fn secret_warnings(bundle: &Bundle, with_env: bool) -> Result<Vec<String>> {
         lines.extend(found.map(|(line, what)| format!("{}:{line}: {what}", path.display())));
     };
     for source in &bundle.sources {
-        scan(&source.path, &source.text);
+        scan(&source.path, &source.contents.text);
     }
     for path in bundle.env_files.keys().filter(|_| with_env) {
         scan(path, &String::from_utf8_lossy(&read(path)?.unwrap_or_default()));

@@ -56,11 +56,15 @@ fn published_application_runs_from_another_directory() {
     let files = ["-f", "compose.yml", "-f", "more.yml"];
     let publish = |more: &[&'static str]| [&files[..], &["publish"], more, &[&name]].concat();
 
-    let error = fails(&node, "app", &publish(&["-y"]));
-    for expected in ["--with-env", "service \"web\" sets variables", "env_file ./web.env", "env_file base.env"] {
+    let declined = compose(&node, "app", &publish(&[]));
+    assert_eq!(declined.status.code(), Some(130));
+    let error = String::from_utf8_lossy(&declined.stderr);
+    for expected in ["--with-env", "env_file ./web.env", "env_file base.env"] {
         assert!(error.contains(expected), "{error}");
     }
-    let message = ok(&node, "app", &publish(&["-y", "--with-env"]));
+    ok(&node, "app", &publish(&["-y"]));
+    assert!(!raw_manifest(&node, &name).to_string().contains("envfile"), "env files need --with-env");
+    let message = ok(&node, "app", &publish(&["--with-env"]));
     assert!(message.starts_with(&format!("{name}@sha256:")), "{message}");
     let manifest = raw_manifest(&node, &name);
     assert_eq!(manifest["artifactType"], "application/vnd.docker.compose.project");
