@@ -173,8 +173,9 @@ fn ssh_mount_forwards_client_agent() {
     assert!(succeeded, "{second}");
     // Key files are loaded into a temporary agent that exits with the build.
     node.file("ctx/Dockerfile", "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -L\n");
+    assert!(Command::new("install").args(["-m644", "key", "readable"]).current_dir(&files).status().unwrap().success());
     let mark = format!("OF_BUILD={}", files.display());
-    let args = ["build", "--progress", "plain", "--ssh", "default=key", "ctx"];
+    let args = ["build", "--progress", "plain", "--ssh", "default=key,readable", "ctx"];
     let output = node.orca_command(&args).env("OF_BUILD", &files).output().unwrap();
     let progress = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && progress.contains("of-the-caller"), "{progress}");

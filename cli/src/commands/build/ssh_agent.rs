@@ -2,7 +2,7 @@
 //! loaded with key files (`--ssh ID=KEY`).
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -79,12 +79,20 @@ fn start_with_keys(files: &str) -> Result<(PathBuf, Watchdog), String> {
         return Err("ssh-agent did not start".to_owned());
     }
     let socket = PathBuf::from(socket.trim_end());
-    let mut add = Command::new("ssh-add");
-    add.arg("-q").arg("--").args(&files).env("SSH_AUTH_SOCK", &socket);
-    match add.status().map_err(|error| spawn_error("ssh-add", error))?.success() {
-        true => Ok((socket, watchdog)),
-        false => Err("ssh-add failed to load the key".to_owned()),
+    for file in files {
+        let mut add = Command::new("ssh-add");
+        add.args(["-q", "--"]).env("SSH_AUTH_SOCK", &socket);
+        // Docker accepts a key that others can read, as in a git checkout. ssh-add does so only on standard input,
+        // where it cannot prompt for a passphrase.
+        match std::fs::metadata(file).is_ok_and(|found| found.mode() & 0o077 != 0) {
+            true => add.arg("-").stdin(std::fs::File::open(file).map_err(|error| format!("{file}: {error}"))?),
+            false => add.arg(file),
+        };
+        if !add.status().map_err(|error| spawn_error("ssh-add", error))?.success() {
+            return Err(format!("ssh-add failed to load the key {file}"));
+        }
     }
+    Ok((socket, watchdog))
 }
 
 fn round_trip(socket: &Path, message: &[u8]) -> std::io::Result<Vec<u8>> {
