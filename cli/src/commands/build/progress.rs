@@ -95,7 +95,7 @@ struct Step {
     layers: BTreeMap<String, (Instant, String, bool)>,
 }
 
-/// Prints the progress of one build to standard error.
+/// Prints the progress of one build, by default to standard error.
 #[derive(Debug)]
 pub struct BuildProgress {
     mode: ProgressMode,
@@ -105,13 +105,15 @@ pub struct BuildProgress {
     started_at: Instant,
     lines_drawn: usize,
     raw: RawJson,
+    /// Whether plain progress goes to standard output.
+    pub plain_to_stdout: bool,
 }
 
 impl BuildProgress {
     /// Creates a progress display. If given, `name` is shown before each step.
     pub fn new(mode: ProgressMode, name: Option<&str>) -> BuildProgress {
         let (steps, raw, name) = (BTreeMap::new(), RawJson::default(), name.map(str::to_owned));
-        BuildProgress { mode, name, steps, started_at: Instant::now(), lines_drawn: 0, raw }
+        BuildProgress { mode, name, steps, started_at: Instant::now(), lines_drawn: 0, raw, plain_to_stdout: false }
     }
 
     /// Returns the prefix for step names: `[name] `, or an empty string.
@@ -190,13 +192,14 @@ impl BuildProgress {
     /// Prints one line of a `RUN` instruction's output, in plain mode only. As in Docker, the line is not escaped.
     fn print_output(&self, number: u32, seconds: f64, line: &str) {
         if self.mode == ProgressMode::Plain {
-            write_raw(true, format!("#{number} {seconds:.3} {line}\n").as_bytes());
+            write_raw(!self.plain_to_stdout, format!("#{number} {seconds:.3} {line}\n").as_bytes());
         }
     }
 
     /// Prints a line in plain mode only.
     fn print_plain(&self, line: &str) {
         match self.mode {
+            ProgressMode::Plain if self.plain_to_stdout => drop(SafeText::new(&format!("{line}\n")).print()),
             ProgressMode::Plain => self.write(&format!("{line}\n")),
             ProgressMode::Terminal | ProgressMode::Json | ProgressMode::Quiet => {}
         }

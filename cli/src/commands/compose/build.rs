@@ -80,6 +80,8 @@ struct BuildOverrides {
     ssh: Vec<String>,
     /// Whether to build every listed platform instead of only the platform that the containers run on.
     all_platforms: bool,
+    /// Whether plain progress goes to standard output. Implicit builds leave that stream to the containers.
+    plain_to_stdout: bool,
 }
 
 impl BuildOverrides {
@@ -115,6 +117,7 @@ pub async fn build(host: &DaemonTarget, project: &ProjectArgs, args: BuildArgs) 
         quiet: args.quiet,
         ssh: args.ssh,
         all_platforms: true,
+        plain_to_stdout: true,
     };
     let builds = ordered_builds(&loaded, |service| keys.contains(service.name))?;
     if builds.is_empty() {
@@ -255,7 +258,9 @@ async fn build_service(
 ) -> Result<BuildDone> {
     let job = build_job(loaded, service, build, overrides)?;
     let failed = |error: Error| Error::NotConverged(format!("service {service}: {error}"));
-    let done = execute(client, job, &mut BuildProgress::new(overrides.mode(), Some(service))).await.map_err(failed)?;
+    let mut display = BuildProgress::new(overrides.mode(), Some(service));
+    display.plain_to_stdout = overrides.plain_to_stdout;
+    let done = execute(client, job, &mut display).await.map_err(failed)?;
     if !overrides.quiet && !overrides.check {
         progress::done("Image", &build.image, "Built");
     }
@@ -269,6 +274,13 @@ fn build_job(
     overrides: &BuildOverrides,
 ) -> Result<BuildJob> {
     let invalid = |key: &str, reason: String| Error::Compose(format!("services.{service}.build.{key}: {reason}"));
+    // Loading has already checked the service's own `platform`.
+    if let Some(platform) = &build.platform
+        && !build.platforms.is_empty()
+        && !build.platforms.contains(platform)
+    {
+        return Err(invalid("platforms", format!("must include {platform}, the value of DOCKER_DEFAULT_PLATFORM")));
+    }
     let inline = build.dockerfile_inline.clone().map(String::into_bytes);
     let inline = inline.map(|text| Dockerfile { name: "dockerfile_inline".into(), text, path: None });
     let mut args = build.args.clone();
