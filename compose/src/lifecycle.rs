@@ -125,7 +125,8 @@ impl<'a> Lifecycle<'a> {
         Ok(())
     }
 
-    /// Stops the containers of these tasks concurrently, and waits until they have exited.
+    /// Stops the containers of these tasks concurrently, and waits until they have exited. Warns about a failed
+    /// `pre_stop` hook.
     pub(crate) async fn stop_tasks(self, tasks: &[Task], progress: &mut Progress) -> Result<()> {
         if tasks.is_empty() {
             return Ok(());
@@ -134,12 +135,21 @@ impl<'a> Lifecycle<'a> {
         self.stop_within_timeout(tasks).await?;
         let active: Vec<Task> = tasks.iter().filter(|task| !task.status.state.is_terminal()).cloned().collect();
         let since = self.request(&active, IntentAction::Stop).await?;
+        let mut warned = BTreeSet::new();
         self.wait(since, |view| {
             let check = |task: &Task| {
                 // A container that has been started again in the meantime has stopped too.
                 let runs = |now: &&Task| now.id == task.id && now.intent.stopped && !is_stopped(now);
                 if view.tasks.iter().any(|now| runs(&now)) {
                     return WaitStatus::Pending;
+                }
+                let error = view.tasks.iter().find(|now| now.id == task.id).and_then(|now| now.status.error.as_ref());
+                if let Some(error) = error
+                    && !task.spec.container.pre_stop.is_empty()
+                    && task.status.error.as_ref() != Some(error)
+                    && warned.insert(task.id)
+                {
+                    self.session.reporter().warn(&format!("{}: {error}", task.name));
                 }
                 progress.done(&task.name, "Stopped");
                 WaitStatus::Reached

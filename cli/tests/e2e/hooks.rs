@@ -42,7 +42,9 @@ fn post_start_and_pre_stop_hooks_run_in_order() {
     node.wait_for("the dependent service has started", || order().contains("dependent"));
     let after_start = "post 1000 /tmp container hook\ndependent\n";
     assert_eq!(order(), after_start, "a dependent waits for the hooks");
-    compose(&["stop", "-t", "30", "db"]);
+    let stop = node.orca(&["compose", "-f", file.to_str().unwrap(), "stop", "-t", "30", "db"]);
+    let progress = String::from_utf8_lossy(&stop.stderr);
+    assert!(stop.status.success() && progress.contains("pre_stop hook 2 (false) exited with status 1"), "{progress}");
     assert_eq!(order(), format!("{after_start}pre\nlast\nterm\n"), "a failing pre_stop hook does not prevent the stop");
     compose(&["start", "db"]);
     node.wait_for("the post_start hooks run again", || order().matches("post").count() == 2);
