@@ -226,8 +226,9 @@ pub async fn ensure_images(
 }
 
 fn fail_if_any(failures: Vec<(RequiredImage, Error)>) -> Result<()> {
-    let describe = |(need, error): (RequiredImage, Error)| {
-        format!("service {}: cannot pull {}: {error}", need.service, need.image)
+    let describe = |(need, error): (RequiredImage, Error)| match error.to_string() {
+        error if error.starts_with("cannot pull ") => format!("service {}: {error}", need.service),
+        error => format!("service {}: cannot pull {}: {error}", need.service, need.image),
     };
     let messages: Vec<String> = failures.into_iter().map(describe).collect();
     if messages.is_empty() { Ok(()) } else { Err(Error::NotConverged(messages.join("\n"))) }
