@@ -36,6 +36,7 @@ services:
     command: sleep 1000
     stop_signal: SIGKILL
     depends_on: [db]
+    environment: [PLAIN=0]
   other: {image: busybox, command: sleep 1000, stop_signal: SIGKILL}
 "#;
 
@@ -57,7 +58,9 @@ fn provider_plugin_is_invoked_and_sets_variables_for_dependents() {
     };
     assert!(ok(&["--dry-run", "up", "-d"]).contains("DRY-RUN MODE -  Service db Provided"));
     assert_eq!(calls(), "", "a dry run does not invoke the provider");
-    assert!(ok(&["up", "-d"]).contains(" db  makes it"));
+    let progress = ok(&["up", "-d"]);
+    assert!(progress.contains(" db  makes it"), "{progress}");
+    assert!(progress.contains("overrides environment variable \"PLAIN\""), "{progress}");
     assert_eq!(calls(), "compose --project-name=cloudy up --size=small db REGION=north\n");
     assert!(std::fs::read_to_string(node.files().join("bin/config")).unwrap().contains("testcloud"));
     let env = |service: &str| node.ok(&["exec", &format!("cloudy-{service}-1"), "env"]);

@@ -18,8 +18,8 @@ use super::project::LoadedProject;
 use super::target::Target;
 use crate::docker_config;
 use crate::error::{Error, Result};
-use crate::output::dry_run;
 use crate::output::table::printable;
+use crate::output::{self, dry_run};
 
 /// The maximum size of a message from a provider, in bytes.
 const MESSAGE_MAX: u64 = 1 << 20;
@@ -284,6 +284,15 @@ pub fn inject_env(project: &Project, provider: &Provider, provided: &ProviderEnv
     for dependent in compose_spec::dependents(project, &provider.service) {
         let env = variables.entry(dependent.to_owned()).or_default();
         env.extend(provided.prefixed.iter().map(|(key, value)| (format!("{prefix}_{key}"), value.clone())));
+        let declared = project.service(dependent).and_then(|service| service.node.get("environment"));
+        for (key, value) in &provided.raw {
+            if declared.and_then(|declared| declared.get(key)).is_some_and(|own| own.as_str() != Some(value.as_str())) {
+                let name = &provider.service;
+                output::options::warn(&format!(
+                    "provider {name} overrides environment variable {key:?} of service {dependent}"
+                ));
+            }
+        }
         env.extend(provided.raw.clone());
     }
 }
