@@ -12,3 +12,5 @@ lines='[^ ]+ Skipped.*[a-z]|Image [^ ]+ Pulling|must be built from source'
 says "$lines" pull --ignore-buildable
 says "$lines" pull built
 says "$lines" pull --ignore-pull-failures built
+services <<<'  web: {image: "127.0.0.1:1/missing"}'
+says 'Image [^ ]+ Pulling' create --quiet-pull

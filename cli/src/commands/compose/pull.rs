@@ -220,7 +220,7 @@ pub async fn ensure_images(
     quiet: bool,
 ) -> Result<()> {
     let due = filter_due(client, pull.required_images(loaded, keys)).await?;
-    let mut failures = pull_all(client, due, quiet).await;
+    let mut failures = pull_all(client, due, false, !quiet).await;
     failures.retain(|(need, _)| builders(loaded, keys, &need.image).next().is_none());
     fail_if_any(failures)
 }
@@ -276,7 +276,7 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
         };
         skipped.update_line(&service.image().map_or_else(|| service.name.to_owned(), line_id), reason.into(), true);
     }
-    let failures = pull_all(&client, due, args.quiet).await;
+    let failures = pull_all(&client, due, args.quiet, true).await;
     let buildable = failures.iter().flat_map(|(need, _)| builders(&loaded, &keys, &need.image));
     let buildable: Vec<&str> = buildable.map(|service| service.name).collect();
     if !buildable.is_empty() {
@@ -315,7 +315,12 @@ async fn filter_due(client: &Client, needs: Vec<RequiredImage>) -> Result<Vec<Re
 }
 
 /// Pulls images concurrently, and returns those that failed.
-async fn pull_all(client: &Client, due: Vec<RequiredImage>, quiet: bool) -> Vec<(RequiredImage, Error)> {
+async fn pull_all(
+    client: &Client,
+    due: Vec<RequiredImage>,
+    quiet: bool,
+    shows_layers: bool,
+) -> Vec<(RequiredImage, Error)> {
     let mut bars = ProgressBars::compose(quiet, false);
     let (progress_tx, mut progress_rx) = mpsc::channel::<(String, Progress)>(QUEUE_CAPACITY);
     let mut waiting = due.into_iter();
@@ -328,7 +333,9 @@ async fn pull_all(client: &Client, due: Vec<RequiredImage>, quiet: bool) -> Vec<
     }
     while !running.is_empty() {
         tokio::select! {
-            Some((line, progress)) = progress_rx.recv() => show_progress(&mut bars, &line, &progress),
+            Some((line, progress)) = progress_rx.recv() => if shows_layers {
+                show_progress(&mut bars, &line, &progress);
+            },
             Some((need, result)) = running.next() => {
                 let status = if result.is_ok() { "Pulled" } else { "Error" };
                 bars.update_line(&line_id(&need.image), status.into(), true);
