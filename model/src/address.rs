@@ -83,6 +83,12 @@ impl IpSubnet {
         Self::new(address, self.prefix).is_some_and(|other| other == *self && address.is_ipv4() == self.is_ipv4())
     }
 
+    /// Returns whether a host can have `address` in this subnet. The first and last address are reserved, unless the
+    /// subnet has no others (RFC 3021).
+    pub fn is_usable(&self, address: IpAddr) -> bool {
+        self.offset_of(address).is_some_and(|offset| self.size() <= 2 || (1..self.size() - 1).contains(&offset))
+    }
+
     /// Returns whether the two subnets have an address in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.contains(other.address) || other.contains(self.address)

@@ -32,12 +32,7 @@ pub fn allocate(
     used: &BTreeSet<IpAddr>,
     fixed: Option<IpAddr>,
 ) -> Result<IpAddr, AllocationError> {
-    let usable = |address: &IpAddr| {
-        subnets.iter().any(|subnet| {
-            let offset = subnet.offset_of(*address);
-            offset.is_some_and(|offset| subnet.size() <= 2 || offset != 0 && offset + 1 != subnet.size())
-        })
-    };
+    let usable = |address: &IpAddr| subnets.iter().any(|subnet| subnet.is_usable(*address));
     if let Some(address) = fixed {
         return match (usable(&address), used.contains(&address)) {
             (false, _) => Err(AllocationError::Unusable(address)),

@@ -29,6 +29,11 @@ pub fn declare(project: &Project, is_stack: bool, stack: &mut Stack, diagnostics
             if fields.text("driver").as_deref() == Some("overlay") && !spec.is_shared_link() {
                 spec.driver = "overlay".into();
             }
+            if (is_stack || spec.driver == "overlay")
+                && let Err(error) = spec.subnets.iter().copied().try_for_each(model::ipam::check_leasable)
+            {
+                fields.invalid("ipam", error.to_string(), diagnostics);
+            }
             // Standalone containers can join any network of `up`. Only an overlay network needs the setting for that.
             let default = !is_stack && spec.driver == "overlay";
             spec.attachable = fields.take("attachable").and_then(Node::as_bool).unwrap_or(default);
@@ -143,21 +148,18 @@ fn pool(pool: &Fields, ipam: &mut Ipam, diagnostics: &mut Diagnostics) -> Option
         pool.no_effect("subnet", reason, diagnostics);
         return None;
     }
-    // The first and last addresses of a subnet are reserved.
-    let usable =
-        |address: IpAddr| subnet.offset_of(address).is_some_and(|offset| offset != 0 && offset + 1 != subnet.size());
     match range {
         Some(range) if subnet.contains(range.network()) && range.prefix() >= subnet.prefix() => ipam.ranges.push(range),
         Some(range) => pool.invalid("ip_range", format!("{range} is outside subnet {subnet}"), diagnostics),
         None => {}
     }
     match gateway {
-        Some(gateway) if usable(gateway) => ipam.gateways.push(gateway),
+        Some(gateway) if subnet.is_usable(gateway) => ipam.gateways.push(gateway),
         Some(gateway) => pool.invalid("gateway", format!("{gateway} is not a usable address of {subnet}"), diagnostics),
         None => {}
     }
     for (name, text) in auxiliary {
-        match text.parse::<IpAddr>().ok().filter(|address| usable(*address)) {
+        match text.parse::<IpAddr>().ok().filter(|address| subnet.is_usable(*address)) {
             Some(address) if Some(address) != gateway => {
                 ipam.auxiliary.insert(name, address);
             }

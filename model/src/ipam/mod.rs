@@ -89,6 +89,8 @@ pub enum IpamError {
     Duplicate { what: &'static str, value: String, subnet: IpSubnet },
     #[error("subnet {0} is too small: it needs an address for the node and one for a container")]
     TooSmall(IpSubnet),
+    #[error("subnet {0} is too small for a swarm network: each node needs a block of at least 4 addresses")]
+    TooSmallForSwarm(IpSubnet),
     #[error("subnet {0} was specified, but the network has no {1}: {2}")]
     FamilyDisabled(IpSubnet, &'static str, &'static str),
     #[error("the network has neither IPv4 nor IPv6 enabled")]
@@ -178,12 +180,20 @@ pub fn check_routable(subnet: IpSubnet) -> Result<(), IpamError> {
     special.map_or(Ok(()), |(address, kind)| Err(IpamError::Special { subnet, kind, address }))
 }
 
+/// Checks that the managers can lease a block of `subnet` to a node.
+///
+/// # Errors
+/// Returns [`IpamError::TooSmallForSwarm`].
+pub fn check_leasable(subnet: IpSubnet) -> Result<(), IpamError> {
+    if subnet.size() < 4 { Err(IpamError::TooSmallForSwarm(subnet)) } else { Ok(()) }
+}
+
 fn check_subnet(subnet: IpSubnet, taken: &[UsedSubnet]) -> Result<(), IpamError> {
     if matches!(subnet.network(), IpAddr::V6(first) if first.is_unicast_link_local() || first.is_multicast()) {
         return Err(IpamError::LinkLocal(subnet));
     }
     check_routable(subnet)?;
-    if subnet.size() < 4 {
+    if subnet.size() < if subnet.is_ipv4() { 2 } else { 4 } {
         return Err(IpamError::TooSmall(subnet));
     }
     match taken.iter().find(|other| other.subnet.overlaps(&subnet)) {
@@ -192,11 +202,6 @@ fn check_subnet(subnet: IpSubnet, taken: &[UsedSubnet]) -> Result<(), IpamError>
         }
         None => Ok(()),
     }
-}
-
-/// Returns whether `address` is in `subnet` and is neither its first nor its last address.
-fn is_usable(subnet: IpSubnet, address: IpAddr) -> bool {
-    subnet.offset_of(address).is_some_and(|offset| offset != 0 && offset + 1 != subnet.size())
 }
 
 fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamError> {
@@ -219,9 +224,9 @@ fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamErr
         .map(|(name, address)| (name.clone(), *address))
         .collect();
     // As in Docker, the default gateway is the first address that a container could otherwise get.
-    let first_free = (0..2).filter_map(|offset| range.unwrap_or(subnet).nth(offset)).find(|at| is_usable(subnet, *at));
+    let first_free = (0..2).filter_map(|offset| range.unwrap_or(subnet).nth(offset)).find(|at| subnet.is_usable(*at));
     let gateway = gateway.or(first_free).ok_or(IpamError::TooSmall(range.unwrap_or(subnet)))?;
-    if !is_usable(subnet, gateway) {
+    if !subnet.is_usable(gateway) {
         return Err(IpamError::Unusable { what: "gateway".into(), value: gateway, subnet });
     }
     if let Some((name, address)) = auxiliary.iter().find(|(_, address)| **address == gateway) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{AddressSpace, Families, IpamRequest, UsedSubnet, pools};
+use super::{AddressSpace, Families, IpamRequest, UsedSubnet, check_leasable, pools};
 use crate::{DriverOptions, Ipam, NetworkDriver, NetworkSpec};
 
 /// A request to create a network.
@@ -74,6 +74,7 @@ fn validate_ipam(families: Families, wanted: &IpamRequest) -> Result<(), Cause> 
         return Ok(());
     }
     wanted.check_single_subnets()?;
+    subnets.iter().copied().try_for_each(check_leasable)?;
     pools(families, wanted, &AddressSpace::default())?;
     Ok(())
 }
@@ -126,6 +127,7 @@ mod tests {
             (spec(Families::BOTH, &["fd00:7::/64"], gateway), "gateway 10.7.0.1 is outside"),
             (spec(Families::V4, &["fd00:7::/64"], |_| ()), "add --ipv6"),
             (spec(Families::V4, &["10.7.0.0/24", "fd00:7::/64"], |_| ()), "add --ipv6"),
+            (spec(Families::V4, &["10.7.0.0/31"], |_| ()), "too small for a swarm network"),
             (spec(Families::NONE, &[], |_| ()), "neither IPv4 nor IPv6"),
             (spec(Families::V4, &[], |request| request.driver = "bridge".into()), "local to one node"),
             (spec(Families::V4, &[], option("com.docker.network.driver.mtu", "big")), "mtu=big"),

@@ -228,7 +228,9 @@ pub(super) fn check_usable(address: IpAddr, network: &NetworkPlan, what: impl Di
     let Some(subnet) = network.subnet_of(address).or_else(|| network.subnet(family)).map(|entry| entry.subnet) else {
         return Err(Error::FamilyMismatch { what: what.to_string(), address });
     };
-    let edges = subnet.prefix() + 1 < family.width();
-    let fits = subnet.offset_of(address).is_some_and(|offset| !edges || (offset != 0 && offset + 1 != subnet.size()));
-    if fits { Ok(()) } else { Err(Error::AddressOutsideSubnet { address, what: what.to_string(), subnet }) }
+    if subnet.is_usable(address) {
+        Ok(())
+    } else {
+        Err(Error::AddressOutsideSubnet { address, what: what.to_string(), subnet })
+    }
 }
