@@ -35,6 +35,7 @@ impl wire::CreateRequest {
             gateways,
             auxiliary,
             cluster_subnets,
+            ipam_options,
         } = self;
         let (texts, owners): (Vec<String>, Vec<String>) = cluster_subnets.into_iter().unzip();
         let used = |(subnet, name)| UsedSubnet { owner: format!("network {name}"), subnet };
@@ -49,6 +50,7 @@ impl wire::CreateRequest {
             ranges: parse_all(&ranges, "IP range")?,
             gateways: parse_all(&gateways, "gateway")?,
             auxiliary: auxiliary.into_iter().flatten().collect(),
+            options: ipam_options,
         };
         let families = Families { ipv4: ipv4.unwrap_or(true), ipv6 };
         Ok(CreateNetwork { name, driver, options, labels, internal, attachable, families, ipam, cluster_subnets })
@@ -75,6 +77,7 @@ impl From<NetworkSpec> for wire::CreateRequest {
             gateways: texts(&ipam.gateways),
             auxiliary: ipam.auxiliary.into_iter().map(|(name, address)| (name, address.to_string())).collect(),
             cluster_subnets: BTreeMap::new(),
+            ipam_options: ipam.options,
         }
     }
 }

@@ -45,6 +45,9 @@ pub struct Ipam {
     pub gateways: Vec<IpAddr>,
     /// Addresses reserved for other hosts, keyed by name (`--aux-address`).
     pub auxiliary: BTreeMap<String, IpAddr>,
+    /// IPAM driver options (`--ipam-opt`). They are only shown by `inspect`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
 }
 
 impl Ipam {
@@ -164,6 +167,9 @@ pub struct LocalNetwork {
     pub attachable: bool,
     /// The network's subnets. A bridge network has at most one per address family.
     pub pools: Vec<AddressRange>,
+    /// IPAM driver options (`--ipam-opt`). They are only shown by `inspect`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ipam_options: BTreeMap<String, String>,
 }
 
 /// A subnet and its address allocation settings.

@@ -301,6 +301,7 @@ fn local_network() -> LocalNetwork {
         options: BTreeMap::from([("c".into(), "d".into())]),
         internal: true,
         attachable: true,
+        ipam_options: BTreeMap::new(),
         pools: vec![model::AddressRange {
             subnet: "10.7.0.0/24".parse().unwrap(),
             range: Some("10.7.0.128/25".parse().unwrap()),

@@ -146,5 +146,6 @@ pub(super) fn minimal_network(id: NetworkId, name: &str, pools: Vec<AddressRange
         internal: false,
         attachable: false,
         pools,
+        ipam_options: BTreeMap::new(),
     }
 }

@@ -136,10 +136,12 @@ impl NetworkController {
         }
         let own = list.iter().flat_map(|it| used_by(&it.network.name, it.network.pools.iter().map(|pool| pool.subnet)));
         let taken = own.chain(cluster_subnets).collect();
+        let ipam_options = ipam.options.clone();
         let (pools, warnings) = self.choose_pools(&link, families, ipam, taken).map_err(invalid)?;
         self.check_link(&link).map_err(invalid)?;
         let created_at = clock::wall();
-        let network = LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools };
+        let network =
+            LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools, ipam_options };
         self.update_local(|own| own.insert(id, network.clone()));
         Ok((network, warnings))
     }

@@ -429,6 +429,7 @@ fn only_the_network_overlapping_a_local_one_is_excluded() {
         internal: false,
         attachable: false,
         pools: vec![pool],
+        ipam_options: BTreeMap::new(),
     };
     let own = BTreeMap::from([(front.id, front)]);
     with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(1, 70), (2, 70)]), |inputs| {

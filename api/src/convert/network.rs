@@ -23,9 +23,9 @@ impl TryFrom<types::NetworkSpec> for model::NetworkSpec {
 
 impl From<model::Ipam> for types::Ipam {
     fn from(ipam: model::Ipam) -> Self {
-        let model::Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary } = ipam;
+        let model::Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary, options } = ipam;
         let auxiliary = auxiliary.into_iter().map(|(name, address)| (name, address.to_string())).collect();
-        Self { no_ipv4, ipv6, ranges: strings(ranges), gateways: strings(gateways), auxiliary }
+        Self { no_ipv4, ipv6, ranges: strings(ranges), gateways: strings(gateways), auxiliary, options }
     }
 }
 
@@ -33,7 +33,7 @@ impl TryFrom<types::Ipam> for model::Ipam {
     type Error = Error;
 
     fn try_from(ipam: types::Ipam) -> Result<Self, Error> {
-        let types::Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary } = ipam;
+        let types::Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary, options } = ipam;
         let address = |(name, address)| Ok((name, parse_field("ipam.auxiliary", address)?));
         Ok(Self {
             no_ipv4,
@@ -41,6 +41,7 @@ impl TryFrom<types::Ipam> for model::Ipam {
             ranges: parse_list("ipam.ranges", ranges)?,
             gateways: parse_list("ipam.gateways", gateways)?,
             auxiliary: auxiliary.into_iter().map(address).collect::<Result<_, Error>>()?,
+            options,
         })
     }
 }
@@ -201,8 +202,18 @@ impl TryFrom<types::AttachmentSpec> for model::AttachmentSpec {
 
 impl From<model::LocalNetwork> for types::LocalNetwork {
     fn from(network: model::LocalNetwork) -> Self {
-        let model::LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools } =
-            network;
+        let model::LocalNetwork {
+            id,
+            name,
+            created_at,
+            labels,
+            driver,
+            options,
+            internal,
+            attachable,
+            pools,
+            ipam_options,
+        } = network;
         Self {
             id: id.to_string(),
             name,
@@ -213,6 +224,7 @@ impl From<model::LocalNetwork> for types::LocalNetwork {
             internal,
             attachable,
             pools: to_wire_list(pools),
+            ipam_options,
         }
     }
 }
@@ -221,8 +233,18 @@ impl TryFrom<types::LocalNetwork> for model::LocalNetwork {
     type Error = Error;
 
     fn try_from(network: types::LocalNetwork) -> Result<Self, Error> {
-        let types::LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools } =
-            network;
+        let types::LocalNetwork {
+            id,
+            name,
+            created_at,
+            labels,
+            driver,
+            options,
+            internal,
+            attachable,
+            pools,
+            ipam_options,
+        } = network;
         Ok(Self {
             id: parse_field("network.id", id)?,
             name,
@@ -233,6 +255,7 @@ impl TryFrom<types::LocalNetwork> for model::LocalNetwork {
             internal,
             attachable,
             pools: from_wire_list(pools)?,
+            ipam_options,
         })
     }
 }

@@ -106,6 +106,7 @@ fn subnets(fields: &Fields, allows_several: bool, ipam: &mut Ipam, diagnostics: 
     if config.text("driver").is_some_and(|driver| driver != "default") {
         config.unsupported("driver", Some("only the default IPAM driver is available"), diagnostics);
     }
+    ipam.options = config.strings("options");
     config.ignore(&["options"], "the default IPAM driver has no options", diagnostics);
     for (index, node) in config.list("config").iter().enumerate() {
         let pool = Fields::new(node, format!("{}[{index}]", config.path("config")));

@@ -239,6 +239,7 @@ networks:
         ranges: vec!["10.7.0.128/25".parse().unwrap()],
         gateways: vec!["10.7.0.254".parse().unwrap(), "fd00:7::ff".parse().unwrap()],
         auxiliary: [("router".to_owned(), "10.7.0.129".parse().unwrap())].into(),
+        options: Default::default(),
     };
     assert_eq!(dual.ipam, expected);
     let options = DriverOptions::parse(&dual.driver, &dual.options).unwrap();

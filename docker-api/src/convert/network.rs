@@ -24,7 +24,7 @@ pub fn network(network: &Network) -> Option<types::Network> {
         ipam: Ipam {
             driver: "default".into(),
             config: local.pools.iter().map(ipam_config).collect(),
-            ..Ipam::default()
+            options: local.ipam_options.clone(),
         },
         internal: local.internal,
         attachable: local.attachable,

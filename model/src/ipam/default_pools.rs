@@ -116,6 +116,7 @@ impl DefaultBridge {
             ranges: self.range.into_iter().collect(),
             gateways: gateway.into_iter().collect(),
             auxiliary: BTreeMap::new(),
+            options: BTreeMap::new(),
         };
         pools(Families { ipv4: true, ipv6: self.ipv6 }, &request, space)
     }

@@ -55,6 +55,8 @@ pub struct IpamRequest {
     pub gateways: Vec<IpAddr>,
     /// Addresses reserved for other hosts, by name.
     pub auxiliary: BTreeMap<String, IpAddr>,
+    /// IPAM driver options, which are stored but have no effect.
+    pub options: BTreeMap<String, String>,
 }
 
 /// An existing subnet that a new subnet must not overlap.

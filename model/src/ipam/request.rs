@@ -51,9 +51,9 @@ impl CreateNetwork {
             return Err(invalid(format!("a {driver} network is local to one node: use the overlay driver").into()));
         }
         validate_ipam(families, &wanted).map_err(invalid)?;
-        let IpamRequest { subnets, ranges, gateways, auxiliary } = wanted;
+        let IpamRequest { subnets, ranges, gateways, auxiliary, options: ipam_options } = wanted;
         let (no_ipv4, ipv6) = (!families.ipv4, families.ipv6);
-        let ipam = Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary };
+        let ipam = Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary, options: ipam_options };
         Ok(NetworkSpec { name, labels, stack: None, internal, attachable, subnets, driver, options, ipam })
     }
 }
@@ -61,7 +61,7 @@ impl CreateNetwork {
 /// Checks that the addressing options are consistent. The managers check for overlaps and choose whatever is
 /// unspecified.
 fn validate_ipam(families: Families, wanted: &IpamRequest) -> Result<(), Cause> {
-    let IpamRequest { subnets, ranges, gateways, auxiliary } = wanted;
+    let IpamRequest { subnets, ranges, gateways, auxiliary, options: _ } = wanted;
     if subnets.is_empty() && !(ranges.is_empty() && gateways.is_empty() && auxiliary.is_empty()) {
         return Err("an IP range, gateway or auxiliary address requires --subnet".into());
     }

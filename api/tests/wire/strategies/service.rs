@@ -30,8 +30,9 @@ prop_compose! {
         ranges in few(subnet()),
         gateways in few(any::<IpAddr>()),
         auxiliary in btree_map(text(), any::<IpAddr>(), 0..3),
+        options in labels(),
     ) -> Ipam {
-        Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary }
+        Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary, options }
     }
 }
 

@@ -72,6 +72,7 @@ pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
         gateways: args.gateway,
         auxiliary: flags::labels(&args.aux_address),
         cluster_subnets: Default::default(),
+        ipam_options: flags::labels(&args.ipam_opt),
     };
     let mut warnings = ignored_settings(&request, &args.ipam_opt);
     let id = if request.driver == overlay::OVERLAY {

@@ -82,6 +82,7 @@ fn to_node_network(network: model::Network) -> Network {
         attachable: spec.attachable,
         pools,
         driver: spec.driver,
+        ipam_options: spec.ipam.options,
     };
     Network { network: Some(network), driver, stack: Some(spec.stack.unwrap_or_default()), ..Network::default() }
 }
