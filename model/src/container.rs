@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CgroupnsMode, ConfigId, Device, DeviceRequest, Healthcheck, IpcMode, LogConfig, Mount, NamespaceMode, PidMode,
-    Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode,
+    CgroupnsMode, ConfigId, Device, DeviceRequest, Healthcheck, IpcMode, LogConfig, Mount, NameServer, NamespaceMode,
+    PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode,
 };
 
 /// The configuration of one container. `None` and empty values fall back to the image's setting or Docker's default.
@@ -67,7 +67,7 @@ pub struct ContainerSpec {
     /// Additional entries for `/etc/hosts`.
     pub extra_hosts: Vec<HostEntry>,
     /// Upstream DNS servers for external names. Empty uses the host's DNS servers.
-    pub dns: Vec<IpAddr>,
+    pub dns: Vec<NameServer>,
     /// DNS search domains.
     pub dns_search: Vec<String>,
     /// resolv.conf(5) options.

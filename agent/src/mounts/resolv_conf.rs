@@ -76,7 +76,9 @@ impl ResolvConf {
                 self.set_servers([IpAddr::V4(*ADDRESS.ip())]);
                 self.default_to_zero_ndots();
             }
-            _ if !spec.dns.is_empty() => self.set_servers(spec.dns.iter().copied()),
+            _ if !spec.dns.is_empty() => {
+                self.servers = spec.dns.iter().map(|server| (server.address, server.to_string())).collect();
+            }
             DnsMode::Direct { has_ipv6 } => {
                 self.servers.retain(|(address, _)| !address.is_loopback() && (has_ipv6 || address.is_ipv4()));
                 if self.servers.is_empty() {

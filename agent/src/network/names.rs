@@ -103,7 +103,8 @@ fn dns_client(inputs: &Inputs<'_>, active: &Sandbox) -> DnsClient {
         has_egress: attachments().any(|on| !inputs.is_internal(on.network)),
         has_ipv6: attachments().flat_map(|on| &on.addresses).any(IpAddr::is_ipv6),
         has_ndots: active.has_ndots,
-        servers: active.dns.iter().map(|address| SocketAddr::new(*address, 53)).collect(),
+        servers: active.dns.iter().map(|server| SocketAddr::new(server.address, 53)).collect(),
+        server_zones: active.dns.iter().map(|server| server.zone.clone()).collect(),
         links: links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone())).collect(),
     }
 }

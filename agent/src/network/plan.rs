@@ -50,7 +50,7 @@ pub struct Sandbox {
     /// because its processes may have cached `resolv.conf`.
     pub has_embedded_dns: bool,
     /// Upstream DNS servers for external names. If empty, the host's servers are used.
-    pub dns: Vec<IpAddr>,
+    pub dns: Vec<model::NameServer>,
     /// Whether the container's DNS options include `ndots`.
     pub has_ndots: bool,
     /// The host addresses that the container may access.

@@ -137,7 +137,7 @@ pub(super) fn extra_hosts(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec
     entries
 }
 
-fn dns(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<IpAddr> {
+fn dns(fields: &Fields, diagnostics: &mut Diagnostics) -> Vec<model::NameServer> {
     let mut servers = Vec::new();
     for server in fields.texts("dns") {
         match server.parse() {

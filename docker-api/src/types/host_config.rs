@@ -1,7 +1,6 @@
 //! The host-dependent settings of a container.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use serde::Serialize;
 
@@ -29,7 +28,7 @@ pub struct HostConfig {
     pub cap_add: Option<Vec<String>>,
     pub cap_drop: Option<Vec<String>>,
     pub cgroupns_mode: String,
-    pub dns: Vec<IpAddr>,
+    pub dns: Vec<model::NameServer>,
     pub dns_options: Vec<String>,
     pub dns_search: Vec<String>,
     pub extra_hosts: Option<Vec<String>>,

@@ -1,7 +1,6 @@
 //! The template from which a service's tasks are created.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use serde::Serialize;
 
@@ -90,7 +89,7 @@ pub struct ContainerSpec {
 #[serde(rename_all = "PascalCase")]
 pub struct DnsConfig {
     #[serde(skip_serializing_if = "is_default")]
-    pub nameservers: Vec<IpAddr>,
+    pub nameservers: Vec<model::NameServer>,
     #[serde(skip_serializing_if = "is_default")]
     pub search: Vec<String>,
     #[serde(skip_serializing_if = "is_default")]

@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::net::netdevice::name_to_index;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::timeout;
@@ -37,7 +38,7 @@ pub(super) async fn query_upstream(
     transport: Transport,
 ) -> Option<Vec<u8>> {
     let mut last = None;
-    for (index, &Upstream { address: server, from_host }) in servers.iter().enumerate() {
+    for (index, &Upstream { address: server, ref zone, from_host }) in servers.iter().enumerate() {
         // Use an unpredictable ID and a new source port for each query, so that an attacker must guess both to forge a
         // response.
         let id = (RandomState::new().hash_one(query) as u16).to_be_bytes();
@@ -45,6 +46,7 @@ pub(super) async fn query_upstream(
         altered.get_mut(..ID_LEN)?.copy_from_slice(&id);
         let exchange = async {
             let socket = opener.open((!from_host).then_some(netns), server, transport).await?;
+            let server = with_zone(server, zone.as_deref(), &socket)?;
             match transport {
                 Transport::Udp => query_udp(socket, server, &altered).await,
                 Transport::Tcp => query_tcp(socket, server, &altered).await,
@@ -59,6 +61,14 @@ pub(super) async fn query_upstream(
         }
     }
     last
+}
+
+/// Sets the scope ID of `server` to the interface that `zone` names in the network namespace of `socket`.
+fn with_zone(mut server: SocketAddr, zone: Option<&str>, socket: &OwnedFd) -> io::Result<SocketAddr> {
+    if let (SocketAddr::V6(server), Some(zone)) = (&mut server, zone) {
+        server.set_scope_id(zone.parse().or_else(|_| name_to_index(socket, zone))?);
+    }
+    Ok(server)
 }
 
 /// Returns whether the response code is SERVFAIL or REFUSED.
@@ -136,7 +146,7 @@ mod tests {
             (message[2], message[3]) = (0x81, code as u8);
             socket.send_to(&[&message[..length], &vec![0; padding]].concat(), from).unwrap();
         });
-        Upstream { address, from_host: true }
+        Upstream { address, zone: None, from_host: true }
     }
 
     #[test]

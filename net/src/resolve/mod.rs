@@ -118,6 +118,9 @@ pub struct DnsClient {
     pub has_ndots: bool,
     /// The upstream servers. If empty, the host's servers are used.
     pub servers: Vec<SocketAddr>,
+    /// The IPv6 zone of the server at the same index in `servers`, if it has one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub server_zones: Vec<Option<String>>,
     /// The container's links (`--link`). Maps each lowercase alias to the DNS name that is looked up instead.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub links: BTreeMap<String, String>,

@@ -8,9 +8,11 @@ use super::{ADDRESS, DnsClient};
 const MAX_SERVERS: usize = 3;
 
 /// A server to which queries are forwarded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upstream {
     pub address: SocketAddr,
+    /// The name or index of the container's interface through which a link-local `address` is reached.
+    pub zone: Option<String>,
     /// Whether the server is queried from the host's network namespace instead of the container's.
     pub from_host: bool,
 }
@@ -31,15 +33,20 @@ impl DnsClient {
     ///
     /// Source: `TransformForIntNS` in moby's `libnetwork/internal/resolvconf`.
     pub fn upstreams(&self, host_servers: &[SocketAddr]) -> Vec<Upstream> {
-        let from_container = |address| Upstream { address, from_host: false };
+        let from_container = |address| Upstream { address, zone: None, from_host: false };
         let needs_host = |server: &SocketAddr| match server {
             SocketAddr::V4(server) => server.ip().is_loopback(),
             SocketAddr::V6(server) => server.ip().is_loopback() || server.scope_id() != 0 || !self.has_ipv6,
         };
         let mut servers: Vec<Upstream> = if !self.servers.is_empty() {
-            self.servers.iter().copied().filter(|server| *server != ADDRESS.into()).map(from_container).collect()
+            let zones = self.server_zones.iter().cloned().chain(std::iter::repeat(None));
+            let own = self.servers.iter().copied().zip(zones).filter(|(address, _)| *address != ADDRESS.into());
+            own.map(|(address, zone)| Upstream { address, zone, from_host: false }).collect()
         } else if !host_servers.is_empty() {
-            host_servers.iter().map(|server| Upstream { address: *server, from_host: needs_host(server) }).collect()
+            host_servers
+                .iter()
+                .map(|server| Upstream { address: *server, zone: None, from_host: needs_host(server) })
+                .collect()
         } else {
             default_servers(self.has_ipv6).map(|ip| from_container(SocketAddr::new(ip, ADDRESS.port()))).collect()
         };

@@ -212,7 +212,7 @@ prop_compose! {
         configs in few(config_file()),
         healthcheck in maybe(healthcheck()),
         extra_hosts in few(host_entry()),
-        dns in few(any::<IpAddr>()),
+        dns in few(any::<IpAddr>().prop_map(model::NameServer::from)),
         dns_search in texts(),
         dns_options in texts(),
         sysctls in labels(),

@@ -143,7 +143,7 @@ pub struct CreateArgs {
     pub add_host: Vec<HostEntry>,
     /// Set custom DNS servers
     #[arg(long, value_name = "ADDRESS")]
-    pub dns: Vec<std::net::IpAddr>,
+    pub dns: Vec<model::NameServer>,
     /// Set custom DNS search domains
     #[arg(long, value_name = "DOMAIN")]
     pub dns_search: Vec<String>,

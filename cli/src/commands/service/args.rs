@@ -195,7 +195,7 @@ pub struct CreateArgs {
     pub container_label: Vec<String>,
     /// Set custom DNS servers
     #[arg(long, value_name = "ADDRESS")]
-    pub dns: Vec<std::net::IpAddr>,
+    pub dns: Vec<model::NameServer>,
     /// Set DNS options
     #[arg(long, value_name = "OPTION")]
     pub dns_option: Vec<String>,

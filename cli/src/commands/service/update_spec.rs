@@ -45,10 +45,10 @@ pub struct UpdateArgs {
     container_label_rm: Vec<String>,
     /// Add a custom DNS server
     #[arg(long, value_name = "ADDRESS")]
-    dns_add: Vec<std::net::IpAddr>,
+    dns_add: Vec<model::NameServer>,
     /// Remove a custom DNS server
     #[arg(long, value_name = "ADDRESS")]
-    dns_rm: Vec<std::net::IpAddr>,
+    dns_rm: Vec<model::NameServer>,
     /// Add a DNS option
     #[arg(long, value_name = "OPTION")]
     dns_option_add: Vec<String>,
@@ -275,7 +275,7 @@ impl UpdateArgs {
         let generic = &mut container.resources.reservations.generic;
         edit_map(generic, &self.generic_resource_rm, self.generic_resource_add.iter().cloned());
         edit_list(&mut container.group_add, &self.group_rm, self.group_add.iter().cloned());
-        edit_list(&mut container.dns, &self.dns_rm, self.dns_add.iter().copied());
+        edit_list(&mut container.dns, &self.dns_rm, self.dns_add.iter().cloned());
         edit_list(&mut container.dns_options, &self.dns_option_rm, self.dns_option_add.iter().cloned());
         edit_list(&mut container.dns_search, &self.dns_search_rm, self.dns_search_add.iter().cloned());
         // Adding a capability removes it from the drop list, and vice versa.

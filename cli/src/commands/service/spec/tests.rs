@@ -100,7 +100,7 @@ fn container_flags_set_spec() {
     assert_sets("--init", |service| service.container.init = true);
     assert_sets("--read-only", |service| service.container.read_only = true);
     assert_sets("--tty", |service| service.container.tty = true);
-    assert_sets("--dns 192.0.2.1", |service| service.container.dns = vec![[192, 0, 2, 1].into()]);
+    assert_sets("--dns 192.0.2.1", |service| service.container.dns = vec!["192.0.2.1".parse().unwrap()]);
     assert_sets("--stop-grace-period 7s", |service| service.container.stop_grace_period = Some(seconds(7)));
     assert_sets("--oom-score-adj 8", |service| service.container.oom_score_adj = Some(8));
 }
