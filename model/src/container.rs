@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CgroupnsMode, ConfigId, Device, DeviceRequest, Healthcheck, IpcMode, LogConfig, Mount, NameServer, NamespaceMode,
-    PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode,
+    CgroupnsMode, ConfigId, Device, DeviceRequest, DnsConfig, Healthcheck, IpcMode, LogConfig, Mount, NameServer,
+    NamespaceMode, PidMode, Resources, RestartPolicy, SecretId, SecurityOptions, SystemdMode,
 };
 
 /// The configuration of one container. `None` and empty values fall back to the image's setting or Docker's default.
@@ -120,6 +120,18 @@ pub struct ContainerSpec {
 }
 
 impl ContainerSpec {
+    /// Returns the container's DNS settings. Each list that it leaves empty is taken from `defaults`.
+    pub fn dns_config(&self, defaults: &DnsConfig) -> DnsConfig {
+        fn or<T: Clone>(own: &[T], default: &[T]) -> Vec<T> {
+            Vec::from(if own.is_empty() { default } else { own })
+        }
+        DnsConfig {
+            servers: or(&self.dns, &defaults.servers),
+            search: or(&self.dns_search, &defaults.search),
+            options: or(&self.dns_options, &defaults.options),
+        }
+    }
+
     /// Returns the time between the stop signal and `SIGKILL`.
     pub fn stop_grace(&self) -> Duration {
         self.stop_grace_period.unwrap_or(Duration::from_secs(10))

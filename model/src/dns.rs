@@ -8,6 +8,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::endpoint_options::is_valid_interface_name;
 
+/// Overrides of the host's resolv.conf(5). An empty list keeps the host's setting.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DnsConfig {
+    pub servers: Vec<NameServer>,
+    /// The search domains. A lone `.` means none.
+    pub search: Vec<String>,
+    pub options: Vec<String>,
+}
+
 /// The address of a DNS server, such as `192.0.2.1` or `fe80::1%eth0`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameServer {

@@ -96,7 +96,8 @@ impl Executor {
         let names = EtcFileInput {
             shared_dir: netns_owner.as_ref().map(|netns_owner| netns_owner.files.clone()),
             hostname: hostname.clone(),
-            gateway: self.networks.host_gateway(),
+            gateways: self.networks.host_gateways(),
+            dns: self.networks.dns_config(record),
             has_embedded_dns: self.networks.needs_embedded_dns(record),
         };
         let contents = self.contents.borrow().clone();
@@ -251,10 +252,11 @@ impl Executor {
         let host_network = after.network == NetworkMode::Host;
         let hostname = bundle::hostname(after.id, &after.spec, host_network, &self.host);
         let (paths, has_embedded_dns) = (self.paths.clone(), self.networks.needs_embedded_dns(after));
+        let dns = self.networks.dns_config(after);
         let (before, after) = (before.clone(), after.clone());
         blocking("updating a container's hosts and resolv.conf", move || {
             etc_files::update_hosts(&paths, &hostname, &before, &after)?;
-            if has_embedded_dns { etc_files::switch_to_embedded_dns(&paths, &after) } else { Ok(()) }
+            if has_embedded_dns { etc_files::switch_to_embedded_dns(&paths, &after, &dns) } else { Ok(()) }
         })
         .await
     }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use model::{ContainerId, ContainerSpec, NetworkMode};
+use model::{ContainerId, DnsConfig, NetworkMode};
 
 use super::hosts_file;
 use super::resolv_conf::{DnsMode, ResolvConf};
@@ -25,8 +25,10 @@ const SYSTEMD_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
 #[derive(Debug, Clone)]
 pub struct EtcFileInput {
     pub hostname: String,
-    /// The address that `host-gateway` stands for.
-    pub gateway: IpAddr,
+    /// The addresses that `host-gateway` stands for.
+    pub gateways: Vec<IpAddr>,
+    /// The container's DNS settings, including the daemon's defaults.
+    pub dns: DnsConfig,
     /// Whether the container uses the embedded DNS server.
     pub has_embedded_dns: bool,
     /// The directory with the `/etc` files of the container whose network is shared, if any.
@@ -50,9 +52,11 @@ pub(super) fn start_run(
     };
     let hosts = match mode {
         DnsMode::Host if spec.extra_hosts.is_empty() => read_host_file("/etc/hosts"),
-        _ => hosts_file::generate(spec, &input.hostname, &own, input.gateway, Path::new("/proc/sys/net/ipv6").exists()),
+        _ => {
+            hosts_file::generate(spec, &input.hostname, &own, &input.gateways, Path::new("/proc/sys/net/ipv6").exists())
+        }
     };
-    let resolv_conf = resolv_conf(spec, mode);
+    let resolv_conf = resolv_conf(&input.dns, mode);
     let original = paths.direct_resolv_conf(record.id);
     match mode {
         DnsMode::Direct { .. } => write_etc_file(&original, &resolv_conf)?,
@@ -70,12 +74,17 @@ fn read_host_file(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
-fn resolv_conf(spec: &ContainerSpec, mode: DnsMode) -> String {
+/// Returns whether a container with the settings `dns` gets an `ndots` option from them or from the host.
+pub fn has_ndots(dns: &DnsConfig) -> bool {
+    ResolvConf::parse(&read_host_file("/etc/resolv.conf")).has_ndots(dns)
+}
+
+fn resolv_conf(dns: &DnsConfig, mode: DnsMode) -> String {
     let mut host = ResolvConf::parse(&read_host_file("/etc/resolv.conf"));
     if matches!(mode, DnsMode::Direct { .. }) && host.is_systemd_stub() {
         host = ResolvConf::parse(&read_host_file(SYSTEMD_UPSTREAMS));
     }
-    host.generate(spec, mode)
+    host.generate(dns, mode)
 }
 
 /// Updates a running container's `hosts` from the networks in `before` to those in `after`.
@@ -104,11 +113,11 @@ pub fn update_link(paths: &Paths, id: ContainerId, alias: &str, addresses: &[IpA
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn switch_to_embedded_dns(paths: &Paths, record: &ContainerRecord) -> Result<()> {
+pub fn switch_to_embedded_dns(paths: &Paths, record: &ContainerRecord, dns: &DnsConfig) -> Result<()> {
     let (path, original) = (paths.files(record.id).join("resolv.conf"), paths.direct_resolv_conf(record.id));
     let Ok(generated) = fs::read_to_string(&original) else { return Ok(()) };
     if read_etc_file(&path).is_ok_and(|current| current == generated) {
-        write_etc_file(&path, &resolv_conf(&record.spec, DnsMode::Embedded))?;
+        write_etc_file(&path, &resolv_conf(dns, DnsMode::Embedded))?;
     }
     remove_if_present(&original)
 }

@@ -14,12 +14,12 @@ const LOCAL_IPV6: &str = "::1\tlocalhost ip6-localhost ip6-loopback\n\
     ff02::2\tip6-allrouters\n";
 
 /// Generates the file from the localhost entries, the spec's extra hosts, and the hostname at the addresses in `own`.
-/// `host-gateway` resolves to `gateway`. IPv6 entries are left out if the kernel has no IPv6 or the spec disables it.
+/// `host-gateway` resolves to `gateways`. IPv6 entries are left out if the kernel has no IPv6 or the spec disables it.
 pub fn generate(
     spec: &ContainerSpec,
     hostname: &str,
     own: &[IpAddr],
-    gateway: IpAddr,
+    gateways: &[IpAddr],
     kernel_has_ipv6: bool,
 ) -> String {
     let is_disabled = |interface| {
@@ -27,15 +27,14 @@ pub fn generate(
     };
     let has_ipv6 = kernel_has_ipv6 && !is_disabled("all") && !is_disabled("lo");
     let is_usable = |address: &IpAddr| has_ipv6 || address.is_ipv4();
-    let extra_line = |entry: &HostEntry| {
-        let address = match entry.address {
-            HostAddress::Ip(address) => address,
-            HostAddress::HostGateway => gateway,
-        };
-        is_usable(&address).then(|| format!("{address}\t{}\n", entry.host))
-    };
     let mut text = [LOCAL_IPV4, if has_ipv6 { LOCAL_IPV6 } else { "" }].concat();
-    text.extend(spec.extra_hosts.iter().filter_map(extra_line));
+    for HostEntry { host, address } in &spec.extra_hosts {
+        let addresses = match address {
+            HostAddress::Ip(address) => std::slice::from_ref(address),
+            HostAddress::HostGateway => gateways,
+        };
+        text.extend(addresses.iter().copied().filter(is_usable).map(|address| format!("{address}\t{host}\n")));
+    }
     text.extend(own.iter().copied().filter(is_usable).map(|address| hostname_line(spec, hostname, address)));
     text
 }
@@ -105,7 +104,7 @@ mod tests {
             ],
             ..ContainerSpec::default()
         };
-        let text = generate(&spec, "web", &["10.0.0.2".parse().unwrap()], "10.0.0.1".parse().unwrap(), true);
+        let text = generate(&spec, "web", &["10.0.0.2".parse().unwrap()], &["10.0.0.1".parse().unwrap()], true);
         assert!(text.starts_with("127.0.0.1\tlocalhost\n"));
         assert!(text.ends_with("192.0.2.9\tdb\n10.0.0.1\thost\n10.0.0.2\tweb\n"), "{text}");
         let with = |domainname: Option<&str>, hostname: &str| {

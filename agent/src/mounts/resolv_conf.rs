@@ -4,7 +4,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use model::ContainerSpec;
+use model::DnsConfig;
 use net::resolve::{ADDRESS, default_servers};
 
 /// The address of systemd-resolved's stub resolver.
@@ -62,22 +62,28 @@ impl ResolvConf {
         matches!(self.servers[..], [(address, _)] if address == SYSTEMD_STUB)
     }
 
-    /// Generates a container's file from these settings of the host and the overrides in `spec`.
-    pub fn generate(mut self, spec: &ContainerSpec, mode: DnsMode) -> String {
-        if !spec.dns_search.is_empty() {
+    /// Returns whether the `ndots` option is set once the overrides in `dns` are applied.
+    pub fn has_ndots(&self, dns: &DnsConfig) -> bool {
+        let options = if dns.options.is_empty() { &self.options } else { &dns.options };
+        options.iter().any(|option| option.starts_with("ndots:"))
+    }
+
+    /// Generates a container's file from these settings of the host and the overrides in `dns`.
+    pub fn generate(mut self, dns: &DnsConfig, mode: DnsMode) -> String {
+        if !dns.search.is_empty() {
             // A lone `.` means no search domains.
-            self.search = spec.dns_search.iter().filter(|domain| *domain != ".").cloned().collect();
+            self.search = dns.search.iter().filter(|domain| *domain != ".").cloned().collect();
         }
-        if !spec.dns_options.is_empty() {
-            self.options.clone_from(&spec.dns_options);
+        if !dns.options.is_empty() {
+            self.options.clone_from(&dns.options);
         }
         match mode {
             DnsMode::Embedded => {
                 self.set_servers([IpAddr::V4(*ADDRESS.ip())]);
                 self.default_to_zero_ndots();
             }
-            _ if !spec.dns.is_empty() => {
-                self.servers = spec.dns.iter().map(|server| (server.address, server.to_string())).collect();
+            _ if !dns.servers.is_empty() => {
+                self.servers = dns.servers.iter().map(|server| (server.address, server.to_string())).collect();
             }
             DnsMode::Direct { has_ipv6 } => {
                 self.servers.retain(|(address, _)| !address.is_loopback() && (has_ipv6 || address.is_ipv4()));
@@ -121,7 +127,7 @@ mod tests {
     use super::*;
 
     fn generate(host: &str, mode: DnsMode) -> String {
-        let text = ResolvConf::parse(host).generate(&ContainerSpec::default(), mode);
+        let text = ResolvConf::parse(host).generate(&DnsConfig::default(), mode);
         text.lines().skip(1).collect::<Vec<_>>().join("; ")
     }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::{
-    Assignments, Attachment, AttachmentSpec, ContainerId, IpSubnet, NetworkDriver, NetworkId, NodeId,
+    Assignments, Attachment, AttachmentSpec, ContainerId, DnsConfig, IpSubnet, NetworkDriver, NetworkId, NodeId,
     StandaloneEndpoint,
 };
 use net::plan::Family;
@@ -62,11 +62,18 @@ impl NetworkController {
         record.attachments.iter().any(|attachment| attachment.network != self.bridge.id)
     }
 
-    /// Returns the address that `host-gateway` stands for. As in Docker, it is the gateway of the default bridge, so a
-    /// server on the host needs to listen on only one address for the containers of all networks.
-    pub fn host_gateway(&self) -> IpAddr {
-        let gateway = self.get_by_id(self.bridge.id).and_then(|bridge| bridge.gateways.first().copied());
-        gateway.unwrap_or(std::net::Ipv4Addr::LOCALHOST.into())
+    /// Returns the container's DNS settings, including the daemon's defaults.
+    pub fn dns_config(&self, record: &ContainerRecord) -> DnsConfig {
+        record.spec.dns_config(&self.config.dns)
+    }
+
+    /// Returns the addresses that `host-gateway` stands for. As in Docker, the default is the gateway of the default
+    /// bridge, so a server on the host needs to listen on only one address for the containers of all networks.
+    pub fn host_gateways(&self) -> Vec<IpAddr> {
+        match self.config.host_gateways.as_slice() {
+            [] => self.bridge.gateways.iter().copied().take(1).collect(),
+            configured => configured.to_vec(),
+        }
     }
 
     /// Returns the standalone containers running on swarm networks, so that other nodes can discover them.

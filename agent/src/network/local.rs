@@ -247,8 +247,8 @@ impl NetworkController {
 
     /// Returns the container's current interface names, in the order of its attachments.
     pub fn interface_names(&self, record: &ContainerRecord) -> Vec<String> {
-        let active = self.build_sandbox(record, 0);
-        let name = |network| Some(active.attachments.iter().find(|on| on.network == network)?.interface.clone());
+        let attachments = self.sandbox_attachments(record);
+        let name = |network| Some(attachments.iter().find(|on| on.network == network)?.interface.clone());
         record.attachments.iter().filter_map(|on| name(on.network)).collect()
     }
 }

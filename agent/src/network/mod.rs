@@ -45,6 +45,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::keyed_lock::KeyedLocks;
+use crate::mounts::etc_files;
 use crate::paths::Paths;
 use crate::record::ContainerRecord;
 use crate::{Error, Reexec, Result};
@@ -414,7 +415,7 @@ impl NetworkController {
         self.apply_now().await.check_container(id, &[])
     }
 
-    fn build_sandbox(&self, record: &ContainerRecord, generation: u64) -> Sandbox {
+    fn sandbox_attachments(&self, record: &ContainerRecord) -> Vec<SandboxAttachment> {
         let networks = self.resolve(&record.network, record.task.is_none()).unwrap_or_default();
         let spec = |id: NetworkId| networks.iter().find(|(_, network)| network.id == id).map(|(spec, _)| spec);
         let given: Vec<_> =
@@ -435,6 +436,11 @@ impl NetworkController {
         };
         let mut attachments: Vec<_> = record.attachments.iter().zip(interface_names(&given)).filter_map(on).collect();
         sort_by_preference(&mut attachments, &networks);
+        attachments
+    }
+
+    fn build_sandbox(&self, record: &ContainerRecord, generation: u64) -> Sandbox {
+        let dns = self.dns_config(record);
         Sandbox {
             name: record.name.clone(),
             hostname: record.spec.hostname.clone(),
@@ -444,11 +450,11 @@ impl NetworkController {
             generation,
             netns: self.paths.netns(record.id, generation),
             ready: false,
-            attachments,
+            attachments: self.sandbox_attachments(record),
             ports: record.ports.clone(),
             has_embedded_dns: self.needs_embedded_dns(record),
-            dns: record.spec.dns.clone(),
-            has_ndots: record.spec.dns_options.iter().any(|option| option.starts_with("ndots:")),
+            has_ndots: etc_files::has_ndots(&dns),
+            dns: dns.servers,
             host_access: plan::host_access(&record.spec.extra_hosts),
         }
     }

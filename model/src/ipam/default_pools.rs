@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::{Families, IpamError, IpamRequest, UsedSubnet, pools};
-use crate::{AddressPool, AddressRange, IpSubnet};
+use crate::{AddressPool, AddressRange, DnsConfig, IpSubnet};
 
 /// Docker's pools for local networks, as (base address, pool prefix length, subnet prefix length).
 ///
@@ -77,6 +77,10 @@ pub struct LocalNetworkConfig {
     /// The driver options of new bridge networks, unless a network sets them itself.
     pub default_options: BTreeMap<String, String>,
     pub bridge: DefaultBridge,
+    /// The DNS settings of containers that do not have their own.
+    pub dns: DnsConfig,
+    /// The addresses that `host-gateway` stands for. If empty, it is the gateway of the default network.
+    pub host_gateways: Vec<IpAddr>,
 }
 
 /// The settings of the default `bridge` network.

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use clap::{ArgAction, Args};
 use model::ipam::{AddressSpace, DefaultBridge, LocalNetworkConfig, check_routable, default_pools};
-use model::{AddressPool, DriverOptions, IpSubnet};
+use model::{AddressPool, DnsConfig, DriverOptions, IpSubnet, NameServer};
 
 use crate::compat::go_bool;
 use crate::error::{Error, Result};
@@ -46,6 +46,18 @@ pub struct NetworkArgs {
     /// Masquerade the outgoing traffic of the default network
     #[arg(long, global = true, value_name = "BOOL", default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = go_bool)]
     ip_masq: bool,
+    /// DNS server for containers that do not set one [default: those of the host]
+    #[arg(long, global = true, value_name = "ADDRESS", value_delimiter = ',')]
+    dns: Vec<NameServer>,
+    /// DNS search domain for containers that do not set one [default: those of the host]
+    #[arg(long, global = true, value_name = "DOMAIN", value_parser = parse_word)]
+    dns_search: Vec<String>,
+    /// DNS option for containers that do not set one [default: those of the host]
+    #[arg(long, global = true, value_name = "OPTION", value_parser = parse_word)]
+    dns_opt: Vec<String>,
+    /// Address that host-gateway resolves to in --add-host [default: the gateway of the default network]
+    #[arg(long, global = true, value_name = "ADDRESS")]
+    host_gateway_ip: Vec<IpAddr>,
 }
 
 impl NetworkArgs {
@@ -65,7 +77,12 @@ impl NetworkArgs {
             (!self.ip_masq).then(|| "--ip-masq=false".into()),
         ];
         let lists = self.default_address_pool.iter().map(pool).chain(self.default_network_opt.iter().map(option));
-        lists.chain(single.into_iter().flatten()).collect()
+        let mut args: Vec<String> = lists.chain(single.into_iter().flatten()).collect();
+        args.extend(self.dns.iter().map(|server| format!("--dns={server}")));
+        args.extend(self.dns_search.iter().map(|domain| format!("--dns-search={domain}")));
+        args.extend(self.dns_opt.iter().map(|option| format!("--dns-opt={option}")));
+        args.extend(self.host_gateway_ip.iter().map(|address| format!("--host-gateway-ip={address}")));
+        args
     }
 
     /// Validates the flags and converts them to the settings for local networks.
@@ -88,7 +105,17 @@ impl NetworkArgs {
             ipv4_only.pools(&[], &space).map_err(|error| invalid(flag, subnet, error.to_string()))?;
         }
         let default_options = self.default_network_opt.iter().cloned().collect();
-        Ok(LocalNetworkConfig { pools: self.default_address_pool.clone(), default_options, bridge })
+        Ok(LocalNetworkConfig {
+            pools: self.default_address_pool.clone(),
+            default_options,
+            bridge,
+            dns: DnsConfig {
+                servers: self.dns.clone(),
+                search: self.dns_search.clone(),
+                options: self.dns_opt.clone(),
+            },
+            host_gateways: self.host_gateway_ip.clone(),
+        })
     }
 }
 
@@ -116,6 +143,12 @@ fn parse_default_option(text: &str) -> Result<(String, String), String> {
     let option = (key.to_owned(), value.to_owned());
     DriverOptions::parse("bridge", &[option.clone()].into()).map_err(|error| error.to_string())?;
     Ok(option)
+}
+
+/// Parses a value that is written to `resolv.conf` as one word.
+fn parse_word(text: &str) -> Result<String, &'static str> {
+    let is_word = !text.is_empty() && !text.contains(char::is_whitespace);
+    is_word.then(|| text.to_owned()).ok_or("expected one value without spaces; repeat the flag for more values")
 }
 
 fn parse_bip(text: &str) -> Result<(IpAddr, IpSubnet), &'static str> {
@@ -153,6 +186,10 @@ mod tests {
             "--ip=127.0.0.1",
             "--icc=false",
             "--ip-masq=false",
+            "--dns=fe80::1%eth0",
+            "--dns-search=example.com",
+            "--dns-opt=ndots:2",
+            "--host-gateway-ip=192.0.2.1",
         ];
         assert_eq!(parse(&all).unwrap().to_args(), all);
         assert_eq!(parse(&[]).unwrap().to_args(), [""; 0]);
@@ -167,6 +204,7 @@ mod tests {
             &["--default-address-pool=base=0.0.0.0/0,size=24"],
             &["--default-network-opt=bridge=com.docker.network.driver.mtu=big"],
             &["--bip=10.7.0.0/24"],
+            &["--dns-search=a b"],
             &["--bip=fd00:7::1/64"],
             &["--bip=10.7.0.1/24", "--fixed-cidr=10.8.0.0/24"],
             &["--fixed-cidr=fd00:7::/64"],
