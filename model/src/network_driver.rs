@@ -18,6 +18,7 @@ const IPVLAN_MODE: &str = "ipvlan_mode";
 const IPVLAN_FLAG: &str = "ipvlan_flag";
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 const DEFAULT_BRIDGE: &str = "com.docker.network.bridge.default_bridge";
+const INTERFACE_PREFIX: &str = "com.docker.network.container_iface_prefix";
 const ENCRYPTED: &str = "encrypted";
 
 /// The mechanism that connects containers to a network.
@@ -106,6 +107,8 @@ pub struct DriverOptions {
     pub disable_masquerade: bool,
     /// The default host address for published ports.
     pub host_binding: Option<IpAddr>,
+    /// The prefix of the containers' interface names, instead of `eth`.
+    pub interface_prefix: Option<String>,
     /// The keys of the options that have no effect. Docker accepts any key, so callers only warn about them.
     pub ignored: Vec<String>,
 }
@@ -205,7 +208,14 @@ impl DriverOptions {
             }
             return Ok(());
         }
+        let is_bridge = matches!(self.link, NetworkDriver::Bridge { .. });
         match key {
+            INTERFACE_PREFIX if is_bridge => {
+                if !is_valid_interface_name(&format!("{value}0")) {
+                    return Err("expected at most 14 letters, digits, '-', '_' or '.'");
+                }
+                self.interface_prefix = (!value.is_empty()).then(|| value.to_owned());
+            }
             MTU if value == "0" => self.mtu = None,
             MTU => {
                 let mtu = value.parse().ok().filter(|mtu| (68..=65_535).contains(mtu));
@@ -253,7 +263,7 @@ mod tests {
             disable_icc: true,
             disable_masquerade: true,
             host_binding: Some([127, 0, 0, 1].into()),
-            ignored: Vec::new(),
+            ..DriverOptions::default()
         };
         assert_eq!(parsed, Ok(expected));
         for encrypted in ["", "true", "false"] {

@@ -417,12 +417,13 @@ impl NetworkController {
 
     fn sandbox_attachments(&self, record: &ContainerRecord) -> Vec<SandboxAttachment> {
         let networks = self.resolve(&record.network, record.task.is_none()).unwrap_or_default();
-        let spec = |id: NetworkId| networks.iter().find(|(_, network)| network.id == id).map(|(spec, _)| spec);
-        let given: Vec<_> =
-            record.attachments.iter().map(|attachment| spec(attachment.network)?.interface_name.clone()).collect();
+        let find = |id: NetworkId| networks.iter().find(|(_, network)| network.id == id);
+        let naming =
+            |id| find(id).map(|(spec, on)| (spec.interface_name.as_deref(), on.link.interface_prefix.as_deref()));
+        let given: Vec<_> = record.attachments.iter().map(|on| naming(on.network).unwrap_or_default()).collect();
         let on = |(attachment, interface): (&Attachment, String)| {
             let first = *attachment.addresses.first()?;
-            let spec = spec(attachment.network);
+            let spec = find(attachment.network).map(|(spec, _)| spec);
             Some(SandboxAttachment {
                 network: attachment.network,
                 addresses: attachment.addresses.clone(),

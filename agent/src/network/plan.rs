@@ -95,12 +95,17 @@ impl SandboxAttachment {
     }
 }
 
-/// Returns a container's interface names. Interfaces without a name in `given` get the first unused names from `eth0`,
-/// `eth1` and so on.
-pub fn interface_names(given: &[Option<String>]) -> Vec<String> {
-    let used: BTreeSet<&String> = given.iter().flatten().collect();
-    let mut free = (0..).map(|index| format!("eth{index}")).filter(|name| !used.contains(name));
-    given.iter().map(|name| name.clone().unwrap_or_else(|| free.next().unwrap_or_default())).collect()
+/// Returns a container's interface names. `given` has the requested name and the network's prefix for each interface.
+/// One without a name gets the prefix, or `eth`, followed by the lowest unused number.
+pub fn interface_names(given: &[(Option<&str>, Option<&str>)]) -> Vec<String> {
+    let mut used: BTreeSet<String> = given.iter().filter_map(|(name, _)| name.map(String::from)).collect();
+    let mut next_free = |prefix: &str| {
+        (0..=given.len())
+            .map(|index| format!("{prefix}{index}"))
+            .find(|name| used.insert(name.clone()))
+            .unwrap_or_default()
+    };
+    given.iter().map(|(name, prefix)| name.map_or_else(|| next_free(prefix.unwrap_or("eth")), String::from)).collect()
 }
 
 /// All inputs from which the network plan is computed.

@@ -39,7 +39,7 @@ fn address(n: u8, last: u8) -> Ipv4Addr {
 }
 
 pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
-    let devices = interface_names(&vec![None; networks.len()]);
+    let devices = interface_names(&vec![(None, None); networks.len()]);
     let attach = |((n, last), interface): (&(u8, u8), String)| SandboxAttachment {
         network: NetworkId::from_random((*n).into()),
         addresses: vec![address(*n, *last).into()],
@@ -145,7 +145,7 @@ fn plan_is_valid_and_default_route_skips_internal_networks() {
 #[test]
 fn named_interfaces_keep_their_names_and_others_get_first_unused_name() {
     let given = |names: &[&str]| {
-        let given: Vec<_> = names.iter().map(|name| (!name.is_empty()).then(|| (*name).to_owned())).collect();
+        let given: Vec<_> = names.iter().map(|name| ((!name.is_empty()).then_some(*name), None)).collect();
         interface_names(&given)
     };
     assert_eq!(given(&["", ""]), ["eth0", "eth1"]);

@@ -61,7 +61,9 @@ fn network(
         }
     };
     let options = fields.strings("driver_opts");
-    match DriverOptions::parse(&driver, &options) {
+    let is_local = !is_stack && fields.text("driver").as_deref() != Some("overlay");
+    let parse = if is_local { DriverOptions::parse_local } else { DriverOptions::parse };
+    match parse(&driver, &options) {
         Err(error) => fields.invalid("driver_opts", error.to_string(), diagnostics),
         // Ignoring this option would publish ports on more addresses than the file allows.
         Ok(DriverOptions { host_binding: Some(_), .. }) if is_stack => {
