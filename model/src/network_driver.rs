@@ -19,6 +19,9 @@ const IPVLAN_FLAG: &str = "ipvlan_flag";
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 const DEFAULT_BRIDGE: &str = "com.docker.network.bridge.default_bridge";
 const INTERFACE_PREFIX: &str = "com.docker.network.container_iface_prefix";
+const GATEWAY_MODE_V4: &str = "com.docker.network.bridge.gateway_mode_ipv4";
+const GATEWAY_MODE_V6: &str = "com.docker.network.bridge.gateway_mode_ipv6";
+const INHIBIT_IPV4: &str = "com.docker.network.bridge.inhibit_ipv4";
 const ENCRYPTED: &str = "encrypted";
 
 /// The mechanism that connects containers to a network.
@@ -95,6 +98,35 @@ pub enum MacvlanMode {
     Passthru,
 }
 
+/// How the host connects one subnet of a bridge network to other machines.
+///
+/// Source: <https://docs.docker.com/engine/network/port-publishing/#gateway-modes>
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum GatewayMode {
+    /// Outbound traffic is masqueraded, and containers are reached only through the host's published ports.
+    #[default]
+    Nat,
+    /// Like `Nat`, but all ports are also open at the containers' addresses.
+    NatUnprotected,
+    /// Nothing is masqueraded, and published ports are also open at the containers' addresses.
+    Routed,
+    /// The host has no address in the subnet. Only for internal networks.
+    Isolated,
+}
+
+impl GatewayMode {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        match text {
+            "nat" => Ok(Self::Nat),
+            "nat-unprotected" => Ok(Self::NatUnprotected),
+            "routed" => Ok(Self::Routed),
+            "isolated" => Ok(Self::Isolated),
+            _ => Err("expected nat, nat-unprotected, routed or isolated"),
+        }
+    }
+}
+
 /// The parsed driver options of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DriverOptions {
@@ -109,6 +141,10 @@ pub struct DriverOptions {
     pub host_binding: Option<IpAddr>,
     /// The prefix of the containers' interface names, instead of `eth`.
     pub interface_prefix: Option<String>,
+    pub gateway_mode_v4: GatewayMode,
+    pub gateway_mode_v6: GatewayMode,
+    /// Whether the IPv4 gateway address is left to another device instead of being assigned to the bridge.
+    pub inhibit_ipv4: bool,
     /// The keys of the options that have no effect. Docker accepts any key, so callers only warn about them.
     pub ignored: Vec<String>,
 }
@@ -161,6 +197,20 @@ impl DriverOptions {
         }
     }
 
+    /// Checks the options against the network's `internal` setting, and returns them.
+    ///
+    /// # Errors
+    /// Fails if a gateway mode is `isolated` and the network is not internal.
+    pub fn check_internal(self, internal: bool) -> Result<Self, DriverOptionError> {
+        for (key, mode) in [(GATEWAY_MODE_V4, self.gateway_mode_v4), (GATEWAY_MODE_V6, self.gateway_mode_v6)] {
+            if mode == GatewayMode::Isolated && !internal {
+                let reason = "this mode can only be used for an internal network";
+                return Err(DriverOptionError { key: key.into(), value: "isolated".into(), reason });
+            }
+        }
+        Ok(self)
+    }
+
     /// Returns the options of a node's default network, as Docker lists them.
     pub fn of_default_bridge(mtu: u32, icc: bool, masquerade: bool, host_binding: IpAddr) -> BTreeMap<String, String> {
         let options = [
@@ -210,6 +260,9 @@ impl DriverOptions {
         }
         let is_bridge = matches!(self.link, NetworkDriver::Bridge { .. });
         match key {
+            GATEWAY_MODE_V4 if is_bridge => self.gateway_mode_v4 = GatewayMode::parse(value)?,
+            GATEWAY_MODE_V6 if is_bridge => self.gateway_mode_v6 = GatewayMode::parse(value)?,
+            INHIBIT_IPV4 if is_bridge => self.inhibit_ipv4 = flag()?,
             INTERFACE_PREFIX if is_bridge => {
                 if !is_valid_interface_name(&format!("{value}0")) {
                     return Err("expected at most 14 letters, digits, '-', '_' or '.'");
@@ -273,6 +326,16 @@ mod tests {
         for (key, value) in [(MTU, "7"), (ICC, "yes"), (HOST_BINDING, "::1"), (BRIDGE_NAME, "a bridge")] {
             assert!(parse("", &[(key, value)]).unwrap_err().to_string().contains(key), "{key}");
         }
+    }
+
+    #[test]
+    fn gateway_modes_apply_to_bridges_and_isolated_needs_an_internal_network() {
+        let options = [(GATEWAY_MODE_V4, "routed"), (GATEWAY_MODE_V6, "isolated")];
+        let parsed = parse("bridge", &options).unwrap().check_internal(true).unwrap();
+        assert_eq!((parsed.gateway_mode_v4, parsed.gateway_mode_v6), (GatewayMode::Routed, GatewayMode::Isolated));
+        assert_eq!(parsed.check_internal(false).unwrap_err().key, GATEWAY_MODE_V6);
+        assert_eq!(parse("overlay", &options).unwrap().ignored.len(), 2);
+        assert!(parse("bridge", &[(GATEWAY_MODE_V4, "open")]).is_err());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use model::{NetworkDriver, Protocol};
+use model::{GatewayMode, NetworkDriver, Protocol};
 use net::Network;
 use net::plan::{NodePlan, VipPlan};
 use net::ruleset::Protected;
@@ -188,6 +188,55 @@ fn isolated_containers_reach_each_other_only_at_published_ports() {
         assert_eq!(t.request_all(direct), ["TimeoutError"; 2]);
         t.sh("b", "ip route add 10.1.0.5 via 10.1.0.1; ip route add fd00:1::5 via fd00:1::1");
         assert_eq!(t.request_all(direct), ["TimeoutError"; 2], "through the gateway");
+    });
+}
+
+#[test]
+fn gateway_modes_open_container_addresses_only_to_other_machines() {
+    with_bridges(|t, mut plan| {
+        let [four, six] = ["10.1.0.5", "fd00:1::5"].map(|text| text.parse::<IpAddr>().unwrap());
+        t.ip("outside", &format!("route add 10.1.0.0/24 via {HOST}"));
+        t.ip("outside", &format!("route add fd00:1::/64 via {HOST6}"));
+        plan.ports = vec![port(Protocol::Tcp, 8080, &[(5, 80)]), port(Protocol::Tcp, 8081, &[(5, 81)])];
+        plan.ports[0].backends.push((six, 80).into());
+        plan.ports[1].host_ip = Some(Ipv4Addr::LOCALHOST.into());
+        t.serve("outside", OUTSIDE, 99);
+        for port in [80, 81] {
+            t.serve("a", Ipv6Addr::UNSPECIFIED, port);
+        }
+        let network = Network::new(key());
+        let (routed, unprotected) = (GatewayMode::Routed, GatewayMode::NatUnprotected);
+        for (modes, source) in [([routed, unprotected], four), ([unprotected, routed], HOST.into())] {
+            plan.networks[0].subnets.iter_mut().zip(modes).for_each(|(side, mode)| side.mode = mode);
+            apply(t, &network, &plan);
+            assert_eq!(t.request("a", "tcp", OUTSIDE, 99), format!("outside {source}"));
+            let (filtered, open) = if modes[0] == routed { (four, six) } else { (six, four) };
+            for (to, port) in [(filtered, 80), (open, 81)] {
+                let response = t.request("outside", "tcp", to, port);
+                assert!(response.starts_with("a "), "{to} {port}: {response}");
+            }
+            let closed = [("outside", "tcp", filtered, 81), ("c", "tcp", filtered, 80), ("c", "tcp", open, 80)];
+            assert_eq!(t.request_all(closed), ["TimeoutError"; 3]);
+        }
+    });
+}
+
+#[test]
+fn isolated_bridge_has_no_address_and_inhibited_bridge_keeps_the_users() {
+    with_bridges(|t, mut plan| {
+        let network = Network::new(key());
+        apply(t, &network, &plan);
+        plan.networks[2].subnets.iter_mut().for_each(|side| side.mode = GatewayMode::Isolated);
+        apply(t, &network, &plan);
+        let addresses = || t.sh("host", "ip -o addr show dev br-back | awk '{ print $4 }'");
+        assert_eq!(addresses(), "");
+        assert_eq!(t.on_host(|| network.find_drift(&plan).unwrap()), []);
+        t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
+        assert_eq!(t.request("d", "tcp", ip("10.3.0.6"), 80), "b 10.3.0.8");
+        t.ip("host", "addr add 10.3.0.200/24 dev br-back");
+        plan.networks[2].subnets[0].is_inhibited = true;
+        apply(t, &network, &plan);
+        assert_eq!(addresses(), "10.3.0.200/24\n");
     });
 }
 

@@ -91,7 +91,7 @@ fn bridge_network_containers_share_a_link() {
 /// Returns the base plan plus macvlan network 9 on `parent`, in the outside machine's subnet, with containers m and n.
 fn macvlan_plan(t: &mut Topology, parent: &str, mode: MacvlanMode) -> NodePlan {
     let mut plan = plan(t);
-    let lan = SubnetPlan { subnet: "192.0.2.0/24".parse().unwrap(), gateway: IpAddr::from(OUTSIDE) };
+    let lan = SubnetPlan::new("192.0.2.0/24".parse().unwrap(), IpAddr::from(OUTSIDE));
     let link = NetworkDriver::Macvlan { parent: parent.into(), mode };
     let mut on_lan = network(9, false);
     (on_lan.subnets, on_lan.link) = (vec![lan], link);
@@ -176,7 +176,7 @@ fn vlan_device_is_created_and_removed_with_its_network() {
     t.ip("outside", "addr add 198.51.100.1/24 dev tagged");
     t.ip("outside", "link set tagged up");
     let mut plan = macvlan_plan(&mut t, "uplink0.50", MacvlanMode::Private);
-    let tagged = SubnetPlan { subnet: "198.51.100.0/24".parse().unwrap(), gateway: "198.51.100.1".parse().unwrap() };
+    let tagged = SubnetPlan::new("198.51.100.0/24".parse().unwrap(), "198.51.100.1".parse().unwrap());
     plan.networks[3].subnets = vec![tagged];
     for (attachment, last) in plan.attachments[5..].iter_mut().zip(21..) {
         attachment.addresses = vec![IpAddr::from([198, 51, 100, last])];

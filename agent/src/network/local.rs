@@ -127,7 +127,8 @@ impl NetworkController {
         for (key, value) in self.config.default_options.iter().filter(|_| driver.is_empty()) {
             options.entry(key.clone()).or_insert_with(|| value.clone());
         }
-        let link = DriverOptions::parse_local(&driver, &options).map_err(|error| invalid(error.to_string()))?.link;
+        let parsed = DriverOptions::parse_local(&driver, &options).and_then(|parsed| parsed.check_internal(internal));
+        let link = parsed.map_err(|error| invalid(error.to_string()))?.link;
         let id = NetworkId::from_random(random::bits128()?);
         let _one_at_a_time = self.creating.lock();
         let list = self.list();

@@ -94,7 +94,9 @@ impl ResolvedNetwork {
     pub fn plan(&self) -> Option<NetworkPlan> {
         let subnet_plan = |subnet: &IpSubnet| {
             let gateway = *self.gateways.iter().find(|gateway| subnet.contains(**gateway))?;
-            Some(SubnetPlan { subnet: *subnet, gateway })
+            let mode = if subnet.is_ipv4() { self.link.gateway_mode_v4 } else { self.link.gateway_mode_v6 };
+            let is_inhibited = subnet.is_ipv4() && self.link.inhibit_ipv4;
+            Some(SubnetPlan { subnet: *subnet, gateway, mode, is_inhibited })
         };
         let subnets: Vec<_> = self.subnets.iter().filter_map(subnet_plan).collect();
         (!subnets.is_empty()).then(|| NetworkPlan {

@@ -28,7 +28,7 @@ fn plan() -> NodePlan {
     let network = NetworkPlan {
         id: NetworkId::from_random(1),
         name: "front".into(),
-        subnets: vec![SubnetPlan { subnet: "10.1.0.0/16".parse().unwrap(), gateway: address(1).into() }],
+        subnets: vec![SubnetPlan::new("10.1.0.0/16".parse().unwrap(), address(1).into())],
         internal: false,
         mtu: None,
         link: model::NetworkDriver::Routed,

@@ -63,7 +63,7 @@ fn network(
     let options = fields.strings("driver_opts");
     let is_local = !is_stack && fields.text("driver").as_deref() != Some("overlay");
     let parse = if is_local { DriverOptions::parse_local } else { DriverOptions::parse };
-    match parse(&driver, &options) {
+    match parse(&driver, &options).and_then(|parsed| parsed.check_internal(fields.flag("internal"))) {
         Err(error) => fields.invalid("driver_opts", error.to_string(), diagnostics),
         // Ignoring this option would publish ports on more addresses than the file allows.
         Ok(DriverOptions { host_binding: Some(_), .. }) if is_stack => {

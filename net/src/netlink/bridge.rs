@@ -68,7 +68,7 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan) -> Result<(), Error> {
     let socket = Netlink::route()?;
     let existing = find_bridge(key, &socket, network)?;
     let index = existing.map_or_else(|| create_bridge(key, &socket, network), Ok)?;
-    let has_ipv6 = network.subnet(Family::V6).is_some();
+    let has_ipv6 = network.subnet(Family::V6).is_some_and(SubnetPlan::has_host_address);
     // Never accept router advertisements from a container.
     for parameter in ["accept_ra", "accept_dad"] {
         sysctl_if_present(&format!("net/ipv6/conf/{device}/{parameter}"), "0")?;
@@ -83,7 +83,7 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan) -> Result<(), Error> {
     if existing.is_some() {
         remove_stale_addresses(&mut batch, &socket, index, network)?;
     }
-    for side in &network.subnets {
+    for side in network.subnets.iter().filter(|side| side.has_host_address()) {
         let (address, prefix) = (side.gateway, side.subnet.prefix());
         rtnetlink::add_address(
             &mut batch,
@@ -99,10 +99,12 @@ fn remove_stale_addresses(batch: &mut Batch, socket: &Netlink, index: u32, netwo
     let routes = dump::prefix_routes_of(socket, index)?;
     for found in dump::addresses_of(socket, index)? {
         let is_current = |side: &SubnetPlan| {
-            (side.gateway, side.subnet.prefix()) == (found.address, found.prefix)
+            side.has_host_address()
+                && (side.gateway, side.subnet.prefix()) == (found.address, found.prefix)
                 && (side.subnet.size() == 1 || routes.contains(&side.subnet))
         };
-        if !network.subnets.iter().any(is_current) && !dump::is_link_local(found.address) {
+        let is_inhibited = network.subnet(Family::of(found.address)).is_some_and(|side| side.is_inhibited);
+        if !is_inhibited && !network.subnets.iter().any(is_current) && !dump::is_link_local(found.address) {
             rtnetlink::remove_address(batch, index, found.address, found.prefix);
         }
     }

@@ -109,6 +109,10 @@ fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
             compare(a, CMP_NEQ, &Ipv6Addr::LOCALHOST.octets());
         }
         Match::FromLinkLocal => in_prefix(a, Field::Source, Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).into(), 10),
+        Match::IsIcmp => {
+            meta(a, META_L4PROTO, FIRST_REGISTER);
+            compare(a, CMP_EQ, &[libc::IPPROTO_ICMP as u8]);
+        }
         Match::IsIcmpv6 => {
             meta(a, META_L4PROTO, FIRST_REGISTER);
             compare(a, CMP_EQ, &[ICMPV6]);

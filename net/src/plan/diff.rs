@@ -225,9 +225,10 @@ fn addresses(plan: &NodePlan) -> BTreeSet<IpAddr> {
     subnets(plan).into_values().chain(next_hop).collect()
 }
 
-/// Returns the subnets of bridge networks, each with the name of its bridge.
+/// Returns the subnets in which a bridge has an address, each with the name of its bridge.
 fn bridged_subnets(plan: &NodePlan) -> impl Iterator<Item = (&SubnetPlan, String)> {
     let entries = plan.networks.iter().flat_map(|network| network.subnets.iter().map(move |entry| (network, entry)));
+    let entries = entries.filter(|(_, entry)| entry.has_host_address());
     entries.filter_map(|(network, entry)| Some((entry, network.bridge(&plan.node_key)?)))
 }
 

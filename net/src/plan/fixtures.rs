@@ -10,15 +10,15 @@ use super::*;
 
 /// Returns subnet `10.N.0.0/24` with gateway `10.N.0.G`.
 fn subnet_v4(n: u8, gateway: u8) -> SubnetPlan {
-    SubnetPlan { subnet: format!("10.{n}.0.0/24").parse().unwrap(), gateway: Ipv4Addr::new(10, n, 0, gateway).into() }
+    SubnetPlan::new(format!("10.{n}.0.0/24").parse().unwrap(), Ipv4Addr::new(10, n, 0, gateway).into())
 }
 
 /// Returns subnet `fd00:N::/64` with gateway `fd00:N::G`.
 fn subnet_v6(n: u8, gateway: u16) -> SubnetPlan {
-    SubnetPlan {
-        subnet: format!("fd00:{n}::/64").parse().unwrap(),
-        gateway: Ipv6Addr::new(0xfd00, n.into(), 0, 0, 0, 0, 0, gateway).into(),
-    }
+    SubnetPlan::new(
+        format!("fd00:{n}::/64").parse().unwrap(),
+        Ipv6Addr::new(0xfd00, n.into(), 0, 0, 0, 0, 0, gateway).into(),
+    )
 }
 
 /// Returns network `10.N.0.0/24` with gateway `10.N.0.1`.

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use model::{ContainerId, Firewall, IpSubnet, NetworkDriver, NetworkId, Protocol};
+use model::{ContainerId, Firewall, GatewayMode, IpSubnet, NetworkDriver, NetworkId, Protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::peers::{ConntrackZone, Mesh};
@@ -142,6 +142,21 @@ pub struct SubnetPlan {
     /// The node's address in the subnet. It is the source address of the host's packets to containers, and the address
     /// at which containers reach the host.
     pub gateway: IpAddr,
+    pub mode: GatewayMode,
+    /// Whether the user assigns the gateway address, so that the bridge's addresses of this family are left alone.
+    pub is_inhibited: bool,
+}
+
+impl SubnetPlan {
+    /// Returns a masqueraded subnet whose gateway is the host.
+    pub const fn new(subnet: IpSubnet, gateway: IpAddr) -> Self {
+        Self { subnet, gateway, mode: GatewayMode::Nat, is_inhibited: false }
+    }
+
+    /// Returns whether Orca assigns the gateway address to the host.
+    pub fn has_host_address(&self) -> bool {
+        !self.is_inhibited && self.mode != GatewayMode::Isolated
+    }
 }
 
 /// The attachment of one container to one network.

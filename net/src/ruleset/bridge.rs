@@ -15,9 +15,9 @@ use model::NetworkId;
 
 use super::build::{GATEWAY_ADDRESSES, in_set, map, not_in_set, rule, set, to_container_subnet};
 use super::ingress::IngressRules;
-use super::{Action, Chain, Datum, Field, Match, Protected, Rule, Set, Type, host_isolation};
+use super::{Action, Chain, Datum, Field, Match, Protected, Rule, Set, Type, direct_routing, host_isolation};
 use crate::peers::tunnel_subnet;
-use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
+use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan, SubnetPlan};
 
 /// The set of bridge names.
 const BRIDGES: &str = "bridges";
@@ -31,6 +31,8 @@ const INTERNAL: &str = "internal_bridges";
 const OTHER_ADDRESSES: &str = "other_addresses";
 
 const PREROUTING_CHAIN: &str = "from_bridges";
+/// The chain for replies to clients that connected to a container's own address.
+const DIRECT_REPLY_CHAIN: &str = "direct_reply";
 
 /// The names of the objects that classify a packet by its source address at one hook.
 #[derive(Clone, Copy)]
@@ -160,7 +162,12 @@ impl<'a> BridgeRules<'a> {
     pub(super) fn chains(&self, ingress: Option<&IngressRules>) -> Vec<Chain> {
         let mut chains = vec![prerouting(self.family)];
         chains.extend(TRACKING.chains(vec![rule("tracked", Vec::new(), Action::Accept)], track_from_foreign()));
-        chains.extend(FORWARD.chains(forward_from_member(ingress), forward_from_foreign()));
+        let direct_replies: Vec<Rule> = direct_routing::subnets(self.family, self.plan).map(direct_reply).collect();
+        if !direct_replies.is_empty() {
+            let rules = [host_isolation::metadata_rule()].into_iter().chain(only_external()).collect();
+            chains.push(Chain { name: DIRECT_REPLY_CHAIN.into(), hook: None, rules });
+        }
+        chains.extend(FORWARD.chains(forward_from_member(ingress, direct_replies), forward_from_foreign()));
         chains.extend(INPUT.chains(input_from_member(), input_from_foreign()));
         for (network, _) in &self.bridges {
             let Some(side) = network.subnet(self.family) else { continue };
@@ -221,10 +228,15 @@ fn other_network_source(action: Action) -> Rule {
     rule("source address of another network", vec![in_set(&[Field::Source], "subnets")], action)
 }
 
+fn direct_reply(side: &SubnetPlan) -> Rule {
+    let matches = vec![Match::ReplyDirection, Match::InPrefix(Field::Source, side.subnet)];
+    rule("reply from a directly routed subnet", matches, Action::Goto(DIRECT_REPLY_CHAIN.into()))
+}
+
 /// Being established is not enough to reach another network. With `br_netfilter`, a container can create a conntrack
 /// entry for any destination by sending a frame across its own bridge. It can also use a neighbour's address on an
 /// overlay network, and so match the neighbour's connections to VIPs.
-fn forward_from_member(ingress: Option<&IngressRules>) -> Vec<Rule> {
+fn forward_from_member(ingress: Option<&IngressRules>, direct_replies: Vec<Rule>) -> Vec<Rule> {
     let to_gateway = Match::OriginalDestination { set: GATEWAY_ADDRESSES.into(), negate: false };
     let not_a_vip = Match::OriginalDestination { set: "subnets".into(), negate: true };
     let mut rules = vec![rule(
@@ -234,6 +246,7 @@ fn forward_from_member(ingress: Option<&IngressRules>) -> Vec<Rule> {
     )];
     rules.extend(stays_on_bridge());
     rules.extend(ingress.map(IngressRules::reply_rule));
+    rules.extend(direct_replies);
     rules.extend([
         rule("published ports at a gateway", vec![Match::IsDnat, to_gateway], Action::Accept),
         rule("containers and VIPs of other networks", vec![to_container_subnet()], Action::Drop),

@@ -10,7 +10,7 @@
 //!    hashed from the client's address.
 //! 3. `forward`: established connections are accepted. Packets from containers go to their network's `from_...` chain,
 //!    which allows members of the same network and, unless the network is internal, external destinations. Other
-//!    packets reach containers only through published ports.
+//!    packets reach containers only through published ports, or as `direct_routing` allows.
 //! 4. `input` and `output`: published ports and VIPs without a backend are rejected immediately. So are connections
 //!    from containers to the host's own ports, unless access was granted (`host_isolation`).
 //! 5. `nat_postrouting`: hairpin traffic and traffic from the host's 127.0.0.1 get the gateway as their source.
@@ -21,10 +21,11 @@
 
 use std::net::IpAddr;
 
-use model::{IpSubnet, NetworkDriver, Protocol};
+use model::{GatewayMode, IpSubnet, NetworkDriver, Protocol};
 
 use super::bridge::{self, BRIDGED_SUBNETS, BridgeRules};
 use super::delta::{capacity, keep_capacity};
+use super::direct_routing;
 use super::firewall::firewall;
 use super::host_input;
 use super::host_isolation::{self, Protected};
@@ -67,6 +68,7 @@ impl Ruleset {
         let mut sets = member_sets(&members);
         sets.extend(subnet_sets(family, plan));
         sets.extend(bridges.sets());
+        sets.extend(direct_routing::ports(family, plan));
         sets.extend(networks.iter().map(|resolved| network_members(&members, resolved.network)));
         let mesh = MeshRules::new(family, plan, &networks);
         sets.extend(mesh.iter().flat_map(MeshRules::sets));
@@ -92,7 +94,7 @@ impl Ruleset {
             chain("nat_prerouting", Hook::NatPrerouting, host_input::skip_dnat(plan).chain(balanced.clone()).collect()),
             chain("nat_output", Hook::NatOutput, balanced),
             input(&prefix, cross_node),
-            forward(&prefix, cross_node),
+            forward(&prefix, cross_node, direct_routing::forward_rules(family, plan)),
             output(cross_node),
             nat_postrouting(family, plan, cross_node.ingress),
         ]);
@@ -202,9 +204,11 @@ fn subnet_sets(family: Family, plan: &NodePlan) -> [Set; 4] {
     };
     let prefixes =
         |name, wanted| set(name, &[Type::Prefix], sides(wanted).map(|side| vec![Datum::Prefix(side.subnet)]));
+    let outbound = sides(|network| !network.internal && !network.disable_masquerade)
+        .filter(|side| side.mode != GatewayMode::Routed);
     [
         prefixes("subnets", |_| true),
-        prefixes("outbound", |network| !network.internal && !network.disable_masquerade),
+        set("outbound", &[Type::Prefix], outbound.map(|side| vec![Datum::Prefix(side.subnet)])),
         prefixes(INNER_SET, |network| !network.disable_masquerade),
         set(GATEWAY_ADDRESSES, &[Type::Address], sides(|_| true).map(|side| vec![Datum::Address(side.gateway)])),
     ]
@@ -339,7 +343,7 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
     [own, chain("antispoof", Hook::RawPrerouting, all)]
 }
 
-fn forward(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
+fn forward(prefix: &str, cross_node: CrossNode<'_>, direct_routing: Vec<Rule>) -> Chain {
     let ours = Match::FromDevices(prefix.into());
     let to_us = in_set(&[Field::Destination], "subnets");
     let gone = |conditions: &[Match]| {
@@ -368,6 +372,7 @@ fn forward(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
         rule("source belongs to no network", vec![ours], Action::Drop),
     ]);
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::forward_rules));
+    rules.extend(direct_routing);
     rules.extend([
         rule("external clients may reach only published ports", vec![to_container_subnet()], Action::Drop),
         rule("published ports", vec![to_us.clone(), Match::IsDnat], Action::Accept),

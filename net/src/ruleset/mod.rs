@@ -11,6 +11,7 @@ mod bridge;
 mod bridge_ports;
 mod build;
 mod delta;
+mod direct_routing;
 mod dns_redirect;
 mod firewall;
 mod host_input;
@@ -246,6 +247,8 @@ pub enum Match {
     NotLoopback(Field),
     /// The source address is in fe80::/10.
     FromLinkLocal,
+    /// The packet is ICMP for IPv4.
+    IsIcmp,
     /// The packet is ICMPv6, which includes neighbour discovery.
     IsIcmpv6,
     /// The frame has this EtherType.

@@ -182,6 +182,7 @@ impl fmt::Display for Match {
             Self::InLoopback(field) => write!(f, "{field} 127.0.0.0/8"),
             Self::NotLoopback(field) => write!(f, "{field} != ::1"),
             Self::FromLinkLocal => f.write_str("ip saddr fe80::/10"),
+            Self::IsIcmp => f.write_str("meta l4proto icmp"),
             Self::IsIcmpv6 => f.write_str("meta l4proto ipv6-icmp"),
             Self::EtherType(EtherType::Ipv4) => f.write_str("meta protocol ip"),
             Self::EtherType(EtherType::Arp) => f.write_str("meta protocol arp"),

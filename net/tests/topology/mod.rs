@@ -237,10 +237,7 @@ pub fn network(n: u8, internal: bool) -> NetworkPlan {
     NetworkPlan {
         id: NetworkId::from_random(n.into()),
         name: format!("net{n}"),
-        subnets: vec![SubnetPlan {
-            subnet: format!("10.{n}.0.0/24").parse().unwrap(),
-            gateway: Ipv4Addr::new(10, n, 0, 1).into(),
-        }],
+        subnets: vec![SubnetPlan::new(format!("10.{n}.0.0/24").parse().unwrap(), Ipv4Addr::new(10, n, 0, 1).into())],
         internal,
         mtu: None,
         link: model::NetworkDriver::Routed,
@@ -294,10 +291,8 @@ pub fn dual_stack_plan(topology: &mut Topology) -> NodePlan {
         topology.ip(name, &format!("addr add {address}/64 dev {device} nodad"));
     }
     let mut plan = plan(topology);
-    let subnet_v6 = |n: u8| SubnetPlan {
-        subnet: format!("fd00:{n}::/64").parse().unwrap(),
-        gateway: format!("fd00:{n}::1").parse().unwrap(),
-    };
+    let subnet_v6 =
+        |n: u8| SubnetPlan::new(format!("fd00:{n}::/64").parse().unwrap(), format!("fd00:{n}::1").parse().unwrap());
     for (network, n) in plan.networks.iter_mut().zip(1..) {
         network.subnets.push(subnet_v6(n));
     }
