@@ -184,6 +184,20 @@ pub struct AddressRange {
     pub auxiliary: BTreeMap<String, IpAddr>,
 }
 
+impl AddressRange {
+    /// Returns the name of the auxiliary address that replaces a bridge's gateway in the containers' default route.
+    ///
+    /// Source: `DefaultGatewayV4AuxKey` in moby's bridge driver.
+    pub const fn router_key(is_ipv4: bool) -> &'static str {
+        if is_ipv4 { "DefaultGatewayIPv4" } else { "DefaultGatewayIPv6" }
+    }
+
+    /// Returns the auxiliary address named [`Self::router_key`].
+    pub fn router(&self) -> Option<IpAddr> {
+        self.auxiliary.get(Self::router_key(self.subnet.is_ipv4())).copied()
+    }
+}
+
 /// The actual attachment of a container to one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {

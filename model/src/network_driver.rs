@@ -212,7 +212,13 @@ impl DriverOptions {
     }
 
     /// Returns the options of a node's default network, as Docker lists them.
-    pub fn of_default_bridge(mtu: u32, icc: bool, masquerade: bool, host_binding: IpAddr) -> BTreeMap<String, String> {
+    pub fn of_default_bridge(
+        name: Option<String>,
+        mtu: u32,
+        icc: bool,
+        masquerade: bool,
+        host_binding: IpAddr,
+    ) -> BTreeMap<String, String> {
         let options = [
             (DEFAULT_BRIDGE, true.to_string()),
             (MTU, mtu.to_string()),
@@ -220,7 +226,8 @@ impl DriverOptions {
             (MASQUERADE, masquerade.to_string()),
             (HOST_BINDING, host_binding.to_string()),
         ];
-        options.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+        let name = name.map(|name| (BRIDGE_NAME, name));
+        options.into_iter().chain(name).map(|(key, value)| (key.to_owned(), value)).collect()
     }
 
     fn set_option(&mut self, key: &str, value: &str) -> Result<(), &'static str> {

@@ -53,7 +53,9 @@ pub enum Error {
     #[error("network device {name} does not exist")]
     NoDevice { name: String },
     /// The name chosen for a bridge belongs to an interface that Orca did not create.
-    #[error("interface {name} already exists and is not managed by Orca: choose a different bridge name")]
+    #[error(
+        "interface {name} already exists and is not managed by Orca: choose a different bridge name, or attach containers to it with `orca network create -d macvlan -o parent={name}`"
+    )]
     BridgeNameInUse { name: String },
     /// The kernel cannot filter the frames between the ports of a bridge.
     #[error(

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::ipam::{AddressSpace, LocalNetworkConfig, UsedSubnet, default_pools};
-use model::{AddressPool, AddressRange, IpSubnet, LocalNetwork, NetworkAssignment, NetworkId, NodeId, Timestamp};
+use model::{AddressPool, AddressRange, IpSubnet, LocalNetwork, NetworkDriver, NetworkId, NodeId, Timestamp};
 use net::plan::{Family, NodeKey};
 
 use super::resolved::ResolvedNetwork;
@@ -62,7 +62,8 @@ pub(super) fn used_by(name: &str, subnets: impl Iterator<Item = IpSubnet>) -> Ve
 /// as they were while containers are running on the network.
 ///
 /// # Errors
-/// Returns [`Error::Network`] if the configured addresses are inconsistent or belong to another network.
+/// Returns [`Error::Network`] if the configured addresses are inconsistent or belong to another network, or if the
+/// name of the bridge is in use.
 pub fn default_network(
     node: NodeId,
     config: &LocalNetworkConfig,
@@ -84,26 +85,28 @@ pub fn default_network(
         }
         previous
     };
-    Ok(LocalNetwork { created_at, options: config.bridge.options.clone(), ..minimal_network(id, BRIDGE, pools) })
+    let network =
+        LocalNetwork { created_at, options: config.bridge.options.clone(), ..minimal_network(id, BRIDGE, pools) };
+    if let NetworkDriver::Bridge { name: Some(name) } = ResolvedNetwork::from(&network).link.link {
+        check_bridge_name(&NodeKey::from_node_id(node), &name, contents.local_networks.values())
+            .map_err(|reason| Error::Network { name: BRIDGE.into(), reason })?;
+    }
+    Ok(network)
 }
 
-/// Converts the default network into the form in which it is planned.
-pub(super) fn as_assignment(network: &LocalNetwork) -> NetworkAssignment {
-    let ResolvedNetwork { subnets, blocks, gateways, .. } = ResolvedNetwork::from(network);
-    NetworkAssignment {
-        id: network.id,
-        name: BRIDGE.into(),
-        subnets,
-        blocks,
-        internal: false,
-        attachable: true,
-        fixed: Vec::new(),
-        driver: BRIDGE.into(),
-        options: network.options.clone(),
-        gateways,
-        reserved: Vec::new(),
-        remote_prefixes: BTreeMap::new(),
-        claims: Vec::new(),
+/// Checks that a bridge name belongs neither to one of the `networks` nor to another interface of the host.
+pub(super) fn check_bridge_name<'a>(
+    key: &NodeKey,
+    name: &str,
+    mut networks: impl Iterator<Item = &'a LocalNetwork>,
+) -> Result<(), String> {
+    let link = NetworkDriver::Bridge { name: Some(name.into()) };
+    if let Some(other) = networks.find(|other| ResolvedNetwork::from(*other).link.link == link) {
+        return Err(format!("network {} already has a bridge named {name}: choose a different name", other.name));
+    }
+    match net::netlink::is_foreign_device(key, name).map_err(|error| error.to_string())? {
+        true => Err(net::Error::BridgeNameInUse { name: name.into() }.to_string()),
+        false => Ok(()),
     }
 }
 

@@ -41,8 +41,7 @@ const MAX_REPORTED_SUBNETS: usize = 64;
 /// Returns the swarm networks that overlap a local network, each with an error message. The local network takes
 /// precedence.
 pub fn overlapping_local(inputs: &Inputs<'_>) -> BTreeMap<NetworkId, String> {
-    let own =
-        std::iter::once(ResolvedNetwork::from(inputs.bridge)).chain(inputs.local.values().map(ResolvedNetwork::from));
+    let own = std::iter::once(inputs.bridge.clone()).chain(inputs.local.values().map(ResolvedNetwork::from));
     let own: Vec<(IpSubnet, String)> = own.flat_map(|network| labeled_subnets(&network)).collect();
     let reason = |network: &NetworkAssignment| {
         let overlap = |subnet: &IpSubnet| Some((*subnet, own.iter().find(|(other, _)| other.overlaps(subnet))?));
@@ -163,9 +162,7 @@ impl NetworkController {
         }
         let own: Vec<ResolvedNetwork> = {
             let state = self.state.lock();
-            std::iter::once(ResolvedNetwork::from(&self.bridge))
-                .chain(state.local.values().map(ResolvedNetwork::from))
-                .collect()
+            std::iter::once(self.bridge.clone()).chain(state.local.values().map(ResolvedNetwork::from)).collect()
         };
         let own = own.iter().filter(|network| network.link.link.parent().is_none()).flat_map(labeled_subnets);
         Ok(outermost(own.chain(host.into_iter().map(|(subnet, device)| (subnet, format!("interface {device}"))))))

@@ -7,8 +7,7 @@ use model::ipam::{self, CreateNetwork, Families, IpamRequest, UsedSubnet};
 use model::{AddressRange, AttachmentSpec, DriverOptions, LocalNetwork, NetworkDriver, NetworkId};
 use tokio::sync::watch;
 
-use super::address_space::{address_space, host_address_in, minimal_network, used_by};
-use super::resolved::ResolvedNetwork;
+use super::address_space::{address_space, check_bridge_name, host_address_in, minimal_network, used_by};
 use super::{BRIDGE, NetworkController, predefined_id};
 use crate::record::ContainerRecord;
 use crate::{Error, Result, clock, random};
@@ -182,7 +181,6 @@ impl NetworkController {
 
     /// Checks that a parent interface exists and that a custom bridge name is not already in use.
     fn check_link(&self, link: &NetworkDriver) -> std::result::Result<(), String> {
-        let unknown = |error: net::Error| error.to_string();
         match link {
             NetworkDriver::Macvlan { parent, .. } | NetworkDriver::Ipvlan { parent, .. } => {
                 let created = net::netlink::ensure_parent(&self.key, parent);
@@ -195,16 +193,7 @@ impl NetworkController {
             }
             NetworkDriver::Bridge { name: Some(name) } => {
                 let local = self.state.lock().local.clone();
-                if let Some(other) = local.values().find(|other| ResolvedNetwork::from(*other).link.link == *link) {
-                    return Err(format!(
-                        "network {} already has a bridge named {name}: choose a different name",
-                        other.name
-                    ));
-                }
-                match net::netlink::is_foreign_device(&self.key, name).map_err(unknown)? {
-                    true => Err(net::Error::BridgeNameInUse { name: name.clone() }.to_string()),
-                    false => Ok(()),
-                }
+                check_bridge_name(&self.key, name, local.values().chain([&self.default_network]))
             }
             NetworkDriver::Bridge { .. } | NetworkDriver::Routed => Ok(()),
         }

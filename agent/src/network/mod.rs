@@ -36,8 +36,8 @@ use std::sync::Arc;
 use model::ipam::LocalNetworkConfig;
 use model::shim::IdMap;
 use model::{
-    Assignments, Attachment, AttachmentSpec, ContainerId, LocalNetwork, MacAddress, NetworkAssignment, NetworkId,
-    NetworkMode, NodeId, PortSpec, WireGuardEndpoint,
+    Assignments, Attachment, AttachmentSpec, ContainerId, LocalNetwork, MacAddress, NetworkId, NetworkMode, NodeId,
+    PortSpec, WireGuardEndpoint,
 };
 use net::netlink::{netns, userns};
 use net::plan::{NetworkPlan, NodeKey};
@@ -81,7 +81,7 @@ pub struct NetworkController {
     key: NodeKey,
     /// The default network, as it is listed and as it is planned.
     default_network: LocalNetwork,
-    bridge: NetworkAssignment,
+    bridge: ResolvedNetwork,
     config: LocalNetworkConfig,
     paths: Paths,
     programs: Arc<dyn Reexec>,
@@ -146,7 +146,7 @@ impl NetworkController {
         drift: DriftReporter,
     ) -> Arc<Self> {
         let key = NodeKey::from_node_id(local_id);
-        let bridge = address_space::as_assignment(&default_network);
+        let bridge = ResolvedNetwork::from(&default_network);
         Arc::new(Self {
             local_id,
             kernel: Arc::new(net::Network::new(key.clone())),
@@ -195,7 +195,7 @@ impl NetworkController {
     /// network if `standalone` is true and the swarm network otherwise.
     pub fn get_by_name(&self, name: &str, standalone: bool) -> Option<ResolvedNetwork> {
         if name == BRIDGE || name == "default" {
-            return Some(ResolvedNetwork::from(&self.bridge));
+            return Some(self.bridge.clone());
         }
         let state = self.state.lock();
         let is = |id: NetworkId, other: &str| other == name || id.to_string() == name;
@@ -209,7 +209,7 @@ impl NetworkController {
     /// Looks up a network by ID.
     pub fn get_by_id(&self, id: NetworkId) -> Option<ResolvedNetwork> {
         if id == self.bridge.id {
-            return Some(ResolvedNetwork::from(&self.bridge));
+            return Some(self.bridge.clone());
         }
         let state = self.state.lock();
         let local = state.local.get(&id).map(ResolvedNetwork::from);

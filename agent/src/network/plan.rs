@@ -116,7 +116,7 @@ pub struct Inputs<'a> {
     /// The key from which the names of this node's kernel objects are derived.
     pub key: &'a NodeKey,
     /// The node's default network for standalone containers.
-    pub bridge: &'a NetworkAssignment,
+    pub bridge: &'a ResolvedNetwork,
     /// Local-scope networks.
     pub local: &'a BTreeMap<NetworkId, LocalNetwork>,
     /// The assignments received from the managers.
@@ -144,7 +144,7 @@ impl Inputs<'_> {
     }
 
     pub(super) fn networks(&self) -> impl Iterator<Item = ResolvedNetwork> {
-        let assigned = std::iter::once(self.bridge).chain(self.assigned_networks()).map(ResolvedNetwork::from);
+        let assigned = std::iter::once(self.bridge.clone()).chain(self.assigned_networks().map(ResolvedNetwork::from));
         let all = assigned.chain(self.local.values().map(ResolvedNetwork::from));
         all.filter(|network| !self.excluded.contains_key(&network.id))
     }

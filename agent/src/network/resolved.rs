@@ -18,6 +18,8 @@ pub struct ResolvedNetwork {
     pub blocks: Vec<IpSubnet>,
     /// The node's gateway address in each subnet.
     pub gateways: Vec<IpAddr>,
+    /// The addresses that replace a gateway in the containers' default routes. Only a local bridge can have them.
+    pub routers: Vec<IpAddr>,
     /// Addresses that are never allocated.
     pub reserved: BTreeSet<IpAddr>,
     /// Static addresses claimed by services or nodes, which are allocated only to their owners.
@@ -57,7 +59,7 @@ impl From<&NetworkAssignment> for ResolvedNetwork {
         // The options were validated at creation, but a newer release may have written some that this one rejects.
         let link = DriverOptions::parse(&driver, &options);
         let link = link.or_else(|_| DriverOptions::parse(&driver, &BTreeMap::new())).unwrap_or_default();
-        Self { id, name, subnets, blocks, gateways, reserved, fixed, internal, attachable, link }
+        Self { id, name, subnets, blocks, gateways, routers: Vec::new(), reserved, fixed, internal, attachable, link }
     }
 }
 
@@ -72,6 +74,7 @@ impl From<&LocalNetwork> for ResolvedNetwork {
             subnets: pools.iter().map(|pool| pool.subnet).collect(),
             blocks: pools.iter().map(|pool| pool.range.unwrap_or(pool.subnet)).collect(),
             gateways: pools.iter().map(|pool| pool.gateway).collect(),
+            routers: pools.iter().filter(|_| driver.is_empty()).filter_map(model::AddressRange::router).collect(),
             reserved: pools.iter().flat_map(taken).collect(),
             fixed: Vec::new(),
             internal: *internal,
@@ -96,7 +99,8 @@ impl ResolvedNetwork {
             let gateway = *self.gateways.iter().find(|gateway| subnet.contains(**gateway))?;
             let mode = if subnet.is_ipv4() { self.link.gateway_mode_v4 } else { self.link.gateway_mode_v6 };
             let is_inhibited = subnet.is_ipv4() && self.link.inhibit_ipv4;
-            Some(SubnetPlan { subnet: *subnet, gateway, mode, is_inhibited })
+            let router = self.routers.iter().copied().find(|router| subnet.contains(*router));
+            Some(SubnetPlan { subnet: *subnet, gateway, router, mode, is_inhibited })
         };
         let subnets: Vec<_> = self.subnets.iter().filter_map(subnet_plan).collect();
         (!subnets.is_empty()).then(|| NetworkPlan {

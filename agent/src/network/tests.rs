@@ -124,7 +124,7 @@ pub(super) fn with_inputs<T>(
     };
     container.ready = true;
     let sandboxes = BTreeMap::from([(ContainerId::from_random([9; 32]), container.into())]);
-    let bridge = network(200, false);
+    let bridge = ResolvedNetwork::from(&network(200, false));
     let (key, local) = (NodeKey::from_node_id(node), BTreeMap::new());
     let (local, excluded, sandboxes, mtu) = (&local, &BTreeMap::new(), &sandboxes, 1420);
     evaluate(&Inputs { node, key: &key, bridge: &bridge, local, assigned: &assigned, excluded, sandboxes, mtu })
@@ -186,7 +186,8 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         });
     }
     let node = NodeId::from_random(1);
-    let (key, own, bridge) = (NodeKey::from_node_id(node), BTreeMap::new(), network(200, false));
+    let (key, own, bridge) =
+        (NodeKey::from_node_id(node), BTreeMap::new(), ResolvedNetwork::from(&network(200, false)));
     let end = model::WireGuardEndpoint {
         key: model::MeshKey::new([2; 32]),
         address: [192, 0, 2, 2].into(),
@@ -290,7 +291,8 @@ fn default_routes_port_targets_and_dns_are_per_address_family() {
     tool.ports = vec![on(None, 1000), on(Some("0.0.0.0"), 1001), on(Some("::"), 1002), on(Some("::1"), 1003)];
     let inputs = |evaluate: fn(&Inputs<'_>) -> NodePlan| {
         let node = NodeId::from_random(1);
-        let (key, local, bridge) = (NodeKey::from_node_id(node), BTreeMap::new(), network(200, false));
+        let (key, local, bridge) =
+            (NodeKey::from_node_id(node), BTreeMap::new(), ResolvedNetwork::from(&network(200, false)));
         let mut assigned = Assignments::default();
         for n in [1, 2] {
             let mut network = network(n, false);

@@ -77,7 +77,7 @@ fn attachment(view: AttachmentView) -> wire::NamedAttachment {
         subnets.iter().find(|side| side.subnet.contains(*address))
     };
     let prefix = |family| of(family).map_or(0, |side| side.subnet.prefix().into());
-    let gateway = |family| of(family).map(|side| side.gateway.to_string()).unwrap_or_default();
+    let gateway = |family| of(family).map(|side| side.router.unwrap_or(side.gateway).to_string()).unwrap_or_default();
     wire::NamedAttachment {
         network_id: network_id.to_string(),
         network,

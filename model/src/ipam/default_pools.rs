@@ -93,6 +93,8 @@ pub struct DefaultBridge {
     pub ipv6: bool,
     /// The IPv6 subnet (`--fixed-cidr-v6`). `None` chooses a subnet from the pools.
     pub subnet_v6: Option<IpSubnet>,
+    /// The next hops of the containers' default routes (`--default-gateway`), at most one per address family.
+    pub routers: Vec<IpAddr>,
     /// Driver options.
     pub options: BTreeMap<String, String>,
 }
@@ -112,14 +114,15 @@ impl DefaultBridge {
             self.range.is_none_or(|range| subnet.contains(range.network()) && subnet.prefix() <= range.prefix())
         };
         let v4 = self.address.map(|(_, subnet)| subnet).or_else(|| kept(true).filter(has_range)).or(self.range);
+        let v4 = v4.map_or_else(|| space.choose(true), Ok)?;
         let v6 = self.subnet_v6.or_else(|| kept(false)).filter(|_| self.ipv6);
         // The gateway of a kept subnet stays where it was, instead of moving into the range.
-        let gateway = self.address.map(|(gateway, _)| gateway).or_else(|| v4?.nth(1));
+        let gateway = self.address.map(|(gateway, _)| gateway).or_else(|| v4.nth(1));
         let request = IpamRequest {
-            subnets: v4.into_iter().chain(v6).collect(),
+            subnets: [v4].into_iter().chain(v6).collect(),
             ranges: self.range.into_iter().collect(),
             gateways: gateway.into_iter().collect(),
-            auxiliary: BTreeMap::new(),
+            auxiliary: self.routers.iter().map(|at| (AddressRange::router_key(at.is_ipv4()).into(), *at)).collect(),
             options: BTreeMap::new(),
         };
         pools(Families { ipv4: true, ipv6: self.ipv6 }, &request, space)

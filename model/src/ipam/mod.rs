@@ -234,5 +234,9 @@ fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamErr
     if let Some((name, address)) = auxiliary.iter().find(|(_, address)| **address == gateway) {
         return Err(IpamError::Duplicate { what: "address", value: format!("{name}={address}"), subnet });
     }
-    Ok(AddressRange { subnet, range, gateway, auxiliary })
+    let pool = AddressRange { subnet, range, gateway, auxiliary };
+    match pool.router().filter(|router| !subnet.is_usable(*router)) {
+        Some(value) => Err(IpamError::Unusable { what: "default gateway".into(), value, subnet }),
+        None => Ok(pool),
+    }
 }

@@ -221,7 +221,7 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
     for &address in &attachment.addresses {
         let family = Family::of(address);
         let Some(side) = network.subnet_of(address) else { continue };
-        let next_hop = if is_routed { family.next_hop() } else { side.gateway };
+        let next_hop = if is_routed { family.next_hop() } else { side.router.unwrap_or(side.gateway) };
         let is_default_route = attachment.default_route_families.contains(&family) && !network.internal;
         if is_routed && family == Family::V4 {
             // Every interface has a route to the next hop. Prefer the interface that has the default route.

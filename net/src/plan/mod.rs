@@ -142,6 +142,8 @@ pub struct SubnetPlan {
     /// The node's address in the subnet. It is the source address of the host's packets to containers, and the address
     /// at which containers reach the host.
     pub gateway: IpAddr,
+    /// The next hop of the containers' default route on a bridge, if it is not the gateway.
+    pub router: Option<IpAddr>,
     pub mode: GatewayMode,
     /// Whether the user assigns the gateway address, so that the bridge's addresses of this family are left alone.
     pub is_inhibited: bool,
@@ -150,7 +152,7 @@ pub struct SubnetPlan {
 impl SubnetPlan {
     /// Returns a masqueraded subnet whose gateway is the host.
     pub const fn new(subnet: IpSubnet, gateway: IpAddr) -> Self {
-        Self { subnet, gateway, mode: GatewayMode::Nat, is_inhibited: false }
+        Self { subnet, gateway, router: None, mode: GatewayMode::Nat, is_inhibited: false }
     }
 
     /// Returns whether Orca assigns the gateway address to the host.

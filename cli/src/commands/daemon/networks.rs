@@ -1,6 +1,6 @@
 //! The daemon's flags for local networks. They have the names and meanings of dockerd's flags.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use clap::{ArgAction, Args};
 use model::ipam::{AddressSpace, DefaultBridge, LocalNetworkConfig, check_routable, default_pools};
@@ -34,6 +34,15 @@ pub struct NetworkArgs {
     /// IPv6 subnet of the default network, with --ipv6
     #[arg(long, global = true, value_name = "SUBNET")]
     fixed_cidr_v6: Option<IpSubnet>,
+    /// IPv4 default gateway of containers on the default network [default: the host]
+    #[arg(long, global = true, value_name = "ADDRESS")]
+    default_gateway: Option<Ipv4Addr>,
+    /// IPv6 default gateway of containers on the default network [default: the host]
+    #[arg(long, global = true, value_name = "ADDRESS", requires_all = ["ipv6", "fixed_cidr_v6"])]
+    default_gateway_v6: Option<Ipv6Addr>,
+    /// Name of the bridge that Orca creates for the default network
+    #[arg(short, long, global = true, value_name = "NAME", value_parser = parse_bridge)]
+    bridge: Option<String>,
     /// MTU of the default network
     #[arg(long, global = true, value_name = "BYTES", default_value_t = DEFAULT_MTU, value_parser = clap::value_parser!(u32).range(68..=65_535))]
     mtu: u32,
@@ -71,6 +80,9 @@ impl NetworkArgs {
             self.fixed_cidr.map(|range| format!("--fixed-cidr={range}")),
             self.ipv6.then(|| "--ipv6".into()),
             self.fixed_cidr_v6.map(|subnet| format!("--fixed-cidr-v6={subnet}")),
+            self.default_gateway.map(|address| format!("--default-gateway={address}")),
+            self.default_gateway_v6.map(|address| format!("--default-gateway-v6={address}")),
+            self.bridge.as_ref().map(|name| format!("--bridge={name}")),
             (self.mtu != DEFAULT_MTU).then(|| format!("--mtu={}", self.mtu)),
             (!self.ip.is_unspecified()).then(|| format!("--ip={}", self.ip)),
             (!self.icc).then(|| "--icc=false".into()),
@@ -91,17 +103,27 @@ impl NetworkArgs {
         if let Some(subnet) = self.fixed_cidr_v6.filter(IpSubnet::is_ipv4) {
             return Err(invalid("--fixed-cidr-v6", subnet, "expected an IPv6 subnet".into()));
         }
+        let router_v4 = self.default_gateway.map(IpAddr::V4);
         let bridge = DefaultBridge {
             address: self.bip,
             range: self.fixed_cidr,
             ipv6: self.ipv6,
             subnet_v6: self.fixed_cidr_v6,
-            options: DriverOptions::of_default_bridge(self.mtu, self.icc, self.ip_masq, self.ip.into()),
+            routers: router_v4.into_iter().chain(self.default_gateway_v6.map(IpAddr::V6)).collect(),
+            options: DriverOptions::of_default_bridge(
+                self.bridge.clone(),
+                self.mtu,
+                self.icc,
+                self.ip_masq,
+                self.ip.into(),
+            ),
         };
         let given = self.fixed_cidr.map(|it| ("--fixed-cidr", it)).or(self.bip.map(|(_, it)| ("--bip", it)));
         if let Some((flag, subnet)) = given {
             let space = AddressSpace { pools: default_pools(), ..AddressSpace::default() };
-            let ipv4_only = DefaultBridge { ipv6: false, ..bridge.clone() };
+            // Without --bip, the subnet that must contain the default gateway is not known yet.
+            let routers = self.bip.and(router_v4).into_iter().collect();
+            let ipv4_only = DefaultBridge { ipv6: false, routers, ..bridge.clone() };
             ipv4_only.pools(&[], &space).map_err(|error| invalid(flag, subnet, error.to_string()))?;
         }
         let default_options = self.default_network_opt.iter().cloned().collect();
@@ -151,6 +173,16 @@ fn parse_word(text: &str) -> Result<String, &'static str> {
     is_word.then(|| text.to_owned()).ok_or("expected one value without spaces; repeat the flag for more values")
 }
 
+fn parse_bridge(text: &str) -> Result<String, &'static str> {
+    match text {
+        "none" => {
+            Err("services without a network need the default network; start containers with --network none instead")
+        }
+        name if model::is_valid_interface_name(name) => Ok(name.to_owned()),
+        _ => Err("expected an interface name of 1 to 15 letters, digits, '-', '_' or '.'"),
+    }
+}
+
 fn parse_bip(text: &str) -> Result<(IpAddr, IpSubnet), &'static str> {
     let gateway = text.split_once('/').and_then(|(address, _)| address.parse().ok()).filter(IpAddr::is_ipv4);
     gateway.zip(text.parse().ok()).ok_or("expected an IPv4 address and a prefix length, such as 172.17.0.1/16")
@@ -182,6 +214,9 @@ mod tests {
             "--fixed-cidr=10.7.0.128/25",
             "--ipv6",
             "--fixed-cidr-v6=fd00:7::/64",
+            "--default-gateway=10.7.0.9",
+            "--default-gateway-v6=fd00:7::9",
+            "--bridge=docker0",
             "--mtu=1400",
             "--ip=127.0.0.1",
             "--icc=false",
@@ -205,6 +240,9 @@ mod tests {
             &["--default-network-opt=bridge=com.docker.network.driver.mtu=big"],
             &["--bip=10.7.0.0/24"],
             &["--dns-search=a b"],
+            &["--bridge=none"],
+            &["--bip=10.7.0.1/24", "--default-gateway=10.8.0.1"],
+            &["--bip=10.7.0.1/24", "--default-gateway=10.7.0.255"],
             &["--bip=fd00:7::1/64"],
             &["--bip=10.7.0.1/24", "--fixed-cidr=10.8.0.0/24"],
             &["--fixed-cidr=fd00:7::/64"],
