@@ -26,9 +26,13 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
     for endpoint in inputs.assigned.endpoints.values() {
         for on in &endpoint.networks {
             let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
+            // Each node has its own bridge, so the tasks of other nodes are unreachable on a bridge network.
+            let is_bridge = inputs.assigned.networks.get(&on.network).is_some_and(|network| network.driver == "bridge");
+            let only_node = is_bridge.then_some(inputs.node);
             match endpoint.mode {
+                EndpointMode::Container if is_bridge => {}
                 EndpointMode::Container => add_remote_replicas(zone, endpoint, on, inputs.node),
-                EndpointMode::Vip | EndpointMode::Dnsrr => add_service(zone, endpoint, on, &held),
+                EndpointMode::Vip | EndpointMode::Dnsrr => add_service(zone, endpoint, on, &held, only_node),
             }
         }
     }
@@ -120,14 +124,22 @@ fn add_remote_replicas(zone: &mut Zone, endpoint: &ServiceEndpoint, on: &Endpoin
     }
 }
 
-/// Adds a swarm service. `held` lists the addresses that containers on this node use.
-fn add_service(zone: &mut Zone, endpoint: &ServiceEndpoint, on: &EndpointNetwork, held: &BTreeSet<IpAddr>) {
+/// Adds a swarm service. `held` lists the addresses that containers on this node use. `only_node` limits the
+/// records to the tasks of that node.
+fn add_service(
+    zone: &mut Zone,
+    endpoint: &ServiceEndpoint,
+    on: &EndpointNetwork,
+    held: &BTreeSet<IpAddr>,
+    only_node: Option<NodeId>,
+) {
     let key = short_name(endpoint);
     let names: BTreeSet<&String> = on.aliases.iter().chain([key, &endpoint.name]).collect();
     let vips = || on.vips.iter().filter(|vip| endpoint.mode == EndpointMode::Vip && !held.contains(*vip));
     let has_vip = |family| vips().any(|vip| Family::of(*vip) == family);
     let on_network = |backend| addresses_on(backend, on.network).map(move |address| (backend, address));
-    for (backend, address) in endpoint.backends.iter().flat_map(on_network) {
+    let backends = endpoint.backends.iter().filter(|backend| only_node.is_none_or(|node| backend.node == node));
+    for (backend, address) in backends.flat_map(on_network) {
         add_host(zone, &backend.name, address);
         zone.add_task(key, address);
         zone.add_task(&endpoint.name, address);

@@ -551,3 +551,25 @@ fn prefer_local_picks_local_task_and_dnsrr_returns_all_tasks() {
         );
     }
 }
+
+#[test]
+fn bridge_network_of_a_stack_is_separate_on_each_node() {
+    let cluster = start(2);
+    let manager = cluster.host(1);
+    let text = format!(
+        "services:\n  web: {{image: busybox, command: [sh, -c, {SERVER_SCRIPT:?}], hostname: '{{{{.Node.Hostname}}}}', \
+         stop_grace_period: 0s, deploy: {{mode: global}}}}\nnetworks: {{default: {{driver: bridge}}}}\n"
+    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    manager.ok(&["stack", "deploy", "--detach=false", "-c", file.path().to_str().unwrap(), "shop"]);
+    for host in &cluster.hosts {
+        assert_eq!(host.ok(&["network", "inspect", "-f", "{{.Driver}} {{.Scope}}", "shop_default"]), "bridge swarm\n");
+        let client = container_on(host, "web").unwrap();
+        cluster.wait_for("the service name resolves only to the local task", || {
+            let answers = query_backends(host, &client, "web", 4);
+            !answers.is_empty() && answers.iter().all(|(backend, _)| *backend == host.name())
+        });
+    }
+    cluster.wait_for("the doctor finds no problem", || manager.orca(&["network", "doctor"]).status.success());
+}

@@ -52,10 +52,11 @@ fn network(
     diagnostics: &mut Diagnostics,
 ) -> NetworkSpec {
     let driver = match fields.text("driver").as_deref() {
+        Some("bridge") if is_stack => "bridge".into(),
         None | Some("bridge" | "overlay" | "default") => String::new(),
         Some(driver @ ("macvlan" | "ipvlan")) => driver.into(),
         Some(_) => {
-            let hint = "use bridge, overlay, macvlan or ipvlan (bridge and overlay are equivalent here)";
+            let hint = "use bridge, overlay, macvlan or ipvlan";
             fields.unsupported("driver", Some(hint), diagnostics);
             String::new()
         }

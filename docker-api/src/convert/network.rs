@@ -51,9 +51,9 @@ pub fn has_ip_family(network: &LocalNetwork, v6: bool) -> bool {
     if v6 { has(true) } else { has(false) || !has(true) }
 }
 
-/// Returns `swarm` for overlay networks, otherwise `local`.
+/// Returns `swarm` for the networks that the managers store, otherwise `local`.
 pub fn network_scope(network: &Network) -> &'static str {
-    if network.driver == "overlay" { "swarm" } else { "local" }
+    if network.stack.is_some() { "swarm" } else { "local" }
 }
 
 fn service_info(endpoint: &ServiceEndpoint, network_id: &str) -> ServiceInfo {

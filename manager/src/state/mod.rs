@@ -180,7 +180,7 @@ impl State {
     /// Attaching gives the node access to the network, so workers may not attach to the networks that `orca up` creates
     /// on managers.
     pub fn may_attach(&self, network: &Network, node: NodeId) -> bool {
-        let is_shared = network.spec.stack.is_none() || network.spec.driver == "overlay";
+        let is_shared = network.spec.stack.is_none() || matches!(network.spec.driver.as_str(), "overlay" | "bridge");
         network.spec.attachable && (is_shared || !self.is_worker(node))
     }
 

@@ -194,7 +194,14 @@ fn prepare_probe(
     let (id, client) =
         clients().find(|(_, client)| client.service != Some(endpoint.service)).or_else(|| clients().next())?;
     let own = address(client);
-    let serving: Vec<&Backend> = endpoint.backends.iter().filter(|backend| backend.is_serving).collect();
+    let mut serving: Vec<&Backend> = endpoint.backends.iter().filter(|backend| backend.is_serving).collect();
+    // A bridge does not lead to the tasks of other nodes.
+    if network.is_bridge() && !serving.is_empty() {
+        serving.retain(|backend| backend.node == node);
+        if serving.is_empty() {
+            return None;
+        }
+    }
     let at = |backend: &Backend| {
         let here = backend.attachments.iter().find(|attachment| attachment.network == on)?;
         here.addresses.iter().copied().find(|address| Family::of(*address) == family)
