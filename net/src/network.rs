@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use model::NetworkId;
 use parking_lot::Mutex;
@@ -47,6 +47,9 @@ pub struct Network {
     monitor: Mutex<Option<netlink::Monitor>>,
     /// The bridges with custom names that the rules in host firewalls were last written for.
     named_bridges: Mutex<Vec<String>>,
+    /// The nftables generation ID at which the host's firewall was last read. A later transaction of another process
+    /// needs a drift check, even if it has left this node's tables intact.
+    firewall_generation: AtomicU32,
     /// Whether the host has input firewall rules and the kernel can apply them to published ports.
     has_host_firewall: AtomicBool,
     /// Whether this process has set up the re-injection that applies the host firewall to published ports.
@@ -173,6 +176,7 @@ impl Network {
             observed: Mutex::new(None),
             monitor: Mutex::new(None),
             named_bridges: Mutex::new(Vec::new()),
+            firewall_generation: AtomicU32::new(0),
             has_host_firewall: AtomicBool::new(false),
             reinject_ready: AtomicBool::new(false),
         }
@@ -318,6 +322,7 @@ impl Network {
     /// input rules. A failure is added to `report` but is not fatal, so that containers still get a network.
     fn check_host_firewall(&self, plan: &NodePlan, report: &mut Report) {
         let named_bridges = plan.named_bridges();
+        let (first, commits) = (nft::generation().unwrap_or_default(), nft::commits());
         match nft::allow_forwarding(&self.node_key, &named_bridges) {
             Ok(policy) => {
                 *self.named_bridges.lock() = named_bridges;
@@ -329,6 +334,7 @@ impl Network {
             }
             Err(error) => report.failures.push(ItemError { item: "host firewall rules".into(), error }),
         }
+        self.firewall_generation.store(first.wrapping_add(nft::commits().wrapping_sub(commits)), Ordering::Relaxed);
     }
 
     /// Returns the plan adjusted for this host, with host firewall filtering of published ports enabled if re-injection
@@ -427,8 +433,9 @@ impl Network {
         let untouched = before.filter(|_| known == Some(first));
         let result = self.commit_rules(before, untouched, &mut desired, &removed, report);
         let ours = first.wrapping_add(nft::commits().wrapping_sub(commits));
+        let is_fresh = report.table_replaced && self.firewall_generation.load(Ordering::Relaxed) == first;
         // If another process committed a transaction in between, it may have changed these tables.
-        let is_sole_writer = known.map_or(report.table_replaced, |known| known == first) && nft::generation()? == ours;
+        let is_sole_writer = known.map_or(is_fresh, |known| known == first) && nft::generation()? == ours;
         desired.generation = is_sole_writer.then_some(ours);
         match result {
             Ok(()) => *loaded = Some(desired),

@@ -37,6 +37,20 @@ fn drift_before_the_first_check_is_detected() {
 }
 
 #[test]
+fn comparing_the_tables_does_not_hide_a_change_to_the_host_firewall() {
+    let mut t = Topology::new();
+    let plan = plan(&mut t);
+    let network = Network::new(key());
+    t.on_host(|| network.apply(&plan).unwrap());
+    t.sh("host", "nft 'add table ip fw; add chain ip fw routed { type filter hook forward priority 0; policy drop; }'");
+    assert_eq!(t.on_host(|| network.find_drift(&plan).unwrap()), []);
+    assert!(t.on_host(|| network.may_have_drifted()));
+    t.on_host(|| network.repair_drift(&plan).unwrap());
+    assert!(t.sh("host", "nft list table ip fw").contains("orca"));
+    assert!(!t.on_host(|| network.may_have_drifted()));
+}
+
+#[test]
 fn manual_changes_are_reported_and_repaired() {
     let mut t = Topology::new();
     let mut plan = plan(&mut t);

@@ -102,8 +102,8 @@ impl Network {
         all
     }
 
-    /// Returns the differences between this node's nftables tables and the loaded rules. If there are none, the tables
-    /// are not read again until the nftables generation changes.
+    /// Returns the differences between this node's nftables tables and the loaded rules. If there are none and the
+    /// host's firewall has been read too, the tables are not read again until the nftables generation changes.
     fn table_drift(&self) -> Result<Vec<Drift>, Error> {
         let mut loaded = self.loaded.lock();
         let Some(loaded) = loaded.as_mut().filter(|loaded| loaded.current) else { return Ok(Vec::new()) };
@@ -122,7 +122,8 @@ impl Network {
             // again.
             return Ok(Vec::new());
         }
-        loaded.generation = all.is_empty().then_some(generation);
+        let knows_firewall = self.firewall_generation.load(Ordering::Relaxed) == generation;
+        loaded.generation = (all.is_empty() && knows_firewall).then_some(generation);
         Ok(all.into_iter().map(|message| Drift { kind: DriftKind::Filter, message }).collect())
     }
 
