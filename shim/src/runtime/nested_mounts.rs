@@ -5,9 +5,10 @@
 //! container's private `/dev`. The init process then moves each mount to its target by file descriptor, without
 //! following symlinks.
 //!
-//! Mounts on a standard device are staged too, because libcontainer fails if it cannot create the node.
+//! Mounts on a standard device or symlink in `/dev` are staged too, because libcontainer fails if it cannot create it.
 
 use std::io;
+use std::path::Path;
 
 use model::shim::ShimSpec;
 use rustix::fs::FileType;
@@ -19,6 +20,9 @@ use crate::config::MountView;
 use crate::error::{Result, ShimError};
 use crate::mount_targets::STAGING_DIRECTORY;
 use crate::rootfs::{Rootfs, file_type, is_within};
+
+/// The symlinks that libcontainer creates in every container. As with runc, a mount takes the place of such a symlink.
+const DEFAULT_SYMLINKS: [&str; 4] = ["/dev/fd", "/dev/stdin", "/dev/stdout", "/dev/stderr"];
 
 /// The resolved targets of the staged mounts, in mount order.
 pub struct NestedMounts(Vec<String>);
@@ -43,7 +47,8 @@ impl NestedMounts {
                     && is_within(target, &outer.destination)
             };
             let is_covered = || mounts[index + 1..].iter().any(|later| is_within(target, &later.destination));
-            if !mounts[..index].iter().any(encloses) && !DEFAULT_DEVICES.contains(&target.as_str()) {
+            let is_standard = DEFAULT_DEVICES.contains(&target.as_str()) || default_symlink_at(target).is_some();
+            if !mounts[..index].iter().any(encloses) && !is_standard {
                 entries.push(entry);
             } else if !is_covered() {
                 entry["destination"] = json!(staged_path(targets.len()));
@@ -75,9 +80,17 @@ fn staged_path(index: usize) -> String {
     format!("{STAGING_DIRECTORY}/{index}")
 }
 
+/// Returns the default symlink that is `target` or one of its parents.
+fn default_symlink_at(target: &str) -> Option<&'static str> {
+    DEFAULT_SYMLINKS.into_iter().find(|link| is_within(target, link))
+}
+
 fn move_to_target(root: &Rootfs, staged: &str, target: &str) -> io::Result<()> {
     let mount = root.open_resolved(staged)?;
     let is_directory = file_type(&mount)? == FileType::Directory;
+    if let Some(link) = default_symlink_at(target).filter(|link| Path::new(link).is_symlink()) {
+        std::fs::remove_file(link)?;
+    }
     let target = root.create(target, is_directory)?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     move_mount(&mount, "", &target, "", flags)?;
