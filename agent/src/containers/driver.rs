@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::ContainerId;
 use model::event::EventType;
+use model::{ContainerId, NetworkMode};
 
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::ports::has_dynamic_ports;
@@ -65,11 +65,13 @@ impl ContainerManagerInner {
             return;
         }
         let id = record.id.to_string();
+        match record.network {
+            NetworkMode::Host => self.emit_endpoint_event(network, "host", record.id),
+            NetworkMode::None => self.emit_endpoint_event(network, "none", record.id),
+            _ => {}
+        }
         for attachment in &record.attachments {
-            let name = self.executor.networks().network_plan(attachment.network).map(|network| network.name);
-            let name = name.unwrap_or_else(|| attachment.network.to_string());
-            let attributes = [("container", id.clone()), ("name", name), ("type", "bridge".into())];
-            self.event_log.record(EventType::Network, network, attachment.network.to_string(), &attributes);
+            self.emit_endpoint_event(network, &attachment.network.to_string(), record.id);
         }
         for used in &record.volumes {
             let mut attributes = vec![("container", id.clone()), ("driver", "local".into())];

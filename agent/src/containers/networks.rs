@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::event::EventType;
 use model::ipam::CreateNetwork;
-use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkId, NetworkMode};
+use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkMode};
 
 use super::links::resolve_links;
 use super::{ContainerManager, ContainerManagerInner, State};
@@ -32,7 +32,7 @@ impl ContainerManager {
         }
         // As in Docker, the bridge exists on return, so that a script can add routes and firewall rules for it.
         self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
-        self.shared.emit_network_event("create", network.id, &network.name, None);
+        self.shared.emit_network_event("create", &NetworkView::local(&network), None);
         Ok((network, warnings))
     }
 
@@ -89,7 +89,7 @@ impl ContainerManager {
         }
         self.shared.executor.networks().remove_local(view.network.id);
         self.shared.db.delete_network(view.network.id);
-        self.shared.emit_network_event("destroy", view.network.id, &view.network.name, None);
+        self.shared.emit_network_event("destroy", view, None);
         Ok(())
     }
 
@@ -180,16 +180,11 @@ impl ContainerManager {
             return Err(error);
         }
         if runs {
-            let removed = before
-                .attachments
-                .iter()
-                .filter(|old| !record.attachments.iter().any(|new| new.network == old.network));
-            removed.for_each(|old| shared.emit_network_event("disconnect", old.network, "", Some(id)));
-            let new = record
-                .attachments
-                .iter()
-                .filter(|new| !before.attachments.iter().any(|old| old.network == new.network));
-            new.for_each(|new| shared.emit_network_event("connect", new.network, "", Some(id)));
+            for (action, on, other) in [("disconnect", &before, &record), ("connect", &record, &before)] {
+                let changed = on.attachments.iter().map(|attachment| attachment.network);
+                let changed = changed.filter(|network| other.attachments.iter().all(|kept| kept.network != *network));
+                changed.for_each(|network| shared.emit_endpoint_event(action, &network.to_string(), id));
+            }
         }
         shared.notify_changed(id, false);
         Ok(())
@@ -226,15 +221,21 @@ impl ContainerManagerInner {
         }
     }
 
-    /// Emits a network event. If `name` is empty, the network's name is looked up.
-    fn emit_network_event(&self, action: &str, id: NetworkId, name: &str, container: Option<ContainerId>) {
-        let name = match name {
-            "" => self.executor.networks().network_plan(id).map(|network| network.name).unwrap_or_default(),
-            name => name.to_owned(),
-        };
-        let mut attributes = vec![("name", name), ("type", "bridge".to_owned())];
+    /// Emits `connect` or `disconnect` for a container. `network` is a name or an ID.
+    pub(super) fn emit_endpoint_event(&self, action: &str, network: &str, container: ContainerId) {
+        match self.executor.networks().find(network) {
+            Ok(view) => self.emit_network_event(action, &view, Some(container)),
+            // The managers may withdraw a network before its last container has exited.
+            Err(_) => {
+                self.event_log.record(EventType::Network, action, network, &[("container", container.to_string())])
+            }
+        }
+    }
+
+    fn emit_network_event(&self, action: &str, view: &NetworkView, container: Option<ContainerId>) {
+        let mut attributes = vec![("name", view.network.name.clone()), ("type", view.driver.to_owned())];
         attributes.extend(container.map(|container| ("container", container.to_string())));
-        self.event_log.record(EventType::Network, action, id.to_string(), &attributes);
+        self.event_log.record(EventType::Network, action, view.network.id.to_string(), &attributes);
     }
 }
 

@@ -25,6 +25,11 @@ pub struct NetworkView {
 }
 
 impl NetworkView {
+    /// Returns the view of a network that a user created on this node.
+    pub fn local(network: &LocalNetwork) -> Self {
+        Self { network: network.clone(), driver: driver(&network.driver), assigned: false }
+    }
+
     /// Returns whether this is one of the predefined networks `bridge`, `host` and `none`.
     pub fn is_predefined(&self) -> bool {
         PREDEFINED.iter().any(|(name, _)| *name == self.network.name) && !self.assigned
@@ -51,11 +56,7 @@ impl NetworkController {
             };
             NetworkView { network, driver, assigned: false }
         });
-        let own = own.values().map(|network| NetworkView {
-            network: network.clone(),
-            driver: driver(&network.driver),
-            assigned: false,
-        });
+        let own = own.values().map(NetworkView::local);
         // Skip the managers' cluster-wide `bridge`: on a node, that name refers to the local network.
         let is_predefined = |name: &str| PREDEFINED.iter().any(|(known, _)| *known == name);
         let assigned = assigned.networks.values().filter(|network| !is_predefined(&network.name)).map(|network| {

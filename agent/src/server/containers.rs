@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::node as wire;
+use model::event::EventType;
 use model::{AttachConfig, ContainerId, ContainerSpec, NetworkMode, SecretData};
 use tonic::Status;
 
@@ -93,6 +94,14 @@ pub async fn remove_container(
     let id = service.resolve(&request.container)?;
     service.containers().remove(id, request.force, request.volumes).await?;
     Ok(wire::RemoveContainerResponse {})
+}
+
+pub async fn record_container_prune(
+    service: &NodeService,
+    request: wire::RecordContainerPruneRequest,
+) -> Result<wire::RecordContainerPruneResponse, Status> {
+    service.node().events.record(EventType::Container, "prune", "", &[("reclaimed", request.reclaimed.to_string())]);
+    Ok(wire::RecordContainerPruneResponse {})
 }
 
 pub async fn pause_container(

@@ -32,7 +32,7 @@ impl Catalog {
         for id in ids {
             let Some(record) = self.images.remove(&id) else { continue };
             let names = record.tags.iter().chain(&record.digests);
-            removals.extend(names.map(|name| Removal::Untagged(familiar(name))));
+            removals.extend(names.map(|name| Removal::Untagged(familiar(name), id)));
             removals.push(Removal::Deleted(id));
         }
         removals

@@ -22,8 +22,8 @@ pub type ImageUsers = BTreeMap<Digest, ImageUser>;
 /// One effect of removing an image, as Docker reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// This name, in familiar form, was removed from the image.
-    Untagged(String),
+    /// This name, in familiar form, was removed from the image with this ID.
+    Untagged(String, Digest),
     /// The image was deleted from the catalog. The next garbage collection deletes its content.
     Deleted(Digest),
 }
@@ -50,7 +50,7 @@ impl Catalog {
             None => record.drop_all(&id, user, force)?,
         };
         let is_unreferenced = user.is_none() && record.tags.is_empty() && record.digests.is_empty();
-        let mut removals: Vec<Removal> = untagged.iter().map(|name| Removal::Untagged(familiar(name))).collect();
+        let mut removals: Vec<Removal> = untagged.iter().map(|name| Removal::Untagged(familiar(name), id)).collect();
         if is_unreferenced {
             self.images.remove(&id);
             removals.push(Removal::Deleted(id));

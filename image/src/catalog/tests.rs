@@ -68,7 +68,7 @@ fn used(running: bool) -> ImageUsers {
 }
 
 fn untagged(text: &str) -> Removal {
-    Removal::Untagged(text.to_owned())
+    Removal::Untagged(text.to_owned(), id(1))
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn remove_by_id_needs_force_for_multiple_tags() {
     assert!(matches!(catalog().remove(&id(1).hex(), &none, false), Err(Error::MultipleNames { .. })));
     let all = [untagged("app:latest"), untagged("app:v1"), Removal::Deleted(id(1))];
     assert_eq!(catalog().remove(&id(1).hex(), &none, true).unwrap(), all);
-    let removed = [untagged("example.com/db:2"), Removal::Deleted(id(2))];
+    let removed = [Removal::Untagged("example.com/db:2".into(), id(2)), Removal::Deleted(id(2))];
     assert_eq!(catalog().remove(&id(2).hex()[..12], &none, false).unwrap(), removed);
 
     let error = |force, running| catalog().remove(&id(1).hex(), &used(running), force).unwrap_err().to_string();

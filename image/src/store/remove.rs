@@ -86,7 +86,7 @@ impl Removal {
     fn deleted(&self) -> Option<Digest> {
         match self {
             Removal::Deleted(id) => Some(*id),
-            Removal::Untagged(_) => None,
+            Removal::Untagged(..) => None,
         }
     }
 }

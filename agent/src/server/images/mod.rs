@@ -224,8 +224,8 @@ pub async fn remove_image(
     .await?;
     for removal in &removals {
         match removal {
-            Removal::Untagged(name) => {
-                emit_image_event(service, "untag", name, Some(name.clone()));
+            Removal::Untagged(name, id) => {
+                emit_image_event(service, "untag", &id.to_string(), None);
                 // A cluster registry tag is removed on all managers.
                 if let Some(name) = name.parse().ok().filter(is_cluster_image) {
                     service.node().image_sources.remove_cluster_tag(&service.node().images, &name).await;
@@ -237,7 +237,7 @@ pub async fn remove_image(
     let mut reply = wire::RemoveImageResponse::default();
     for removal in removals {
         match removal {
-            Removal::Untagged(name) => reply.untagged.push(name),
+            Removal::Untagged(name, _) => reply.untagged.push(name),
             Removal::Deleted(id) => reply.deleted.push(id.to_string()),
         }
     }

@@ -71,8 +71,8 @@ pub async fn prune(service: &ImagesService, request: wire::PruneRequest) -> Resu
     let events = &service.node().events;
     for removal in pruned.removals {
         match removal {
-            Removal::Untagged(name) => {
-                events.record(EventType::Image, "untag", &name, &[("name", name.clone())]);
+            Removal::Untagged(name, id) => {
+                events.record(EventType::Image, "untag", id.to_string(), &[("name", id.to_string())]);
                 reply.untagged.push(name);
             }
             Removal::Deleted(id) => {

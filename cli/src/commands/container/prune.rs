@@ -1,6 +1,6 @@
 //! The `orca container prune` command.
 
-use api::node::{Container, ListContainersRequest, RemoveContainerRequest};
+use api::node::{Container, ListContainersRequest, RecordContainerPruneRequest, RemoveContainerRequest};
 use clap::Args;
 use docker_api::convert::summary;
 use model::Timestamp;
@@ -98,6 +98,7 @@ pub async fn run(client: &mut Client, criteria: &PruneFilter) -> Result<u64> {
         }
     }
     format::write(&format::deleted("Containers", &removed))?;
+    client.node.record_container_prune(RecordContainerPruneRequest { reclaimed }).await?;
     Ok(reclaimed)
 }
 
