@@ -151,7 +151,7 @@ fn attach_and_start_connect_stdio_pipes() {
     let both = ["busybox", "sh", "-c", "echo out; echo err >&2"];
     let output = node.orca(&[&["run", "--rm", "-a", "stderr"][..], &both].concat());
     assert_eq!((output.stdout, output.stderr), (Vec::new(), b"err\n".to_vec()));
-    node.fails(125, &["run", "-d", "-a", "stdout", "busybox", "true"]);
+    node.fails(1, &["run", "-d", "-a", "stdout", "busybox", "true"]);
     let error = node.fails(1, &["start", "-a", "echoes", "other"]);
     assert!(error.contains("multiple containers"), "{error}");
 }

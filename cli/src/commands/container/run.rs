@@ -16,7 +16,7 @@ use crate::stdio;
 #[derive(Debug, Args)]
 pub struct RunArgs {
     /// Run container in background and print container ID
-    #[arg(short, long, conflicts_with = "attach")]
+    #[arg(short, long)]
     detach: bool,
     #[command(flatten)]
     keys: DetachKeysArgs,
@@ -56,6 +56,10 @@ impl StreamArgs {
 /// exits with the container's exit code.
 pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
     let streams = &args.create.streams;
+    if let Some(stream) = streams.attach.first().filter(|_| args.detach) {
+        let reason = "cannot specify both --attach and --detach".into();
+        return Err(Error::Flag { flag: "--attach", value: stream.clone(), reason }.with_exit_code(1));
+    }
     let AttachConfig { stdout, stderr, .. } = streams.attach_config(args.create.interactive, args.detach);
     let options = stdio::AttachOptions {
         stdin: args.create.interactive,
