@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use image::manifest::RunConfig;
 use model::{ContainerId, HostAddress, HostEntry, NetworkMode, Protocol};
 
-use super::ContainerManagerInner;
 use super::create::{parse_exposed_port, with_protocol};
 use super::state::{Entry, State};
+use super::{ContainerManager, ContainerManagerInner};
 use crate::mounts::etc_files;
 use crate::network::BRIDGE;
 use crate::offload::blocking;
@@ -45,7 +45,22 @@ fn is_running(entry: &Entry) -> bool {
     matches!(entry.machine.state(), ContainerState::Running { .. })
 }
 
+/// A link through which the container `parent` knows `target` as `alias`.
+pub(super) struct Link<'a> {
+    parent: ContainerId,
+    alias: &'a str,
+    pub target: ContainerId,
+}
+
 impl State {
+    /// Returns the link named `CONTAINER/ALIAS`. In Docker, this is also a name of the link's target.
+    pub(super) fn find_link<'a>(&self, name: &'a str) -> Option<Link<'a>> {
+        let (parent, alias) = name.strip_prefix('/').unwrap_or(name).split_once('/')?;
+        let parent = &self.entries.get(&self.by_name(parent)?)?.record;
+        let (_, target) = self.link_targets(parent).find(|(known, _)| *known == alias)?;
+        Some(Link { parent: parent.id, alias, target: target.record.id })
+    }
+
     /// Returns the alias and target of each link that `record` has on the default bridge. As in Docker, removing a
     /// container removes the links to it.
     fn link_targets<'a>(&'a self, record: &'a ContainerRecord) -> impl Iterator<Item = (&'a String, &'a Entry)> {
@@ -57,6 +72,30 @@ impl State {
             let owner = self.network_owners(&target.record).ok().and_then(|owners| owners.first().copied());
             Some((alias, owner.unwrap_or(target)))
         })
+    }
+}
+
+impl ContainerManager {
+    /// Removes the link named `CONTAINER/ALIAS`. A running container keeps its hosts entry until it restarts.
+    ///
+    /// # Errors
+    /// Fails if there is no such link, or if the change cannot be saved.
+    pub async fn remove_link(&self, name: &str) -> Result<()> {
+        {
+            let mut state = self.shared.state.lock();
+            let link = state.find_link(name).ok_or_else(|| Error::Network {
+                name: BRIDGE.into(),
+                reason: format!("no such link {name:?}: --link expects CONTAINER/ALIAS"),
+            })?;
+            let record = &mut state.get_mut(link.parent)?.record;
+            if let NetworkMode::Networks(specs) = &mut record.network {
+                for spec in specs.iter_mut().filter(|spec| spec.network == BRIDGE) {
+                    spec.links.remove(link.alias);
+                }
+            }
+            self.shared.db.save_container(record);
+        }
+        self.shared.db.flush().await
     }
 }
 

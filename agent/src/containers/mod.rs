@@ -314,12 +314,13 @@ impl ContainerManager {
         state.get(id).map(|entry| self.view(entry))
     }
 
-    /// Resolves a container name, ID or ID prefix to a container ID.
+    /// Resolves a container name, link name, ID or ID prefix to a container ID.
     ///
     /// # Errors
     /// Returns [`Error::NoSuchContainer`] or [`Error::AmbiguousContainer`].
     pub fn resolve(&self, text: &str) -> Result<ContainerId> {
-        self.shared.state.lock().resolve(text)
+        let state = self.shared.state.lock();
+        state.find_link(text).map_or_else(|| state.resolve(text), |link| Ok(link.target))
     }
 
     /// Subscribes to future container changes.

@@ -96,6 +96,14 @@ pub async fn remove_container(
     Ok(wire::RemoveContainerResponse {})
 }
 
+pub async fn remove_link(
+    service: &NodeService,
+    request: wire::RemoveLinkRequest,
+) -> Result<wire::RemoveLinkResponse, Status> {
+    service.containers().remove_link(&request.link).await?;
+    Ok(wire::RemoveLinkResponse {})
+}
+
 pub async fn record_container_prune(
     service: &NodeService,
     request: wire::RecordContainerPruneRequest,

@@ -149,6 +149,7 @@ delegate! {
     containers::restart_container(wire::RestartContainerRequest) -> wire::RestartContainerResponse;
     containers::kill_container(wire::KillContainerRequest) -> wire::KillContainerResponse;
     containers::remove_container(wire::RemoveContainerRequest) -> wire::RemoveContainerResponse;
+    containers::remove_link(wire::RemoveLinkRequest) -> wire::RemoveLinkResponse;
     containers::record_container_prune(wire::RecordContainerPruneRequest) -> wire::RecordContainerPruneResponse;
     containers::pause_container(wire::PauseContainerRequest) -> wire::PauseContainerResponse;
     containers::unpause_container(wire::UnpauseContainerRequest) -> wire::UnpauseContainerResponse;

@@ -91,8 +91,8 @@ async fn search(client: &mut Client, name: &str, args: &InspectArgs) -> Result<J
 fn matched_by_task_id(container: &Json, name: &str) -> bool {
     let text = |key: &str| container[key].as_str().unwrap_or_default();
     let is_named = text("Name").trim_start_matches('/') == name.trim_start_matches('/');
-    // A name with a dot has the form `SERVICE.SLOT`, which names the container rather than the task.
-    !is_named && !text("Id").starts_with(name) && !name.contains('.')
+    // The forms `SERVICE.SLOT` and, for a link, `CONTAINER/ALIAS` name the container rather than the task.
+    !is_named && !text("Id").starts_with(name) && !name.contains(['.', '/'])
 }
 
 /// Looks up an object of the type `kind`, such as `"image"`, and returns its Docker inspect object.

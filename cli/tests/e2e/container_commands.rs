@@ -157,7 +157,7 @@ fn stop_kill_and_restart_honor_signals_and_timeouts() {
     assert!(error.contains("not running") || error.contains("NOSUCH"), "{error}");
     let error = node.fails(1, &["wait", "an", "no-such"]);
     assert!(error.contains("no-such"), "{error}");
-    let error = node.fails(125, &["rm", "-l", "an"]);
+    let error = node.fails(1, &["rm", "-l", "an"]);
     assert!(error.contains("--link"), "{error}");
     node.ok(&["rm", "-f", "no-such", "an"]);
     // Plain `inspect` would also match a network whose random id starts with "an".

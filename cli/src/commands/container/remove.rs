@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::node::{Container, RemoveContainerRequest};
+use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use clap::Args;
 use compose::containers::project_of_replica;
 use docker_api::convert::summary::is_up;
@@ -19,6 +19,9 @@ pub struct RemoveArgs {
     /// Force the removal of a running container (uses SIGKILL)
     #[arg(short, long)]
     force: bool,
+    /// Remove the specified link, given as CONTAINER/ALIAS
+    #[arg(short, long)]
+    link: bool,
     /// Remove anonymous volumes associated with the container
     #[arg(short, long)]
     volumes: bool,
@@ -30,6 +33,15 @@ pub struct RemoveArgs {
 /// Removes the named containers. Prints the name of each removed container and reports each failure.
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
+    if args.link {
+        let removals = stream::iter(&args.containers).map(|link| {
+            let mut node = client.node.clone();
+            async move {
+                (link, node.remove_link(RemoveLinkRequest { link: link.clone() }).await.map(drop).map_err(Error::from))
+            }
+        });
+        return report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
+    }
     let (mut found, mut failures) = (Vec::new(), 0);
     let mut failed = |name: &str, error: Error| {
         failures += 1;
