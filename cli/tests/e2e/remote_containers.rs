@@ -103,7 +103,7 @@ fn remote_container_is_accessible_from_every_manager() {
     assert_eq!(event_nodes(&[]), ["host1", "host2", "host3"]);
     assert_eq!(event_nodes(&["--filter", "node=host3"]), ["host3"]);
     // Cluster events record the user who made the change.
-    let swarm_events = second.ok(&["events", "--since", "10m", "--until", "0s", "--filter", "scope=swarm"]);
+    let swarm_events = second.ok(&["events", "--until", "0s", "--filter", "scope=swarm"]);
     let has = |fields: &[&str]| swarm_events.lines().any(|line| fields.iter().all(|word| line.contains(word)));
     assert!(
         has(&["service create", "name=shop_web", "by=root@host1"]) && has(&["node create", "name=host3"]),

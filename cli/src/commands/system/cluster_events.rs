@@ -78,41 +78,55 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
 
 /// Forwards the managers' events until the receiver is dropped or `until` is reached. Resumes after an interruption
 /// without losing events.
-async fn follow_managers(client: Client, filters: Filters, request: EventsRequest, sender: mpsc::Sender<StreamItem>) {
-    let since = Some(request.since.unwrap_or_else(|| clock::now().0));
-    let is_past = request.until.is_some_and(|until| until <= clock::now().0);
-    let mut after = 0;
+async fn follow_managers(
+    mut client: Client,
+    filters: Filters,
+    request: EventsRequest,
+    sender: mpsc::Sender<StreamItem>,
+) {
+    // As on a node, `until` alone starts at the oldest event.
+    let since = Some(request.since.or(request.until.map(|_| 0)).unwrap_or_else(|| clock::now().0));
+    // The state version of the last event, and how many events of that version have been forwarded.
+    let (mut last_version, mut forwarded) = (0_u64, 0_usize);
     let mut gap_reported = false;
-    let read = async {
-        loop {
-            let mut client = client.clone();
-            let audit_request = WatchAuditLogRequest { since, after, follow: !is_past };
-            let result = async {
-                let mut entries = client.control.watch_audit_log(audit_request).await?.into_inner();
-                while let Some(entry) = entries.message().await? {
-                    (after, gap_reported) = (entry.version, false);
-                    let is_late = request.until.is_some_and(|until| entry.at > until);
-                    let Some(event) = audit_event(entry, &filters).filter(|_| !is_late) else { continue };
-                    if sender.send(StreamItem::Event(event)).await.is_err() {
-                        return Ok(());
-                    }
+    loop {
+        let time_left = request.until.map_or(Duration::MAX, |until| Timestamp(until).since(clock::now()));
+        let follow = !time_left.is_zero();
+        let audit_request = WatchAuditLogRequest { since, after: last_version.saturating_sub(1), follow };
+        let mut repeated = forwarded;
+        let read = async {
+            let mut entries = client.control.watch_audit_log(audit_request).await?.into_inner();
+            while let Some(entry) = entries.message().await? {
+                let version = entry.version;
+                if version == last_version && repeated > 0 {
+                    repeated -= 1;
+                    continue;
                 }
-                Ok::<_, Error>(())
-            };
-            if let Err(error) = result.await
-                && !std::mem::replace(&mut gap_reported, true)
-            {
-                let _ = sender.send(StreamItem::Missing("the managers".into(), error)).await;
+                let is_late = request.until.is_some_and(|until| entry.at > until);
+                if let Some(event) = audit_event(entry, &filters).filter(|_| !is_late)
+                    && sender.send(StreamItem::Event(event)).await.is_err()
+                {
+                    break;
+                }
+                forwarded = if version == last_version { forwarded + 1 } else { 1 };
+                (last_version, repeated, gap_reported) = (version, 0, false);
             }
-            if is_past || sender.is_closed() {
-                return;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            Ok::<_, Error>(())
+        };
+        // At `until`, a slow reader may be behind. The last request fetches the rest and has no time limit.
+        let Ok(result) = tokio::time::timeout(if follow { time_left } else { Duration::MAX }, read).await else {
+            continue;
+        };
+        if let Err(error) = result
+            && !std::mem::replace(&mut gap_reported, true)
+        {
+            let _ = sender.send(StreamItem::Missing("the managers".into(), error)).await;
         }
-    };
-    let left = request.until.filter(|_| !is_past).map(|until| Timestamp(until).since(clock::now()));
-    // Events after `until` are not wanted, so the timeout is not an error.
-    let _ = tokio::time::timeout(left.unwrap_or(Duration::MAX / 4), read).await;
+        if !follow || sender.is_closed() {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Converts an audit log entry to an event. Returns `None` if the event does not match the filters or its type is not
@@ -158,7 +172,7 @@ impl NodeSource {
     /// Forwards the node's events until the receiver is dropped. Reconnects to an unreachable node, and then also
     /// requests the events that were missed.
     async fn follow(mut self, mut request: EventsRequest, sender: mpsc::Sender<StreamItem>) {
-        let started_at = clock::now().0;
+        let start = if request.until.is_some() { 0 } else { clock::now().0 };
         let mut gap_reported = false;
         loop {
             let ended = self.read(&mut request, &sender, &mut gap_reported).await;
@@ -173,7 +187,7 @@ impl NodeSource {
             if is_past_until || sender.is_closed() {
                 return;
             }
-            request.since.get_or_insert(started_at);
+            request.since.get_or_insert(start);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
