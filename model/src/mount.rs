@@ -53,6 +53,10 @@ pub enum MountSource {
         /// `noexec`, `nosuid` and `nodev`.
         #[serde(default)]
         options: Vec<String>,
+        /// Whether the user wrote a mount of type `tmpfs`, rather than `--tmpfs` or the `tmpfs` key. Docker lists only
+        /// the former among a container's mounts.
+        #[serde(default)]
+        long_syntax: bool,
     },
     /// A read-only mount of an image's filesystem.
     Image {

@@ -78,7 +78,12 @@ fn docker_status(record: &ContainerRecord, machine: &StateMachine) -> ContainerS
 fn mounts(record: &ContainerRecord, paths: &Paths) -> Vec<MountView> {
     let volume = |target: &str| record.volumes.iter().find(|volume| volume.target == target);
     let data = |name: &str| paths.volumes().join(name).join("_data").display().to_string();
-    let declared = record.spec.mounts.iter().map(|mount| {
+    let listed = record
+        .spec
+        .mounts
+        .iter()
+        .filter(|mount| !matches!(mount.source, MountSource::Tmpfs { long_syntax: false, .. }));
+    let declared = listed.map(|mount| {
         let (kind, name, source) = match &mount.source {
             MountSource::Volume { .. } => {
                 let name = volume(&mount.target).map(|volume| volume.name.clone()).unwrap_or_default();

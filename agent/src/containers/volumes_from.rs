@@ -131,7 +131,7 @@ mod tests {
         let tmpfs = |target: &str| Mount {
             target: target.into(),
             read_only: false,
-            source: MountSource::Tmpfs { size: None, mode: None, options: Vec::new() },
+            source: MountSource::Tmpfs { size: None, mode: None, options: Vec::new(), long_syntax: false },
         };
         let of_service = record();
         for (from, anonymous) in [(ContainerRecord { task: None, ..of_service.clone() }, 1), (of_service, 0)] {

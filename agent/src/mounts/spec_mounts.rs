@@ -58,7 +58,7 @@ pub fn prepare_mount(
             }
             Ok(point)
         }
-        MountSource::Tmpfs { size, mode, options } => Ok(tmpfs(mount, *size, *mode, options)),
+        MountSource::Tmpfs { size, mode, options, .. } => Ok(tmpfs(mount, *size, *mode, options)),
         MountSource::VolumesOf { container } => {
             let reason = "the other container's mounts were not resolved when this container was created".into();
             Err(Error::Spec { key: "volumes_from", value: container.clone(), reason })

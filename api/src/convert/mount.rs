@@ -49,8 +49,8 @@ impl From<model::Mount> for types::Mount {
                 };
                 Source::Bind(types::BindMount { path, create, propagation, recursive, relabel: relabel.into() })
             }
-            model::MountSource::Tmpfs { size, mode, options } => {
-                Source::Tmpfs(types::TmpfsMount { size, mode, options })
+            model::MountSource::Tmpfs { size, mode, options, long_syntax } => {
+                Source::Tmpfs(types::TmpfsMount { size, mode, options, long_syntax })
             }
             model::MountSource::Image { image, id, subpath } => Source::Image(types::ImageMount { image, id, subpath }),
             model::MountSource::VolumesOf { container } => Source::VolumesOf(container),
@@ -77,8 +77,8 @@ impl TryFrom<types::Mount> for model::Mount {
                     relabel: decode_relabel(relabel)?,
                 }
             }
-            Source::Tmpfs(types::TmpfsMount { size, mode, options }) => {
-                model::MountSource::Tmpfs { size, mode, options }
+            Source::Tmpfs(types::TmpfsMount { size, mode, options, long_syntax }) => {
+                model::MountSource::Tmpfs { size, mode, options, long_syntax }
             }
             Source::Image(types::ImageMount { image, id, subpath }) => model::MountSource::Image { image, id, subpath },
             Source::VolumesOf(container) => model::MountSource::VolumesOf { container },

@@ -41,7 +41,7 @@ fn mounts() -> Vec<Mount> {
     };
     let (path, propagation) = (text("/srv/shop"), Propagation::Rslave);
     let bind = MountSource::Bind { path, create: true, propagation, recursive: Default::default(), relabel: None };
-    let tmpfs = MountSource::Tmpfs { size: Some(65_536), mode: Some(0o1777), options: Vec::new() };
+    let tmpfs = MountSource::Tmpfs { size: Some(65_536), mode: Some(0o1777), options: Vec::new(), long_syntax: false };
     let mount = |target: &str, source| Mount { target: text(target), read_only: true, source };
     vec![mount("/var/lib/data", volume), mount("/srv", bind), mount("/tmp", tmpfs)]
 }

@@ -211,7 +211,7 @@ impl Builder {
                 mounted.mounts.push(model::Mount { target, read_only, source: bind(&dir) });
             }
             MountKind::Tmpfs { size } => {
-                let source = MountSource::Tmpfs { size, mode: None, options: Vec::new() };
+                let source = MountSource::Tmpfs { size, mode: None, options: Vec::new(), long_syntax: true };
                 mounted.mounts.push(model::Mount { target, read_only: false, source });
             }
             MountKind::Secret { id, env, required, mode, uid, gid } => {

@@ -94,7 +94,7 @@ pub fn tmpfs(value: &str) -> Result<Mount, ValueError> {
             (name, _) => return Err(format!("tmpfs option {name:?} is not supported").into()),
         }
     }
-    Ok(Mount { target, read_only, source: MountSource::Tmpfs { size, mode, options: extra } })
+    Ok(Mount { target, read_only, source: MountSource::Tmpfs { size, mode, options: extra, long_syntax: false } })
 }
 
 fn octal(digits: &str) -> Result<u32, ValueError> {
@@ -259,7 +259,7 @@ fn tmpfs_source(options: &[(String, String)]) -> Result<MountSource, ValueError>
             _ => mode = Some(octal(value)?),
         }
     }
-    Ok(MountSource::Tmpfs { size, mode, options: Vec::new() })
+    Ok(MountSource::Tmpfs { size, mode, options: Vec::new(), long_syntax: true })
 }
 
 fn image_source(image: String, options: &[(String, String)]) -> MountSource {
@@ -299,7 +299,10 @@ mod tests {
         assert_eq!((name.as_deref(), no_copy, subpath.as_deref()), (Some("vol"), true, Some("x")));
         assert_eq!((spec.labels["a"].as_str(), spec.driver_opts["o"].as_str()), ("b", "size=1m,mode=700"));
         let tmpfs = parse("type=tmpfs,target=/t,tmpfs-size=1m,tmpfs-mode=700,readonly=false").unwrap();
-        assert_eq!(tmpfs.source, MountSource::Tmpfs { size: Some(1 << 20), mode: Some(0o700), options: Vec::new() });
+        assert_eq!(
+            tmpfs.source,
+            MountSource::Tmpfs { size: Some(1 << 20), mode: Some(0o700), options: Vec::new(), long_syntax: true }
+        );
         let image = parse("type=image,source=busybox,target=/i,image-subpath=etc").unwrap();
         assert!(matches!(image.source, MountSource::Image { subpath: Some(_), .. }));
         for bad in [
@@ -325,7 +328,7 @@ mod tests {
     #[test]
     fn parses_tmpfs_and_volumes_from() {
         let mount = tmpfs("/run:size=64m,mode=755,exec,uid=7,nr_inodes=1k,ro").unwrap();
-        let MountSource::Tmpfs { size, mode, options } = mount.source else { panic!() };
+        let MountSource::Tmpfs { size, mode, options, .. } = mount.source else { panic!() };
         assert_eq!((size, mode, mount.read_only), (Some(64 << 20), Some(0o755), true));
         assert_eq!(options, ["exec", "uid=7", "nr_inodes=1k"]);
         for bad in ["run", "/run:color", "/run:mode=9", "/run:uid=me", "/run:size=x"] {

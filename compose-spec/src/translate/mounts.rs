@@ -153,7 +153,7 @@ fn bind(mount: &Fields, path: String, diagnostics: &mut Diagnostics) -> MountSou
 
 fn tmpfs(mount: &Fields, diagnostics: &mut Diagnostics) -> MountSource {
     let Some(options) = mount.nested("tmpfs") else {
-        return MountSource::Tmpfs { size: None, mode: None, options: Vec::new() };
+        return MountSource::Tmpfs { size: None, mode: None, options: Vec::new(), long_syntax: true };
     };
     let size = options.bytes("size");
     let mode = options.integer("mode").and_then(|mode| {
@@ -164,7 +164,7 @@ fn tmpfs(mount: &Fields, diagnostics: &mut Diagnostics) -> MountSource {
         bits
     });
     options.finish(diagnostics);
-    MountSource::Tmpfs { size, mode, options: Vec::new() }
+    MountSource::Tmpfs { size, mode, options: Vec::new(), long_syntax: true }
 }
 
 fn image(mount: &Fields, image: String, diagnostics: &mut Diagnostics) -> MountSource {
@@ -208,5 +208,9 @@ fn parse_tmpfs_entry(fields: &Fields, line: &str, diagnostics: &mut Diagnostics)
             _ => fields.unsupported("tmpfs", Some("use the options listed in tmpfs(5) and mount(8)"), diagnostics),
         }
     }
-    Some(Mount { target: clean(target), read_only, source: MountSource::Tmpfs { size, mode, options: extra_options } })
+    Some(Mount {
+        target: clean(target),
+        read_only,
+        source: MountSource::Tmpfs { size, mode, options: extra_options, long_syntax: false },
+    })
 }

@@ -147,10 +147,13 @@ fn translates_mounts_secrets_and_configs() {
         }
     );
     assert!(matches!(&anonymous.source, MountSource::Volume { name: None, .. }));
-    assert_eq!(long_tmpfs.source, MountSource::Tmpfs { size: Some(1 << 20), mode: None, options: Vec::new() });
+    assert_eq!(
+        long_tmpfs.source,
+        MountSource::Tmpfs { size: Some(1 << 20), mode: None, options: Vec::new(), long_syntax: true }
+    );
     assert_eq!(
         short_tmpfs.source,
-        MountSource::Tmpfs { size: Some(64 << 20), mode: Some(0o1777), options: Vec::new() }
+        MountSource::Tmpfs { size: Some(64 << 20), mode: Some(0o1777), options: Vec::new(), long_syntax: false }
     );
     assert_eq!(
         web.secrets[0].file,

@@ -34,7 +34,7 @@ pub fn mount(mount: &model::Mount) -> Mount {
             },
             ..base("bind", path)
         },
-        MountSource::Tmpfs { size, mode, options } => Mount {
+        MountSource::Tmpfs { size, mode, options, .. } => Mount {
             tmpfs_options: TmpfsOptions {
                 size_bytes: *size,
                 mode: *mode,
@@ -62,7 +62,8 @@ pub fn needs_long_syntax(mount: &model::Mount) -> bool {
             subpath.is_some() || !(from_compose || spec.labels.is_empty() && spec.driver_opts.is_empty())
         }
         MountSource::Image { .. } => true,
-        MountSource::Tmpfs { .. } | MountSource::VolumesOf { .. } => false,
+        MountSource::Tmpfs { long_syntax, .. } => *long_syntax,
+        MountSource::VolumesOf { .. } => false,
     }
 }
 

@@ -55,11 +55,8 @@ fn mount_source() -> impl Strategy<Value = MountSource> {
                 relabel
             }
         ),
-        (any::<Option<u64>>(), any::<Option<u32>>(), texts()).prop_map(|(size, mode, options)| MountSource::Tmpfs {
-            size,
-            mode,
-            options
-        }),
+        (any::<Option<u64>>(), any::<Option<u32>>(), texts(), any::<bool>())
+            .prop_map(|(size, mode, options, long_syntax)| MountSource::Tmpfs { size, mode, options, long_syntax }),
         (text(), maybe(text()), maybe(text())).prop_map(|(image, id, subpath)| MountSource::Image {
             image,
             id,

@@ -143,7 +143,7 @@ fn binds(spec: &ContainerSpec) -> Vec<String> {
 
 fn tmpfs(spec: &ContainerSpec) -> OrderedMap<String> {
     let options = |mount: &model::Mount| match &mount.source {
-        MountSource::Tmpfs { size, mode, options } => {
+        MountSource::Tmpfs { size, mode, options, long_syntax: false } => {
             let size = size.map(|bytes| format!("size={}", size_with_unit(bytes)));
             let mode = mode.map(|bits| format!("mode={bits:o}"));
             let read_only = mount.read_only.then(|| "ro".to_owned());

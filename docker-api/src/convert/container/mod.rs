@@ -13,7 +13,7 @@ use model::{ContainerSpec, MountSource, Timestamp};
 
 pub use self::host_config::host_config;
 use super::fields::{STORAGE_DRIVER, non_empty, optional_time};
-use super::mount::short_options;
+use super::mount::{needs_long_syntax, short_options};
 use crate::types::{ContainerInspect, ContainerState, DriverData, Health, HealthcheckResult, MountPoint, OverlayDirs};
 
 /// Builds the output of `container inspect`. `image` supplies the settings that the container does not override; pass a
@@ -29,8 +29,6 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
     let directory = Path::new(&container.log_path).parent().unwrap_or(Path::new(""));
     let file = |name: &str| directory.join(name).display().to_string();
     let (size_rw, size_root_fs) = container.size_rw.zip(container.size_root_fs).unzip();
-    // tmpfs mounts are listed in HostConfig instead.
-    let mounts = container.mounts.iter().filter(|mount| mount.kind != "tmpfs");
     Ok(ContainerInspect {
         id: container.id.clone(),
         created: Timestamp(container.created_at).to_rfc3339(),
@@ -55,7 +53,7 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         graph_driver: DriverData { data: Some(overlay_dirs(container, image, directory)), name: STORAGE_DRIVER.into() },
         size_rw,
         size_root_fs,
-        mounts: mounts.map(|mount| mount_point(mount, &spec)).collect(),
+        mounts: container.mounts.iter().map(|mount| mount_point(mount, &spec)).collect(),
         config: config::container_config(container, &spec, image),
         network_settings: network::network_settings(container),
     })
@@ -112,7 +110,7 @@ fn mount_point(point: &api::node::MountPoint, spec: &ContainerSpec) -> MountPoin
         source: point.source.clone(),
         destination: point.target.clone(),
         driver: is_volume.then(|| "local".into()),
-        mode: declared.map(short_options).unwrap_or_default(),
+        mode: declared.filter(|mount| !needs_long_syntax(mount)).map(short_options).unwrap_or_default(),
         rw: !point.read_only,
         propagation: match declared.map(|mount| &mount.source) {
             Some(MountSource::Bind { propagation, .. }) => propagation.as_str().into(),
