@@ -429,11 +429,11 @@ impl<'a> Evaluator<'a> {
 
 /// Returns the struct field `name`. Falls back to a case-insensitive match, because Docker's templates accept both Go
 /// field names (`.ID`) and JSON names (`Id`).
-fn take_field(record: StructValue, name: &str) -> Option<Value> {
-    let mut fields = record.fields;
+fn take_field(mut record: StructValue, name: &str) -> Option<Value> {
+    let fields = &record.fields;
     let exact = fields.iter().position(|(candidate, _)| candidate == name);
-    let at = exact.or_else(|| fields.iter().position(|(candidate, _)| candidate.eq_ignore_ascii_case(name)))?;
-    Some(fields.swap_remove(at).1)
+    let at = exact.or_else(|| fields.iter().position(|(candidate, _)| candidate.eq_ignore_ascii_case(name)));
+    at.map(|at| record.fields.swap_remove(at).1).or_else(|| record.omitted_field(name))
 }
 
 /// Derives the default column header for a field: `CreatedAt` becomes `CREATED AT`.

@@ -99,6 +99,26 @@ const LIST_FIELDS: &[&str] = &[
     "VolumesFrom",
 ];
 
+/// The fields that Docker's JSON omits if they are empty, but that a template can still read. Each entry has a field
+/// that identifies the struct, the fields whose empty value is nil, and the strings.
+const OMITTED_FIELDS: &[(&str, &[&str], &[&str])] = &[
+    ("HostConfig", &["SizeRw", "SizeRootFs"], &[]),
+    ("OOMKilled", &["Health"], &[]),
+    ("AutoRemove", &["Annotations", "Init", "Mounts", "StorageOpt", "Sysctls", "Tmpfs"], &[]),
+    ("AttachStdin", &["ExposedPorts", "Healthcheck", "Shell", "StopTimeout"], &["StopSignal"]),
+    ("RW", &[], &["Driver", "Name"]),
+];
+
+impl StructValue {
+    /// Returns the empty value of the field `name`, if this kind of struct omits that field from its JSON.
+    pub(crate) fn omitted_field(&self, name: &str) -> Option<Value> {
+        let has_field = |wanted: &str| self.fields.iter().any(|(field, _)| field == wanted);
+        let (_, nils, texts) = OMITTED_FIELDS.iter().find(|(marker, ..)| has_field(marker))?;
+        let nil = nils.contains(&name).then(|| Value::from_field(name, &Json::Null));
+        nil.or_else(|| texts.contains(&name).then(|| Value::Text(String::new())))
+    }
+}
+
 impl From<&Json> for Value {
     fn from(json: &Json) -> Self {
         Self::from_field("", json)

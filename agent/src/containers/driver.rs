@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::ContainerId;
 use model::event::EventType;
-use model::{ContainerId, NetworkMode};
 
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::ports::has_dynamic_ports;
@@ -15,7 +15,7 @@ use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_fro
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
 use crate::health::Check;
-use crate::network::HeldAddresses;
+use crate::network::{HeldAddresses, mode_network};
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::shim_client::ShimClientError;
 use crate::task::{Action, ContainerState, DesiredState, Event, StateMachine};
@@ -65,10 +65,8 @@ impl ContainerManagerInner {
             return;
         }
         let id = record.id.to_string();
-        match record.network {
-            NetworkMode::Host => self.emit_endpoint_event(network, "host", record.id),
-            NetworkMode::None => self.emit_endpoint_event(network, "none", record.id),
-            _ => {}
+        if let Some(name) = mode_network(&record.network) {
+            self.emit_endpoint_event(network, name, record.id);
         }
         for attachment in &record.attachments {
             self.emit_endpoint_event(network, &attachment.network.to_string(), record.id);

@@ -36,6 +36,15 @@ impl NetworkView {
     }
 }
 
+/// Returns the name of the predefined network that stands for the network mode `host` or `none`.
+pub fn mode_network(mode: &model::NetworkMode) -> Option<&'static str> {
+    match mode {
+        model::NetworkMode::Host => Some("host"),
+        model::NetworkMode::None => Some("none"),
+        _ => None,
+    }
+}
+
 /// Drivers whose networks use a host interface as their parent.
 const PARENT_DRIVERS: [&str; 2] = ["macvlan", "ipvlan"];
 

@@ -55,7 +55,7 @@ pub use attachments::HeldAddresses;
 pub use doctor::{Diagnosis, Finding};
 pub use drift::DriftReporter;
 use gateway::sort_by_preference;
-pub use local::NetworkView;
+pub use local::{NetworkView, mode_network};
 use plan::{Inputs, Sandbox, SandboxAttachment, Sandboxes, interface_names, ports_conflict, service_ports};
 pub use remote_names::remote_containers;
 use resolved::ResolvedNetwork;

@@ -11,6 +11,7 @@ use tonic::Status;
 use super::{NodeService, convert, disk_usage, terminal_size};
 use crate::containers::{ContainerManager, CreateContainer, LimitChange, WaitCondition, check_labels};
 use crate::mounts::SecretPayloads;
+use crate::network::mode_network;
 use crate::record::BUILD_LABEL;
 use crate::shim_client;
 
@@ -196,7 +197,9 @@ pub async fn inspect_container(
     if !crate::bundle::has_private_cgroupns(&view.spec, host) {
         view.spec.cgroupns = model::CgroupnsMode::Host;
     }
+    let predefined = mode_network(&view.network).and_then(|name| service.node().networks.find(name).ok());
     let mut container = convert::container(view);
+    container.mode_network_id = predefined.map(|view| view.network.id.to_string()).unwrap_or_default();
     container.apparmor_profile = profile.unwrap_or_else(|| match host.apparmor {
         true => crate::bundle::UNCONFINED.into(),
         false => String::new(),

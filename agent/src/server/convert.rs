@@ -61,6 +61,7 @@ pub fn container(view: ContainerView) -> wire::Container {
         process_label: String::new(),
         mount_label: String::new(),
         execs: Vec::new(),
+        mode_network_id: String::new(),
         size_rw: None,
         size_root_fs: None,
     }

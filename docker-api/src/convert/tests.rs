@@ -22,7 +22,7 @@ fn container_config_copies_image_values_unchanged() {
         object["Config"].to_string(),
         concat!(
             r#"{"Hostname":"","Domainname":"","User":"","AttachStdin":false,"AttachStdout":false,"#,
-            r#""AttachStderr":false,"Tty":false,"OpenStdin":false,"StdinOnce":false,"Env":[],"Cmd":"sh","#,
+            r#""AttachStderr":false,"Tty":false,"OpenStdin":false,"StdinOnce":false,"Env":null,"Cmd":"sh","#,
             r#""Healthcheck":{"Retries":0,"Test":[]},"Image":"","Volumes":null,"WorkingDir":"","Entrypoint":null,"#,
             r#""OnBuild":null,"Labels":{}}"#,
         )

@@ -141,7 +141,7 @@ pub struct ContainerConfig {
     pub tty: bool,
     pub open_stdin: bool,
     pub stdin_once: bool,
-    pub env: Vec<String>,
+    pub env: Option<Vec<String>>,
     pub cmd: Option<Inheritable<Vec<String>>>,
     #[serde(skip_serializing_if = "is_default")]
     pub healthcheck: Option<Inheritable<HealthConfig>>,

@@ -30,7 +30,7 @@ pub fn container_config(container: &Container, spec: &ContainerSpec, image: &Ima
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         stdin_once: attach.stdin && spec.open_stdin,
-        env: environment(spec, &image_config),
+        env: non_empty(environment(spec, &image_config)),
         cmd: match (&spec.command, &spec.entrypoint) {
             (None, None) => inherited(&image_config, "Cmd"),
             (command, _) => command.clone().and_then(non_empty).map(Inheritable::Own),

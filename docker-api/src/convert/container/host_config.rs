@@ -31,10 +31,10 @@ pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
         cap_add: non_empty(capabilities(&spec.cap_add)),
         cap_drop: non_empty(capabilities(&spec.cap_drop)),
         cgroupns_mode: if spec.cgroupns == CgroupnsMode::Host { "host" } else { "private" }.into(),
-        dns: spec.dns.clone(),
-        dns_options: spec.dns_options.clone(),
-        dns_search: spec.dns_search.clone(),
-        extra_hosts: non_empty(extra_hosts(spec)),
+        dns: non_empty(spec.dns.clone()),
+        dns_options: flag_list(spec, spec.dns_options.clone()),
+        dns_search: flag_list(spec, spec.dns_search.clone()),
+        extra_hosts: Some(extra_hosts(spec)).filter(|hosts| !hosts.is_empty() || is_from_compose(spec)),
         group_add: non_empty(spec.group_add.clone()),
         ipc_mode: spec.ipc.to_string(),
         cgroup: String::new(),
@@ -60,6 +60,15 @@ pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
     }
 }
 
+pub(super) fn is_from_compose(spec: &ContainerSpec) -> bool {
+    spec.labels.contains_key(model::compose_label::CONFIG_HASH)
+}
+
+/// Returns a list that the Docker CLI sends even if it is empty, whereas Compose then sends null.
+fn flag_list<T>(spec: &ContainerSpec, items: Vec<T>) -> Option<Vec<T>> {
+    Some(items).filter(|items| !items.is_empty() || !is_from_compose(spec))
+}
+
 fn resources(spec: &ContainerSpec) -> Resources {
     let limits = &spec.resources.limits;
     let block = &limits.block_io;
@@ -75,18 +84,18 @@ fn resources(spec: &ContainerSpec) -> Resources {
         nano_cpus: limits.nano_cpus.unwrap_or(0),
         cgroup_parent: spec.cgroup_parent.clone().unwrap_or_default(),
         blkio_weight: block.weight.unwrap_or(0),
-        blkio_weight_device: block.weight_devices.iter().map(weight).collect(),
-        blkio_device_read_bps: rates(&block.read_bps),
-        blkio_device_write_bps: rates(&block.write_bps),
-        blkio_device_read_iops: rates(&block.read_iops),
-        blkio_device_write_iops: rates(&block.write_iops),
+        blkio_weight_device: flag_list(spec, block.weight_devices.iter().map(weight).collect()),
+        blkio_device_read_bps: flag_list(spec, rates(&block.read_bps)),
+        blkio_device_write_bps: flag_list(spec, rates(&block.write_bps)),
+        blkio_device_read_iops: flag_list(spec, rates(&block.read_iops)),
+        blkio_device_write_iops: flag_list(spec, rates(&block.write_iops)),
         cpu_period: limits.cpu_period.unwrap_or(0),
         cpu_quota: limits.cpu_quota.unwrap_or(0),
         cpu_realtime_period: limits.cpu_rt_period.unwrap_or(0),
         cpu_realtime_runtime: limits.cpu_rt_runtime.unwrap_or(0),
         cpuset_cpus: limits.cpuset.clone().unwrap_or_default(),
         cpuset_mems: limits.cpuset_mems.clone().unwrap_or_default(),
-        devices: spec.devices.iter().map(device).collect(),
+        devices: flag_list(spec, spec.devices.iter().map(device).collect()),
         device_cgroup_rules: non_empty(spec.device_cgroup_rules.clone()),
         device_requests: non_empty(spec.device_requests.iter().map(device_request).collect()),
         memory_reservation: spec.resources.reservations.memory,
@@ -94,7 +103,7 @@ fn resources(spec: &ContainerSpec) -> Resources {
         memory_swappiness: limits.memory_swappiness,
         oom_kill_disable: limits.oom_kill_disable,
         pids_limit: limits.pids.map(|limit| limit.max(0)),
-        ulimits: ulimits(&spec.ulimits),
+        ulimits: flag_list(spec, ulimits(&spec.ulimits)),
         // The remaining fields apply only to Windows.
         ..Resources::default()
     }

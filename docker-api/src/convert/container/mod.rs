@@ -27,7 +27,8 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         None => ContainerSpec::default(),
     };
     let directory = Path::new(&container.log_path).parent().unwrap_or(Path::new(""));
-    let file = |name: &str| directory.join(name).display().to_string();
+    let has_files = summary::has_started(container);
+    let file = |name: &str| if has_files { directory.join(name).display().to_string() } else { String::new() };
     let (size_rw, size_root_fs) = container.size_rw.zip(container.size_root_fs).unzip();
     Ok(ContainerInspect {
         id: container.id.clone(),
@@ -40,7 +41,7 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         hostname_path: file("hostname"),
         hosts_path: file("hosts"),
         // Docker does not expose the cache of a remote driver.
-        log_path: if spec.log.driver.is_remote() { String::new() } else { container.log_path.clone() },
+        log_path: if spec.log.driver.is_remote() || !has_files { String::new() } else { container.log_path.clone() },
         name: format!("/{}", container.name),
         restart_count: container.status.as_ref().map_or(0, |status| status.restart_count),
         driver: STORAGE_DRIVER.into(),
@@ -101,6 +102,20 @@ fn state(container: &Container) -> ContainerState {
     }
 }
 
+/// Returns the `Mode` of a mount: the options of `-v`, in which Compose spells out `rw`. Docker's default for a named
+/// volume is `z`.
+fn mode(mount: &model::Mount, spec: &ContainerSpec) -> String {
+    let is_short = !needs_long_syntax(mount);
+    let options = if is_short { short_options(mount) } else { String::new() };
+    match mount.source {
+        _ if !options.is_empty() => options,
+        MountSource::Volume { name: None, .. } => options,
+        _ if is_short && host_config::is_from_compose(spec) => "rw".into(),
+        MountSource::Volume { .. } => "z".into(),
+        _ => options,
+    }
+}
+
 fn mount_point(point: &api::node::MountPoint, spec: &ContainerSpec) -> MountPoint {
     let declared = spec.mounts.iter().find(|mount| mount.target == point.target);
     let is_volume = point.kind == "volume";
@@ -110,7 +125,7 @@ fn mount_point(point: &api::node::MountPoint, spec: &ContainerSpec) -> MountPoin
         source: point.source.clone(),
         destination: point.target.clone(),
         driver: is_volume.then(|| "local".into()),
-        mode: declared.filter(|mount| !needs_long_syntax(mount)).map(short_options).unwrap_or_default(),
+        mode: declared.map(|mount| mode(mount, spec)).unwrap_or_default(),
         rw: !point.read_only,
         propagation: match declared.map(|mount| &mount.source) {
             Some(MountSource::Bind { propagation, .. }) => propagation.as_str().into(),

@@ -19,8 +19,11 @@ pub fn network_settings(container: &Container) -> NetworkSettings {
     let first =
         container.attachments.iter().find(|on| is_up && on.network == BRIDGE).map(addresses).unwrap_or_default();
     let network = |attachment: &NamedAttachment| (attachment.network.clone(), endpoint(container, attachment));
-    let bare = summary::addressless_network(container)
-        .map(|name| NamedAttachment { network: name.into(), ..Default::default() });
+    let bare = summary::addressless_network(container).map(|name| NamedAttachment {
+        network: name.into(),
+        network_id: container.mode_network_id.clone(),
+        ..Default::default()
+    });
     NetworkSettings {
         sandbox_id: if is_up { container.id.clone() } else { String::new() },
         sandbox_key: sandbox_key(container),
@@ -81,7 +84,7 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSett
         mac_address: found.mac,
         driver_opts: options(container, &attachment.network),
         gw_priority: requested.map_or(0, |spec| spec.gateway_priority),
-        network_id: attachment.network_id.clone(),
+        network_id: if summary::has_started(container) { attachment.network_id.clone() } else { String::new() },
         // A container has only one endpoint per network, so the container ID also serves as the endpoint ID.
         endpoint_id: if is_up { container.id.clone() } else { String::new() },
         gateway: found.gateway,

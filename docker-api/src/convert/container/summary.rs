@@ -44,6 +44,11 @@ pub fn addressless_network(container: &Container) -> Option<&'static str> {
     }
 }
 
+/// Returns whether the container has ever been started. The start time alone can be lost with a dead shim.
+pub fn has_started(container: &Container) -> bool {
+    container.status.as_ref().is_some_and(|status| status.started_at != 0 || status.finished_at != 0)
+}
+
 /// Returns the protocol name of a port: `tcp`, `udp` or `sctp`.
 pub fn protocol(port: &PortSpec) -> &'static str {
     match port.protocol() {
