@@ -43,7 +43,7 @@ pub enum Error {
     #[error("cannot rename container {name}: the new name is the same as its current name")]
     SameName { name: String },
     #[error(
-        "cannot rename container {name} because it belongs to a service: rename the service, or set its container_name"
+        "cannot rename container {name} because it belongs to a swarm service: rename the service, or set its container_name"
     )]
     NamedByService { name: String },
     #[error(transparent)]

@@ -114,7 +114,7 @@ impl ContainerManager {
         Ok(())
     }
 
-    /// Renames a standalone container. When this returns, DNS resolves the new name on the container's networks.
+    /// Renames a standalone or Compose container. When this returns, DNS resolves the new name on its networks.
     ///
     /// # Errors
     /// Returns [`Error::NameInUse`], [`Error::Name`] or [`Error::NamedByService`].
@@ -127,7 +127,9 @@ impl ContainerManager {
             let entry = state.get_mut(id)?;
             let current = entry.record.name.clone();
             match holder {
-                _ if entry.record.task.is_some() => return Err(Error::NamedByService { name: current }),
+                _ if entry.record.task.is_some_and(|task| task.volumes_since.is_none()) => {
+                    return Err(Error::NamedByService { name: current });
+                }
                 Some(holder) if holder == id => return Err(Error::SameName { name: current }),
                 Some(holder) => return Err(Error::NameInUse { name: name.into(), holder: holder.short() }),
                 None => entry.record.name = name.into(),

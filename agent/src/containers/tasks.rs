@@ -173,7 +173,10 @@ impl ContainerManagerInner {
                 status.revision += 1;
             }
             entry.record.intent = task.intent;
-            entry.record.name = task.name.clone();
+            // The tasks of a Compose container all have the same name, and a user may have renamed the container.
+            if !task.is_compose_container() {
+                entry.record.name = task.name.clone();
+            }
             if let Some(before) = before {
                 state.reports.insert(before.task, status);
             }
