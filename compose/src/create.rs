@@ -109,6 +109,7 @@ pub async fn create<H: Hooks>(
         .await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
     local_node::preflight(session, app.project, &options.checkable(&stack)).await?;
+    networks.check_endpoints(session, &stack, &containers).await?;
     let mut is_recreated = !networks.diverged.is_empty();
     networks.apply(lifecycle).await?;
     is_recreated |= volumes.apply(lifecycle, hooks, &stack, options.assume_yes).await?;

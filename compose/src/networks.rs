@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use api::control::ListNetworksRequest;
 use api::network::{CreateRequest, ListRequest, Network, RemoveRequest};
+use api::node::Container;
 use api::types::LocalNetwork;
 use compose_spec::Project;
 use model::compose_label::{CONFIG_HASH, PROJECT};
@@ -76,6 +77,25 @@ fn mark_local(stack: &mut Stack, local: &[String]) {
 }
 
 impl NetworkChanges {
+    /// Checks that only replicas of the services in `stack` run on the diverged networks. Nothing would start any other
+    /// container again. `existing` lists the project's containers.
+    pub async fn check_endpoints(&self, session: &Session, stack: &Stack, existing: &[Container]) -> Result<()> {
+        let is_selected = |it: &Container| stack.services.iter().any(|spec| spec.key() == containers::service(it));
+        let is_own = |id: &str| existing.iter().any(|it| it.id == id && !containers::is_one_off(it) && is_selected(it));
+        for NetworkSpec { name, .. } in &self.diverged {
+            let endpoints =
+                list(session).await?.into_iter().filter(|(it, _)| it.name == *name).flat_map(|(_, on)| on.endpoints);
+            let others: Vec<String> = endpoints.filter(|it| !is_own(&it.container)).map(|it| it.name).collect();
+            if !others.is_empty() {
+                return Err(Error::Preflight(vec![format!(
+                    "network {name} has changed and must be recreated, but it has active endpoints: {}; stop or disconnect them first",
+                    others.join(", ")
+                )]));
+            }
+        }
+        Ok(())
+    }
+
     /// Creates the missing networks and recreates the diverged ones. The containers on a diverged network are stopped,
     /// and join the new network when they start.
     ///
@@ -145,16 +165,7 @@ async fn cluster_subnets(session: &Session) -> Result<BTreeMap<String, String>> 
 
 async fn remove_diverged(lifecycle: Lifecycle<'_>, name: &str) -> Result<()> {
     let session = lifecycle.session;
-    let (view, own) = ProjectState::with_containers(session, lifecycle.project).await?;
-    let is_own = |id: &str| own.iter().any(|container| container.id == id && !containers::is_one_off(container));
-    let endpoints = list(session).await?.into_iter().filter(|(it, _)| it.name == name).flat_map(|(_, on)| on.endpoints);
-    let others: Vec<String> = endpoints.filter(|it| !is_own(&it.container)).map(|it| it.name).collect();
-    if !others.is_empty() {
-        return Err(Error::Preflight(vec![format!(
-            "network {name} has changed and must be recreated, but it has active endpoints: {}; stop or disconnect them first",
-            others.join(", ")
-        )]));
-    }
+    let view = ProjectState::current(session, lifecycle.project).await?;
     let is_user = |task: &&Task| task.spec.network.attachments().iter().any(|on| on.local && on.network == name);
     let users: Vec<Task> = view.tasks.iter().filter(|task| task.is_live()).filter(is_user).cloned().collect();
     lifecycle.stop_tasks(&users, &mut Progress::new(session)).await?;
