@@ -23,7 +23,7 @@ use crate::session::Session;
 use crate::startup::Startup;
 use crate::state::ProjectState;
 use crate::volumes::VolumeChanges;
-use crate::{containers, down, dry_run, local_node, name_conflict, shared, stale_images};
+use crate::{containers, down, dry_run, inherited_mounts, local_node, name_conflict, shared, stale_images};
 
 /// A loaded project, and the settings from its files that a [`Stack`] does not hold.
 #[derive(Debug)]
@@ -108,6 +108,9 @@ pub async fn create<H: Hooks>(
         .remove(lifecycle, &view)
         .await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
+    if !options.recreate.volumes {
+        inherited_mounts::apply(session, hooks, &mut stack, &view).await?;
+    }
     local_node::preflight(session, app.project, &options.checkable(&stack)).await?;
     networks.check_endpoints(session, &stack, &containers).await?;
     let mut is_recreated = !networks.diverged.is_empty();
@@ -168,6 +171,9 @@ pub async fn prepare<H: Hooks>(
     let (recreated, implicit) = VolumeChanges::find(session, &stack, &app.unused_volumes).await?.dry_run();
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
+    if !options.recreate.volumes {
+        inherited_mounts::apply(session, hooks, &mut stack, &view).await?;
+    }
     // Skip the preflight check for images that would be pulled or built first.
     let mut checkable = options.checkable(&stack);
     checkable

@@ -18,6 +18,9 @@ pub trait Hooks {
     /// Returns the ID of a local image, or `None` if the node does not have it.
     fn image_id(&mut self, image: &str) -> impl Future<Output = Result<Option<String>, Self::Error>>;
 
+    /// Returns the cleaned paths that a local image declares as volumes, or none if the node does not have it.
+    fn image_volumes(&mut self, image: &str) -> impl Future<Output = Result<Vec<String>, Self::Error>>;
+
     /// Asks the user a yes-or-no question. Returns `false` if there is no user to ask.
     fn confirm(&mut self, question: &str) -> Result<bool, Self::Error>;
 }

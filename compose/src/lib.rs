@@ -24,6 +24,7 @@ mod failure_logs;
 mod findings;
 mod graph;
 mod hooks;
+mod inherited_mounts;
 pub mod lifecycle;
 pub mod local_node;
 pub mod name_conflict;

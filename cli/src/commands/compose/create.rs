@@ -308,6 +308,13 @@ impl Hooks for CliHooks<'_> {
         Ok(registry::find_image(self.client, image).await?.map(|found| found.id))
     }
 
+    async fn image_volumes(&mut self, image: &str) -> Result<Vec<String>> {
+        let found = registry::find_image(self.client, image).await?.unwrap_or_default();
+        let document: serde_json::Value = serde_json::from_str(&found.config_json).unwrap_or_default();
+        let volumes = document["config"]["Volumes"].as_object().into_iter().flatten();
+        Ok(volumes.map(|(path, _)| model::clean_container_path(path)).collect())
+    }
+
     fn confirm(&mut self, question: &str) -> Result<bool> {
         Ok(terminal::stdin_is_terminal() && terminal::confirm(question)?)
     }
