@@ -121,15 +121,19 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     let mut stack = create_flags.stack(host, &loaded, requested, args.no_deps).await?;
     // As in Compose, `pre_start` steps do not run for one-off containers.
     stack.services.retain(|spec| spec.step_of.as_ref() != Some(&args.service));
-    let (service, contents) = find_service(&stack, &args.service)?;
+    let (mut service, contents) = find_service(&stack, &args.service)?;
     let on_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();
     let tty = !args.detach && args.no_tty.map_or(args.tty || on_terminal, |no_tty| !no_tty);
     if tty && args.interactive {
         terminal::require_tty()?;
     }
     let depends_on = service.depends_on.clone();
-    let request = create_request(&args, &loaded, service, contents, tty)?;
     let mut client = Client::connect_or_start(host).await?;
+    if !compose::containers::list(&reporter::session(&client), &loaded.project.name, requested, false).await?.is_empty()
+    {
+        clear_static_addresses(&mut service.network);
+    }
+    let request = create_request(&args, &loaded, service, contents, tty)?;
     let recreate = RecreateOptions { one_off: Some(&args.service), ..RecreateOptions::default() };
     let name = request.name.clone().unwrap_or_default();
     if host.dry_run {
@@ -262,13 +266,20 @@ fn random_slug() -> Result<String> {
     Ok(model::ContainerId::from_random(bytes).to_string())
 }
 
-/// Returns the network configuration for a one-off container: the service's networks without static IP or MAC
-/// addresses. The service's name and aliases are included only with `use_aliases`.
+/// Removes the static IP and MAC addresses, which a running container of the service already uses.
+fn clear_static_addresses(network: &mut NetworkMode) {
+    let NetworkMode::Networks(attachments) = network else { return };
+    for attachment in attachments {
+        (attachment.ipv4_address, attachment.ipv6_address, attachment.mac_address) = (None, None, None);
+    }
+}
+
+/// Returns the service's networks for a one-off container. Its name and aliases are included only with `use_aliases`.
 fn network_mode(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
     let NetworkMode::Networks(attachments) = &service.network else { return service.network.clone() };
     let attachment = |attachment: &AttachmentSpec| {
         let aliases = if use_aliases { attachment.aliases.clone() } else { Vec::new() };
-        AttachmentSpec { aliases, ipv4_address: None, ipv6_address: None, mac_address: None, ..attachment.clone() }
+        AttachmentSpec { aliases, ..attachment.clone() }
     };
     NetworkMode::Networks(attachments.iter().map(attachment).collect())
 }
