@@ -22,12 +22,12 @@ pub fn cleanup(path: &Path) -> Result<()> {
     cgroup.kill(|| {})?;
     cgroup.remove()?;
     let state_dir = bundle.path().join(&spec.state_dir);
-    match std::fs::remove_dir_all(&state_dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(ShimError::io("remove", &state_dir)(error));
-        }
-        _ => {}
-    }
+    let (exit_code, signal) = match std::fs::remove_dir_all(&state_dir) {
+        Ok(()) => (137, Some(libc::SIGKILL)),
+        // A reboot has emptied the run directory. Docker reports 255 for such a container.
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => (255, None),
+        Err(error) => return Err(ShimError::io("remove", &state_dir)(error)),
+    };
     bundle.remove_socket();
     if has_record(&bundle, spec.run_generation) || bundle.has(ERROR_FILE) {
         return Ok(());
@@ -35,8 +35,8 @@ pub fn cleanup(path: &Path) -> Result<()> {
     let record = ExitRecord {
         version: SPEC_VERSION,
         run_generation: spec.run_generation,
-        exit_code: 137,
-        signal: Some(libc::SIGKILL),
+        exit_code,
+        signal,
         oom_killed,
         started_at: 0,
         finished_at: crate::time::now(),
