@@ -168,6 +168,7 @@ impl ContainerManagerInner {
             }
             None => self.executor.image(reference).await?,
         };
+        self.await_volume_sharers(id, Sharers::Sources).await;
         let (mut mounts, _) = volumes_from::mounts(&self.state.lock(), &record)?;
         self.resolve_image_mounts(&mut mounts).await?;
         for warning in volumes_from::warnings(&mounts, crate::mounts::has_selinux()) {

@@ -19,6 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The containers to wait for, among those that share a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sharers {
+    /// Those that `volumes_from` names. Their volumes are unknown until they have been prepared.
+    Sources,
     /// Those of the services that the container depends on, directly or indirectly.
     Dependencies,
     All,
@@ -48,7 +50,9 @@ fn is_unprepared(state: &State, task: &Task) -> bool {
 
 fn sharing_tasks<'a>(assignments: &'a Assignments, record: &ContainerRecord, sharers: Sharers) -> Vec<&'a Task> {
     let volumes: BTreeSet<&str> = named_volumes(&record.spec).collect();
-    let Some((own, project)) = record.task.zip(record.project()).filter(|_| !volumes.is_empty()) else {
+    let sources: Vec<&str> = volume_sources(&record.spec).collect();
+    let shares_nothing = if sharers == Sharers::Sources { sources.is_empty() } else { volumes.is_empty() };
+    let Some((own, project)) = record.task.zip(record.project()).filter(|_| !shares_nothing) else {
         return Vec::new();
     };
     let mut tasks: Vec<&Task> = assignments.tasks.values().map(AsRef::as_ref).collect();
@@ -65,7 +69,13 @@ fn sharing_tasks<'a>(assignments: &'a Assignments, record: &ContainerRecord, sha
         tasks.retain(|task| services.contains(label(&task.spec.container, SERVICE)));
     }
     tasks.retain(|task| (TaskState::Ready..=TaskState::Running).contains(&task.desired));
-    tasks.retain(|task| named_volumes(&task.spec.container).any(|name| volumes.contains(name)));
+    tasks.retain(|task| match sharers {
+        Sharers::Sources => sources.iter().any(|source| match source.strip_prefix("service:") {
+            Some(service) => service == label(&task.spec.container, SERVICE),
+            None => *source == task.name.as_str(),
+        }),
+        Sharers::Dependencies | Sharers::All => named_volumes(&task.spec.container).any(|name| volumes.contains(name)),
+    });
     tasks
 }
 
@@ -76,6 +86,13 @@ fn label<'a>(spec: &'a ContainerSpec, name: &str) -> &'a str {
 /// Returns the services in the label `SERVICE:CONDITION:RESTART,...`.
 fn dependencies(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
     label(spec, DEPENDS_ON).split(',').filter_map(|entry| Some(entry.split_once(':')?.0))
+}
+
+fn volume_sources(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
+    spec.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::VolumesOf { container } => Some(container.as_str()),
+        _ => None,
+    })
 }
 
 fn named_volumes(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
