@@ -74,7 +74,7 @@ pub enum Error {
     #[error("capability {name}: {reason}")]
     Capability { name: String, reason: &'static str },
     #[error("invalid {key} {value:?}: {reason}")]
-    Spec { key: &'static str, value: String, reason: String },
+    Spec { key: model::Setting, value: String, reason: String },
     #[error(
         "oom_score_adj {wanted} is lower than the daemon's own value {current}: lowering it requires a daemon with CAP_SYS_RESOURCE"
     )]
@@ -182,7 +182,7 @@ pub enum Error {
 
 impl From<model::user::UserError> for Error {
     fn from(error: model::user::UserError) -> Self {
-        Self::Spec { key: "user", value: error.spec, reason: error.reason }
+        Self::Spec { key: model::Setting::User, value: error.spec, reason: error.reason }
     }
 }
 

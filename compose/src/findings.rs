@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use api::node::SettingFinding;
 use compose_spec::Project;
+use model::Setting;
 
 use crate::reporter::Reporter;
 
@@ -12,11 +13,12 @@ use crate::reporter::Reporter;
 pub fn report(reporter: &dyn Reporter, project: &Project, findings: Vec<SettingFinding>) -> Vec<String> {
     let (mut problems, mut seen) = (Vec::new(), BTreeSet::new());
     for SettingFinding { service, setting, value, reason, is_error } in findings {
-        let (at, path) = project.locate(&service, attributes(&setting), &value);
+        let setting = Setting::from_name(&setting);
+        let (at, path) = project.locate(&service, setting.map(attributes).unwrap_or_default(), &value);
         match (seen.insert(format!("{at}{reason}")), is_error) {
             (false, _) => {}
             (true, true) => problems.push(format!("{at}{path}: {reason}")),
-            (true, false) if setting == "relabel" => {
+            (true, false) if setting == Some(Setting::Relabel) => {
                 reporter.warn(&format!("{at}{path}.bind.selinux has no effect: {reason}"))
             }
             (true, false) => reporter.warn(&format!("{at}{path} has no effect: {reason}")),
@@ -25,49 +27,71 @@ pub fn report(reporter: &dyn Reporter, project: &Project, findings: Vec<SettingF
     problems
 }
 
-/// Returns the attributes of a service that can hold a setting, given the daemon's name for it.
-fn attributes(setting: &str) -> &'static [&'static str] {
+/// Returns the attributes of a service that can hold a setting.
+fn attributes(setting: Setting) -> &'static [&'static str] {
     const DEVICE_REQUESTS: [&str; 3] = ["gpus", "deploy.resources.reservations.devices", "devices"];
     match setting {
-        "apparmor profile" | "label" | "seccomp profile" | "writable-cgroups" => &["security_opt"],
-        "bind source" | "relabel" | "mount target" => &["volumes", "secrets", "configs"],
-        "blkio weight" => &["blkio_config.weight"],
-        "block device" | "block I/O limit" => &["blkio_config"],
-        "capability" => &["cap_add", "cap_drop"],
-        "cgroup_parent" => &["cgroup_parent"],
-        "cpu_period" => &["cpu_period"],
-        "cpu_quota" => &["cpu_quota"],
-        "cpu_rt" => &["cpu_rt_runtime", "cpu_rt_period"],
-        "cpu_shares" => &["cpu_shares"],
-        "cpus" => &["cpus", "deploy.resources.limits.cpus"],
-        "cpuset" => &["cpuset"],
-        "device" => &["devices"],
-        "device capabilities" | "device driver" | "device option" | "gpus" => &DEVICE_REQUESTS,
-        "device cgroup rule" => &["device_cgroup_rules"],
-        "dns" => &["dns"],
-        "domainname" => &["domainname"],
-        "extra hosts" => &["extra_hosts"],
-        "hostname" => &["hostname"],
-        "ipc" => &["ipc"],
-        "log option" => &["logging.options"],
-        "memory" => &["mem_limit", "deploy.resources.limits.memory"],
-        "memory reservation" => &["mem_reservation", "deploy.resources.reservations.memory"],
-        "memory_swap" => &["memswap_limit"],
-        "memory_swappiness" => &["mem_swappiness"],
-        "network" => &["network_mode"],
-        "oom_kill_disable" => &["oom_kill_disable"],
-        "oom_score_adj" => &["oom_score_adj"],
-        "per-device blkio weight" => &["blkio_config.weight_device"],
-        "pid" => &["pid"],
-        "pids limit" => &["pids_limit", "deploy.resources.limits.pids"],
-        "privileged" => &["privileged"],
-        "runtime" => &["runtime"],
-        "shm_size" => &["shm_size"],
-        "stop signal" => &["stop_signal"],
-        "sysctl" => &["sysctls"],
-        "tmpfs option" => &["tmpfs"],
-        "ulimit" => &["ulimits"],
-        "working directory" => &["working_dir"],
-        _ => &[],
+        Setting::ApparmorProfile | Setting::Label | Setting::SeccompProfile | Setting::WritableCgroups => {
+            &["security_opt"]
+        }
+        Setting::BindSource | Setting::Relabel | Setting::MountTarget => &["volumes", "secrets", "configs"],
+        Setting::BlkioWeight => &["blkio_config.weight"],
+        Setting::BlockDevice | Setting::BlockIoLimit => &["blkio_config"],
+        Setting::Capability => &["cap_add", "cap_drop"],
+        Setting::CgroupParent => &["cgroup_parent"],
+        Setting::Configs => &["configs"],
+        Setting::Container => &["pid", "ipc"],
+        Setting::ContainerLabel => &["labels"],
+        Setting::ContainerName => &["container_name"],
+        Setting::CpuPeriod => &["cpu_period"],
+        Setting::CpuQuota => &["cpu_quota"],
+        Setting::CpuRt => &["cpu_rt_runtime", "cpu_rt_period"],
+        Setting::CpuShares => &["cpu_shares"],
+        Setting::Cpus => &["cpus", "deploy.resources.limits.cpus"],
+        Setting::Cpuset => &["cpuset"],
+        Setting::Device => &["devices"],
+        Setting::DeviceBlkioWeight => &["blkio_config.weight_device"],
+        Setting::DeviceCapabilities | Setting::DeviceDriver | Setting::DeviceOption | Setting::Gpus => &DEVICE_REQUESTS,
+        Setting::DeviceCgroupRule => &["device_cgroup_rules"],
+        Setting::Dns => &["dns"],
+        Setting::Domainname => &["domainname"],
+        Setting::ExposedPort => &["expose"],
+        Setting::ExtraHosts => &["extra_hosts"],
+        Setting::Group => &["group_add", "user"],
+        Setting::HealthCheckInterval => &["healthcheck.interval"],
+        Setting::HealthCheckStartInterval => &["healthcheck.start_interval"],
+        Setting::HealthCheckStartPeriod => &["healthcheck.start_period"],
+        Setting::HealthCheckTimeout => &["healthcheck.timeout"],
+        Setting::Hostname => &["hostname"],
+        Setting::Image | Setting::ImageVolume => &["image", "build"],
+        Setting::InitProcess => &["entrypoint", "command"],
+        Setting::Ipc => &["ipc"],
+        Setting::LogOption => &["logging.options"],
+        Setting::Memory => &["mem_limit", "deploy.resources.limits.memory"],
+        Setting::MemoryReservation => &["mem_reservation", "deploy.resources.reservations.memory"],
+        Setting::MemorySwap => &["memswap_limit"],
+        Setting::MemorySwappiness => &["mem_swappiness"],
+        Setting::Network => &["network_mode"],
+        Setting::OomKillDisable => &["oom_kill_disable"],
+        Setting::OomScoreAdj => &["oom_score_adj"],
+        Setting::Owner => &["secrets", "configs"],
+        Setting::Pid => &["pid"],
+        Setting::PidsLimit => &["pids_limit", "deploy.resources.limits.pids"],
+        Setting::Privileged => &["privileged"],
+        Setting::PublishedAddress | Setting::PublishedPortProtocol | Setting::PublishedPorts => &["ports"],
+        Setting::RestartPolicy => &["restart", "deploy.restart_policy"],
+        Setting::Runtime => &["runtime"],
+        Setting::Secrets => &["secrets"],
+        Setting::SharedBindMount | Setting::ImageMount | Setting::Volume | Setting::VolumeTarget => &["volumes"],
+        Setting::ShmSize => &["shm_size"],
+        Setting::StopSignal => &["stop_signal"],
+        Setting::Sysctl => &["sysctls"],
+        Setting::Ulimit => &["ulimits"],
+        Setting::User => &["user"],
+        Setting::Userns => &["userns_mode"],
+        Setting::VolumesFrom => &["volumes_from"],
+        Setting::WorkingDirectory => &["working_dir"],
+        // Compose has no attribute for these.
+        Setting::CpusetMems | Setting::UsernsRemap => &[],
     }
 }

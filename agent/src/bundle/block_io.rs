@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use model::{BlockIo, ContainerSpec, DeviceRate};
+use model::{BlockIo, ContainerSpec, DeviceRate, Setting};
 use oci_spec::runtime::{
     LinuxBlockIo, LinuxBlockIoBuilder, LinuxThrottleDevice, LinuxThrottleDeviceBuilder, LinuxWeightDevice,
     LinuxWeightDeviceBuilder,
@@ -14,7 +14,7 @@ use crate::{Error, Result};
 /// The major and minor numbers of block devices, keyed by path.
 pub type DeviceNumbers = BTreeMap<String, (i64, i64)>;
 
-fn invalid_spec(key: &'static str, value: impl ToString, reason: &str) -> Error {
+fn invalid_spec(key: Setting, value: impl ToString, reason: &str) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
 }
 
@@ -63,21 +63,21 @@ pub fn limits(block_io: &BlockIo, host: &HostInfo, numbers: &DeviceNumbers) -> R
 fn weight(block_io: &BlockIo) -> Result<Option<u16>> {
     match block_io.weight.filter(|weight| *weight > 0) {
         Some(weight) if !(10..=1000).contains(&weight) => {
-            Err(invalid_spec("blkio weight", weight, "expected a value from 10 to 1000"))
+            Err(invalid_spec(Setting::BlkioWeight, weight, "expected a value from 10 to 1000"))
         }
         weight => Ok(weight),
     }
 }
 
 fn number(path: &str, numbers: &DeviceNumbers) -> Result<(i64, i64)> {
-    numbers.get(path).copied().ok_or_else(|| invalid_spec("block device", path, "no such device"))
+    numbers.get(path).copied().ok_or_else(|| invalid_spec(Setting::BlockDevice, path, "no such device"))
 }
 
 fn throttles(rates: &[DeviceRate], numbers: &DeviceNumbers) -> Result<Vec<LinuxThrottleDevice>> {
     let throttle = |limit: &DeviceRate| {
         let (major, minor) = number(&limit.path, numbers)?;
         if limit.rate == 0 {
-            return Err(invalid_spec("block I/O limit", &limit.path, "the rate must not be 0"));
+            return Err(invalid_spec(Setting::BlockIoLimit, &limit.path, "the rate must not be 0"));
         }
         Ok(LinuxThrottleDeviceBuilder::default().major(major).minor(minor).rate(limit.rate).build()?)
     };
@@ -89,7 +89,7 @@ fn weights(weights: &[DeviceRate], numbers: &DeviceNumbers) -> Result<Vec<LinuxW
         let (major, minor) = number(&limit.path, numbers)?;
         let weight = u16::try_from(limit.rate).ok().filter(|weight| (10..=1000).contains(weight));
         let weight = weight
-            .ok_or_else(|| invalid_spec("per-device blkio weight", limit.rate, "expected a value from 10 to 1000"))?;
+            .ok_or_else(|| invalid_spec(Setting::DeviceBlkioWeight, limit.rate, "expected a value from 10 to 1000"))?;
         Ok(LinuxWeightDeviceBuilder::default().major(major).minor(minor).weight(weight).build()?)
     };
     weights.iter().map(weight).collect()

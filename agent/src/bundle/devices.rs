@@ -1,6 +1,6 @@
 //! Device nodes and device cgroup rules.
 
-use model::ContainerSpec;
+use model::{ContainerSpec, Setting};
 use oci_spec::runtime::{
     LinuxDevice, LinuxDeviceBuilder, LinuxDeviceCgroup, LinuxDeviceCgroupBuilder, LinuxDeviceType,
 };
@@ -82,7 +82,7 @@ pub fn cgroup_rules(spec: &ContainerSpec, devices: &[HostDevice]) -> Result<Vec<
 /// Parses a device cgroup rule in Docker's format `TYPE MAJOR:MINOR ACCESS`, such as `c 189:* rwm`.
 pub fn parse_rule(text: &str) -> Result<LinuxDeviceCgroup> {
     let invalid = || Error::Spec {
-        key: "device cgroup rule",
+        key: Setting::DeviceCgroupRule,
         value: text.into(),
         reason:
             "expected a type (a, b or c), MAJOR:MINOR (either may be *) and any of r, w, m, such as \"c 189:* rwm\""

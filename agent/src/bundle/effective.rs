@@ -1,15 +1,14 @@
 //! Discards the settings that have no effect on this host. Like dockerd, Orca warns about them and runs the container,
 //! so that one Compose file works on hosts with different kernels.
 
-use model::{BlockIo, ContainerSpec, IpcMode};
+use model::{BlockIo, ContainerSpec, IpcMode, Setting};
 
 use super::{HostInfo, UNCONFINED};
 
 /// A setting that has no effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Discarded {
-    /// The name of the setting, as in [`crate::Error::Spec`].
-    pub key: &'static str,
+    pub key: Setting,
     /// Identifies the entry if the setting is a list. Otherwise empty.
     pub value: String,
     pub reason: String,
@@ -45,12 +44,12 @@ impl EffectiveSpec {
 struct DiscardLog(Vec<Discarded>);
 
 impl DiscardLog {
-    fn add(&mut self, key: &'static str, value: impl Into<String>, reason: impl Into<String>) {
+    fn add(&mut self, key: Setting, value: impl Into<String>, reason: impl Into<String>) {
         self.0.push(Discarded { key, value: value.into(), reason: reason.into() });
     }
 
     /// Resets `setting` to its default, and records that if it was set.
-    fn discard<T: Default + PartialEq>(&mut self, key: &'static str, setting: &mut T, reason: &str) {
+    fn discard<T: Default + PartialEq>(&mut self, key: Setting, setting: &mut T, reason: &str) {
         if std::mem::take(setting) != T::default() {
             self.add(key, "", reason);
         }
@@ -60,48 +59,48 @@ impl DiscardLog {
         let limits = &mut spec.resources.limits;
         let missing = missing_controller("memory", host);
         if let Some(reason) = &missing {
-            self.discard("memory", &mut limits.memory, reason);
-            self.discard("memory reservation", &mut spec.resources.reservations.memory, reason);
-            self.discard("memory_swap", &mut limits.memory_swap, reason);
+            self.discard(Setting::Memory, &mut limits.memory, reason);
+            self.discard(Setting::MemoryReservation, &mut spec.resources.reservations.memory, reason);
+            self.discard(Setting::MemorySwap, &mut limits.memory_swap, reason);
         }
         if !host.swap_accounting {
             let reason = "swap accounting is disabled in this kernel; boot it with swapaccount=1";
-            self.discard("memory_swap", &mut limits.memory_swap, reason);
+            self.discard(Setting::MemorySwap, &mut limits.memory_swap, reason);
         }
         if let Some(reason) = missing.as_deref().or(host.unified_cgroups.then_some("cgroup v2 does not support it")) {
-            self.discard("memory_swappiness", &mut limits.memory_swappiness, reason);
-            self.discard("oom_kill_disable", &mut limits.oom_kill_disable, reason);
+            self.discard(Setting::MemorySwappiness, &mut limits.memory_swappiness, reason);
+            self.discard(Setting::OomKillDisable, &mut limits.oom_kill_disable, reason);
         }
     }
 
     fn other_limits(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
         let limits = &mut spec.resources.limits;
         if let Some(reason) = missing_controller("pids", host) {
-            self.discard("pids limit", &mut limits.pids, &reason);
+            self.discard(Setting::PidsLimit, &mut limits.pids, &reason);
         }
         // As in dockerd, `cpus` is an error instead.
         if let Some(reason) = missing_controller("cpu", host) {
-            self.discard("cpu_shares", &mut limits.cpu_shares, &reason);
-            self.discard("cpu_period", &mut limits.cpu_period, &reason);
-            self.discard("cpu_quota", &mut limits.cpu_quota, &reason);
+            self.discard(Setting::CpuShares, &mut limits.cpu_shares, &reason);
+            self.discard(Setting::CpuPeriod, &mut limits.cpu_period, &reason);
+            self.discard(Setting::CpuQuota, &mut limits.cpu_quota, &reason);
         }
         if let Some(reason) = missing_controller("cpuset", host) {
-            self.discard("cpuset", &mut limits.cpuset, &reason);
-            self.discard("cpuset_mems", &mut limits.cpuset_mems, &reason);
+            self.discard(Setting::Cpuset, &mut limits.cpuset, &reason);
+            self.discard(Setting::CpusetMems, &mut limits.cpuset_mems, &reason);
         }
         if let Some(reason) = missing_controller(if host.unified_cgroups { "io" } else { "blkio" }, host) {
-            self.discard::<BlockIo>("block I/O limit", &mut limits.block_io, &reason);
+            self.discard::<BlockIo>(Setting::BlockIoLimit, &mut limits.block_io, &reason);
         }
         if host.io_weight.is_none() {
             let reason = "this kernel has no I/O scheduler that supports weights (BFQ)";
-            self.discard("blkio weight", &mut limits.block_io.weight, reason);
-            self.discard("per-device blkio weight", &mut limits.block_io.weight_devices, reason);
+            self.discard(Setting::BlkioWeight, &mut limits.block_io.weight, reason);
+            self.discard(Setting::DeviceBlkioWeight, &mut limits.block_io.weight_devices, reason);
         }
     }
 
     fn security(&mut self, spec: &mut ContainerSpec, host: &HostInfo) {
         if let Some(profile) = spec.security.apparmor.take_if(|profile| !host.apparmor && *profile != UNCONFINED) {
-            self.add("apparmor profile", profile, "AppArmor is not active on this node");
+            self.add(Setting::ApparmorProfile, profile, "AppArmor is not active on this node");
         }
         let reason = match (host.selinux, spec.privileged) {
             (false, _) => "SELinux is not active on this node",
@@ -109,14 +108,14 @@ impl DiscardLog {
             (true, false) => return,
         };
         for label in spec.security.labels.extract_if(.., |label| label != "disable") {
-            self.add("label", label, reason);
+            self.add(Setting::Label, label, reason);
         }
     }
 
     fn namespaces(&mut self, spec: &mut ContainerSpec) {
         if !matches!(spec.ipc, IpcMode::Private | IpcMode::Shareable) {
             let reason = format!("a container with ipc {} has no private /dev/shm", spec.ipc);
-            self.discard("shm_size", &mut spec.shm_size, &reason);
+            self.discard(Setting::ShmSize, &mut spec.shm_size, &reason);
         }
         if let Some(name) = spec.sysctls.remove("kernel.domainname") {
             // The runtime sets this sysctl only through the `domainname` field.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{ContainerSpec, Limits};
+use model::{ContainerSpec, Limits, Setting};
 use oci_spec::runtime::{
     LinuxCpuBuilder, LinuxDeviceCgroup, LinuxMemoryBuilder, LinuxPidsBuilder, LinuxResources, LinuxResourcesBuilder,
     PosixRlimit, PosixRlimitBuilder, PosixRlimitType,
@@ -16,7 +16,7 @@ const CPU_PERIOD: u64 = 100_000;
 /// Docker's minimum memory limit, in bytes.
 const MEMORY_MIN: u64 = 6 << 20;
 
-fn invalid_spec(key: &'static str, value: impl ToString, reason: &str) -> Error {
+fn invalid_spec(key: Setting, value: impl ToString, reason: &str) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
 }
 
@@ -66,7 +66,11 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
     if limits.cpu_rt_period.is_some() || limits.cpu_rt_runtime.is_some() {
         if !host.realtime_cpu {
             let value = limits.cpu_rt_runtime.unwrap_or_default();
-            return Err(invalid_spec("cpu_rt", value, "this kernel does not support real-time CPU limits for cgroups"));
+            return Err(invalid_spec(
+                Setting::CpuRt,
+                value,
+                "this kernel does not support real-time CPU limits for cgroups",
+            ));
         }
         is_limited = true;
         if let Some(period) = limits.cpu_rt_period {
@@ -78,11 +82,11 @@ fn cpu(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runtime
     }
     if let Some(cpus) = limits.cpuset.as_ref().filter(|cpus| !cpus.is_empty()) {
         is_limited = true;
-        cpu = cpu.cpus(checked_set("cpuset", cpus, &host.cpus)?);
+        cpu = cpu.cpus(checked_set(Setting::Cpuset, cpus, &host.cpus)?);
     }
     if let Some(nodes) = limits.cpuset_mems.as_ref().filter(|nodes| !nodes.is_empty()) {
         is_limited = true;
-        cpu = cpu.mems(checked_set("cpuset_mems", nodes, &host.memory_nodes)?);
+        cpu = cpu.mems(checked_set(Setting::CpusetMems, nodes, &host.memory_nodes)?);
     }
     Ok(if is_limited { Some(cpu.build()?) } else { None })
 }
@@ -93,30 +97,35 @@ fn quota(limits: &Limits, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>>
     let quota = limits.cpu_quota.filter(|quota| *quota != 0).map(|quota| quota.max(-1));
     if let Some(nano_cpus) = limits.nano_cpus.filter(|nano_cpus| *nano_cpus > 0) {
         if !host.controllers.contains("cpu") {
-            return Err(invalid_spec("cpus", format_cpus(nano_cpus), "this kernel has no cpu cgroup controller"));
+            return Err(invalid_spec(
+                Setting::Cpus,
+                format_cpus(nano_cpus),
+                "this kernel has no cpu cgroup controller",
+            ));
         }
         let online = u64::try_from(host.cpus.len()).unwrap_or(u64::MAX);
         if online > 0 && nano_cpus > online.saturating_mul(1_000_000_000) {
             let (value, reason) = (format_cpus(nano_cpus), format!("the node has {online} CPU(s)"));
-            return Err(Error::Spec { key: "cpus", value, reason });
+            return Err(Error::Spec { key: Setting::Cpus, value, reason });
         }
         if period.is_some() || quota.is_some_and(|quota| quota > 0) {
             return Err(invalid_spec(
-                "cpus",
+                Setting::Cpus,
                 format_cpus(nano_cpus),
                 "cpus conflicts with cpu_period and cpu_quota: set only one of them",
             ));
         }
         let quota = u128::from(nano_cpus) * u128::from(CPU_PERIOD) / 1_000_000_000;
         let quota = i64::try_from(quota).ok().filter(|quota| *quota >= 1000);
-        let quota = quota.ok_or_else(|| invalid_spec("cpus", format_cpus(nano_cpus), "the minimum is 0.01 CPUs"))?;
+        let quota =
+            quota.ok_or_else(|| invalid_spec(Setting::Cpus, format_cpus(nano_cpus), "the minimum is 0.01 CPUs"))?;
         return Ok(Some((Some(quota), CPU_PERIOD)));
     }
     if let Some(period) = period.filter(|period| !(1000..=1_000_000).contains(period)) {
-        return Err(invalid_spec("cpu_period", period, "expected a value from 1000 to 1000000 microseconds"));
+        return Err(invalid_spec(Setting::CpuPeriod, period, "expected a value from 1000 to 1000000 microseconds"));
     }
     if let Some(quota) = quota.filter(|quota| *quota != -1 && *quota < 1000) {
-        return Err(invalid_spec("cpu_quota", quota, "the minimum is 1000 microseconds, or -1 for no limit"));
+        return Err(invalid_spec(Setting::CpuQuota, quota, "the minimum is 1000 microseconds, or -1 for no limit"));
     }
     Ok((period.is_some() || quota.is_some()).then(|| (quota, period.unwrap_or(CPU_PERIOD))))
 }
@@ -128,7 +137,7 @@ fn format_cpus(nano_cpus: u64) -> String {
 }
 
 /// Checks that `text` is a list such as `0-2,4` and that all its members are in `online`.
-fn checked_set(key: &'static str, text: &str, online: &BTreeSet<u32>) -> Result<String> {
+fn checked_set(key: Setting, text: &str, online: &BTreeSet<u32>) -> Result<String> {
     let wanted = parse_cpuset(text).ok_or_else(|| invalid_spec(key, text, "expected a list such as 0-2,4"))?;
     if !wanted.is_subset(online) {
         let reason = format!("available on this node: {}", format_cpuset(online));
@@ -162,7 +171,7 @@ fn memory(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec::runt
     let mut memory = memory_limit(spec, host)?;
     if let Some(swappiness) = limits.memory_swappiness {
         if swappiness > 100 {
-            return Err(invalid_spec("memory_swappiness", swappiness, "expected a value from 0 to 100"));
+            return Err(invalid_spec(Setting::MemorySwappiness, swappiness, "expected a value from 0 to 100"));
         }
         memory.get_or_insert_default().set_swappiness(Some(swappiness));
     }
@@ -177,18 +186,19 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
     let reserved = spec.resources.reservations.memory;
     let Some(limit) = limits.memory.filter(|limit| *limit > 0) else {
         if let Some(swap) = limits.memory_swap.filter(|swap| *swap > 0) {
-            return Err(invalid_spec("memory_swap", swap, "set a memory limit too"));
+            return Err(invalid_spec(Setting::MemorySwap, swap, "set a memory limit too"));
         }
         let only_reserved = LinuxMemoryBuilder::default().reservation(i64::try_from(reserved).unwrap_or(i64::MAX));
         return Ok(if reserved == 0 { None } else { Some(only_reserved.build()?) });
     };
     if limit < MEMORY_MIN {
-        return Err(invalid_spec("memory", limit, "the minimum is 6 MiB"));
+        return Err(invalid_spec(Setting::Memory, limit, "the minimum is 6 MiB"));
     }
-    let bytes = i64::try_from(limit).map_err(|_| invalid_spec("memory", limit, "the memory limit is too large"))?;
+    let bytes =
+        i64::try_from(limit).map_err(|_| invalid_spec(Setting::Memory, limit, "the memory limit is too large"))?;
     let mut memory = LinuxMemoryBuilder::default().limit(bytes);
     if reserved > limit {
-        return Err(invalid_spec("memory reservation", reserved, "the reservation exceeds the memory limit"));
+        return Err(invalid_spec(Setting::MemoryReservation, reserved, "the reservation exceeds the memory limit"));
     }
     if reserved > 0 {
         memory = memory.reservation(i64::try_from(reserved).unwrap_or(bytes));
@@ -197,7 +207,7 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
     match limits.memory_swap.filter(|swap| *swap != 0) {
         Some(swap) if swap > 0 && swap < bytes => {
             return Err(invalid_spec(
-                "memory_swap",
+                Setting::MemorySwap,
                 swap,
                 "this limit includes both memory and swap, so it must be at least the memory limit",
             ));
@@ -212,15 +222,15 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
 /// Returns the process's rlimits. Limits that the spec does not set are inherited from the daemon.
 pub fn rlimits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
     let limit = |(name, limit): (&String, &model::Ulimit)| {
-        let kind = kind(name).ok_or_else(|| invalid_spec("ulimit", name, "unknown ulimit name"))?;
+        let kind = kind(name).ok_or_else(|| invalid_spec(Setting::Ulimit, name, "unknown ulimit name"))?;
         let bound = |value: i64| match value {
             -1 => Ok(u64::MAX),
             value => u64::try_from(value)
-                .map_err(|_| invalid_spec("ulimit", name, "a limit must be non-negative, or -1 for unlimited")),
+                .map_err(|_| invalid_spec(Setting::Ulimit, name, "a limit must be non-negative, or -1 for unlimited")),
         };
         let (soft, hard) = (bound(limit.soft)?, bound(limit.hard)?);
         if soft > hard {
-            return Err(invalid_spec("ulimit", name, "the soft limit exceeds the hard limit"));
+            return Err(invalid_spec(Setting::Ulimit, name, "the soft limit exceeds the hard limit"));
         }
         Ok(PosixRlimitBuilder::default().typ(kind).soft(soft).hard(hard).build()?)
     };

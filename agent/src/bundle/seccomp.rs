@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use model::Setting;
 use oci_spec::runtime::{
     Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompBuilder, LinuxSeccompFilterFlag, LinuxSyscall,
     LinuxSyscallBuilder,
@@ -101,8 +102,11 @@ pub fn default_filter(target: Target<'_>) -> Result<LinuxSeccomp, Error> {
 /// # Errors
 /// Returns [`Error::Spec`] if `profile` is invalid.
 pub fn filter(profile: &str, target: Target<'_>) -> Result<Option<LinuxSeccomp>, Error> {
-    let invalid =
-        |reason: String| Error::Spec { key: "seccomp profile", value: profile.chars().take(60).collect(), reason };
+    let invalid = |reason: String| Error::Spec {
+        key: Setting::SeccompProfile,
+        value: profile.chars().take(60).collect(),
+        reason,
+    };
     if profile.len() > MAX_PROFILE_BYTES {
         return Err(invalid("the profile is larger than 1 MiB".into()));
     }

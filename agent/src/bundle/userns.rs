@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use model::shim::{IdMap, IdRange, StagedBind};
-use model::{ContainerSpec, IpcMode, MountSource, NamespaceMode, NetworkMode, PidMode, Propagation};
+use model::{ContainerSpec, IpcMode, MountSource, NamespaceMode, NetworkMode, PidMode, Propagation, Setting};
 use oci_spec::runtime::{LinuxIdMapping, LinuxIdMappingBuilder, LinuxNamespaceType, Spec};
 
 use super::HostInfo;
@@ -38,7 +38,7 @@ pub struct IdFiles<'a> {
 /// # Errors
 /// Returns an error that names the file in which an entry is missing or invalid.
 pub fn remap(wanted: &str, from: IdFiles<'_>) -> Result<IdMap> {
-    let bad = |reason: String| invalid_spec("--userns-remap", wanted, reason);
+    let bad = |reason: String| invalid_spec(Setting::UsernsRemap, wanted, reason);
     let (user, group) = match wanted {
         "default" => (DEFAULT_USER, DEFAULT_USER),
         _ => wanted.split_once(':').unwrap_or((wanted, wanted)),
@@ -142,30 +142,30 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     let host_users = "run the container with --userns host";
     if spec.privileged {
         let reason = format!("privileged mode is incompatible with user namespaces: {host_users}");
-        return Err(invalid_spec("privileged", true, reason));
+        return Err(invalid_spec(Setting::Privileged, true, reason));
     }
     if *network == NetworkMode::Host {
         let reason =
             format!("cannot share the host's network namespace when user namespaces are enabled: {host_users}");
-        return Err(invalid_spec("network", "host", reason));
+        return Err(invalid_spec(Setting::Network, "host", reason));
     }
     if spec.pid == PidMode::Host {
         let reason = format!("cannot share the host PID namespace when user namespaces are enabled: {host_users}");
-        return Err(invalid_spec("pid", "host", reason));
+        return Err(invalid_spec(Setting::Pid, "host", reason));
     }
     if spec.ipc == IpcMode::Host {
         let reason = format!("cannot share the host's IPC namespace when user namespaces are enabled: {host_users}");
-        return Err(invalid_spec("ipc", "host", reason));
+        return Err(invalid_spec(Setting::Ipc, "host", reason));
     }
     for mount in &spec.mounts {
         if let MountSource::Bind { path, propagation: Propagation::Shared | Propagation::Rshared, .. } = &mount.source {
             let reason = format!("mounts cannot propagate from a user namespace to the host: {host_users}");
-            return Err(invalid_spec("bind mount with shared propagation", path, reason));
+            return Err(invalid_spec(Setting::SharedBindMount, path, reason));
         }
         if let MountSource::Image { image, .. } = &mount.source {
             let reason =
                 format!("the image's files would have unmapped owners in the container's user namespace: {host_users}");
-            return Err(invalid_spec("image mount", image, reason));
+            return Err(invalid_spec(Setting::ImageMount, image, reason));
         }
     }
     Ok(())
@@ -175,10 +175,10 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
 pub fn check_ids(map: &IdMap, uid: u32, gids: impl IntoIterator<Item = u32>) -> Result<()> {
     let reason = "the ID is not mapped in the container's user namespace: extend the remapped user's ranges in /etc/subuid and /etc/subgid, or use --userns host";
     if map.uid(uid).is_none() {
-        return Err(invalid_spec("user", uid, reason));
+        return Err(invalid_spec(Setting::User, uid, reason));
     }
     match gids.into_iter().find(|gid| map.gid(*gid).is_none()) {
-        Some(gid) => Err(invalid_spec("group", gid, reason)),
+        Some(gid) => Err(invalid_spec(Setting::Group, gid, reason)),
         None => Ok(()),
     }
 }

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use model::{CgroupnsMode, ContainerSpec, Healthcheck, IpcMode, NamespaceMode, NetworkMode, PidMode, SeccompProfile};
+use model::{
+    CgroupnsMode, ContainerSpec, Healthcheck, IpcMode, NamespaceMode, NetworkMode, PidMode, SeccompProfile, Setting,
+};
 
 use super::{EffectiveSpec, HostInfo, block_io, capabilities, devices, logging, resources, seccomp, userns};
 use crate::{Error, Result};
 
-pub(super) fn invalid_spec(key: &'static str, value: impl ToString, reason: impl Into<String>) -> Error {
+pub(super) fn invalid_spec(key: Setting, value: impl ToString, reason: impl Into<String>) -> Error {
     Error::Spec { key, value: value.to_string(), reason: reason.into() }
 }
 
@@ -43,7 +45,7 @@ pub fn check(spec: &ContainerSpec, network: &NetworkMode, host: &HostInfo) -> Re
     for mount in &spec.mounts {
         let inherits = matches!(mount.source, model::MountSource::VolumesOf { .. });
         if !mount.target.starts_with('/') && !inherits {
-            return Err(invalid_spec("mount target", &mount.target, "the target must be an absolute path"));
+            return Err(invalid_spec(Setting::MountTarget, &mount.target, "the target must be an absolute path"));
         }
     }
     Ok(())
@@ -56,7 +58,7 @@ pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
             Err(Error::OomScore { wanted, current: host.oom_score_adj })
         }
         Some(wanted) if !(-1000..=1000).contains(&wanted) => {
-            Err(invalid_spec("oom_score_adj", wanted, "expected a value from -1000 to 1000"))
+            Err(invalid_spec(Setting::OomScoreAdj, wanted, "expected a value from -1000 to 1000"))
         }
         _ => Ok(()),
     }
@@ -66,17 +68,17 @@ pub fn oom_score(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
 pub fn systemd(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     if super::systemd::has_delegated_cgroup(spec) && !host.unified_cgroups && userns::id_map(spec, host).is_some() {
         let reason = "on cgroup v1, a container with remapped users gets no cgroups: run it with --userns host";
-        return Err(invalid_spec("init process", "systemd", reason));
+        return Err(invalid_spec(Setting::InitProcess, "systemd", reason));
     }
     Ok(())
 }
 
 fn healthcheck(check: &Healthcheck) -> Result<()> {
     let durations = [
-        ("health check interval", check.interval),
-        ("health check timeout", check.timeout),
-        ("health check start period", check.start_period),
-        ("health check start interval", check.start_interval),
+        (Setting::HealthCheckInterval, check.interval),
+        (Setting::HealthCheckTimeout, check.timeout),
+        (Setting::HealthCheckStartPeriod, check.start_period),
+        (Setting::HealthCheckStartInterval, check.start_interval),
     ];
     for (key, duration) in durations {
         if let Some(nanos @ 1..1_000_000) = duration.map(|duration| duration.as_nanos()) {
@@ -88,7 +90,7 @@ fn healthcheck(check: &Healthcheck) -> Result<()> {
 
 fn namespaces(spec: &ContainerSpec) -> Result<()> {
     if spec.uts == NamespaceMode::Host {
-        for (key, value) in [("hostname", &spec.hostname), ("domainname", &spec.domainname)] {
+        for (key, value) in [(Setting::Hostname, &spec.hostname), (Setting::Domainname, &spec.domainname)] {
             if let Some(value) = value {
                 return Err(invalid_spec(key, value, "this option cannot be combined with the host's UTS namespace"));
             }
@@ -116,20 +118,24 @@ fn sysctls(spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
         let is_net = dotted.starts_with("net.");
         if is_ipc && !matches!(spec.ipc, IpcMode::Private | IpcMode::None | IpcMode::Shareable) {
             return Err(invalid_spec(
-                "sysctl",
+                Setting::Sysctl,
                 name,
                 format!("with ipc {} this sysctl would change a shared IPC namespace", spec.ipc),
             ));
         }
         if is_net && *network == NetworkMode::Host {
             return Err(invalid_spec(
-                "sysctl",
+                Setting::Sysctl,
                 name,
                 "with host networking this sysctl would change the host's setting",
             ));
         }
         if !is_ipc && !is_net {
-            return Err(invalid_spec("sysctl", name, "this sysctl is not namespaced and would affect the whole host"));
+            return Err(invalid_spec(
+                Setting::Sysctl,
+                name,
+                "this sysctl is not namespaced and would affect the whole host",
+            ));
         }
     }
     Ok(())
@@ -139,11 +145,11 @@ fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     let security = &spec.security;
     for label in security.labels.iter().filter(|label| *label != "disable") {
         if !label.contains(':') {
-            return Err(invalid_spec("label", label, "expected disable or KEY:VALUE"));
+            return Err(invalid_spec(Setting::Label, label, "expected disable or KEY:VALUE"));
         }
         // The label is embedded in mount options, so restrict its characters.
         if let Some(odd) = label.chars().find(|c| !c.is_ascii_alphanumeric() && !":._,-".contains(*c)) {
-            return Err(invalid_spec("label", label, format!("{odd:?} is not allowed in an SELinux label")));
+            return Err(invalid_spec(Setting::Label, label, format!("{odd:?} is not allowed in an SELinux label")));
         }
     }
     if security.writable_cgroups && !super::systemd::has_delegated_cgroup(spec) {
@@ -160,7 +166,7 @@ fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
             () => "",
         };
         if !reason.is_empty() {
-            return Err(invalid_spec("writable-cgroups", true, reason));
+            return Err(invalid_spec(Setting::WritableCgroups, true, reason));
         }
     }
     if let SeccompProfile::Custom(profile) = &security.seccomp {
@@ -177,7 +183,7 @@ fn cgroup_parent(parent: &str) -> Result<()> {
     let mut parts = parent.split('/').filter(|part| !part.is_empty()).peekable();
     if parts.peek().is_none() || parts.any(|part| matches!(part, "." | "..")) {
         return Err(invalid_spec(
-            "cgroup_parent",
+            Setting::CgroupParent,
             parent,
             "expected a cgroup path below the hierarchy root, without . or .. components",
         ));
@@ -193,7 +199,7 @@ fn runtime(name: &str, host: &HostInfo) -> Result<()> {
     let known: Vec<&str> = known.into_iter().collect();
     let reason =
         format!("available runtimes: {}; register others with orca daemon --add-runtime NAME=PATH", known.join(", "));
-    Err(invalid_spec("runtime", name, reason))
+    Err(invalid_spec(Setting::Runtime, name, reason))
 }
 
 /// Checks that the IPC namespace of container `name`, whose IPC mode is `owner_mode`, can be joined.
@@ -201,7 +207,7 @@ pub fn check_ipc_shareable(name: &str, owner_mode: &IpcMode) -> Result<()> {
     match owner_mode {
         IpcMode::Shareable | IpcMode::Host => Ok(()),
         _ => Err(invalid_spec(
-            "ipc",
+            Setting::Ipc,
             format!("container:{name}"),
             "that container's IPC namespace is not shareable: run it with --ipc shareable",
         )),

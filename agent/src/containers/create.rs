@@ -9,7 +9,7 @@ use image::manifest::RunConfig;
 use image::store::Image;
 use model::{
     AttachConfig, ContainerId, ContainerSpec, HealthTest, Healthcheck, MountSource, NetworkMode, PortSpec, Protocol,
-    RunRequest, Task, TaskState, TaskStatus, VolumeSpec, check_object_name, check_port_count,
+    RunRequest, Setting, Task, TaskState, TaskStatus, VolumeSpec, check_object_name, check_port_count,
 };
 
 use super::index::IndexKey;
@@ -53,7 +53,7 @@ impl ContainerManagerInner {
             publish_exposed(&mut ports, &spec.exposed);
         }
         check_port_count(ports.len()).map_err(|error| Error::Spec {
-            key: "published ports",
+            key: Setting::PublishedPorts,
             value: ports.len().to_string(),
             reason: error.to_string(),
         })?;
@@ -220,7 +220,7 @@ pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<()> {
         None => Ok(()),
         Some(value) => {
             let reason = "Orca reserves this label for the steps of builds: remove it".to_owned();
-            Err(Error::Spec { key: "label", value: format!("{BUILD_LABEL}={value}"), reason })
+            Err(Error::Spec { key: Setting::ContainerLabel, value: format!("{BUILD_LABEL}={value}"), reason })
         }
     }
 }
@@ -300,7 +300,7 @@ fn check_image_volume(image: &str, target: &str) -> Result<()> {
         return Ok(());
     }
     let reason = format!("image {image} cannot declare a volume on /dev or /sys; remove the VOLUME from the image");
-    Err(Error::Spec { key: "VOLUME", value: target.into(), reason })
+    Err(Error::Spec { key: Setting::ImageVolume, value: target.into(), reason })
 }
 
 /// Creates all missing volumes, or none if one fails. Also returns the names of the new volumes.
@@ -384,7 +384,7 @@ const HOST_NAME_MAX: usize = 64;
 /// Validates the hostname, domain name and working directory. Otherwise they would fail only at start, with an obscure
 /// kernel error.
 pub fn check_hostname_and_workdir(spec: &ContainerSpec) -> Result<()> {
-    let names = [("hostname", &spec.hostname), ("domainname", &spec.domainname)];
+    let names = [(Setting::Hostname, &spec.hostname), (Setting::Domainname, &spec.domainname)];
     let mut given = names.into_iter().filter_map(|(key, name)| Some((key, name.as_ref()?)));
     if let Some((key, name)) = given.find(|(_, name)| name.len() > HOST_NAME_MAX) {
         let reason = format!("it has {} bytes, but Linux allows at most {HOST_NAME_MAX}", name.len());
@@ -393,7 +393,7 @@ pub fn check_hostname_and_workdir(spec: &ContainerSpec) -> Result<()> {
     match &spec.working_dir {
         Some(path) if !path.is_empty() && !path.starts_with('/') => {
             let reason = "it needs to be an absolute path".into();
-            Err(Error::Spec { key: "working directory", value: path.clone(), reason })
+            Err(Error::Spec { key: Setting::WorkingDirectory, value: path.clone(), reason })
         }
         _ => Ok(()),
     }
@@ -404,7 +404,7 @@ fn check_exposed(spec: &ContainerSpec) -> Result<()> {
         None => Ok(()),
         Some(text) => {
             let reason = "expected PORT/PROTOCOL such as 80/tcp".into();
-            Err(Error::Spec { key: "exposed port", value: text.clone(), reason })
+            Err(Error::Spec { key: Setting::ExposedPort, value: text.clone(), reason })
         }
     }
 }
@@ -429,9 +429,9 @@ pub fn check_shared_network(network: &NetworkMode, spec: &ContainerSpec) -> Resu
         return Ok(());
     }
     let own = [
-        ("hostname", spec.hostname.clone()),
-        ("extra hosts", spec.extra_hosts.first().map(|entry| entry.host.clone())),
-        ("dns", spec.dns.first().map(ToString::to_string)),
+        (Setting::Hostname, spec.hostname.clone()),
+        (Setting::ExtraHosts, spec.extra_hosts.first().map(|entry| entry.host.clone())),
+        (Setting::Dns, spec.dns.first().map(ToString::to_string)),
     ];
     match own.into_iter().find_map(|(key, value)| Some((key, value?))) {
         None => Ok(()),
@@ -447,7 +447,7 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
     if let Some(port) = ports.iter().filter(|port| port.protocol == Protocol::Sctp).find(is_local) {
         let value = format!("[::1]:{}/{}", port.target, port.protocol);
         let reason = "SCTP ports cannot be published on ::1: use 127.0.0.1 or another address of the node".into();
-        return Err(Error::Spec { key: "published address", value, reason });
+        return Err(Error::Spec { key: Setting::PublishedAddress, value, reason });
     }
     let any = SocketAddr::from(([0, 0, 0, 0], 0));
     if ports.iter().any(|port| port.protocol == Protocol::Sctp)
@@ -455,7 +455,7 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
     {
         let (value, reason) =
             ("sctp".to_owned(), "this host's kernel has no SCTP support: load the sctp module".into());
-        return Err(Error::Spec { key: "published port protocol", value, reason });
+        return Err(Error::Spec { key: Setting::PublishedPortProtocol, value, reason });
     }
     match network {
         NetworkMode::Networks(_) => Ok(Vec::new()),
@@ -487,7 +487,7 @@ fn check_families(record: &ContainerRecord) -> Result<()> {
             let value = port.host_ip.map(|address| address.to_string()).unwrap_or_default();
             let reason =
                 "the container has no address of that family: connect it to a network that supports the family".into();
-            Err(Error::Spec { key: "published address", value, reason })
+            Err(Error::Spec { key: Setting::PublishedAddress, value, reason })
         }
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ContainerId, ContainerSpec, IpcMode, PidMode, Timestamp};
+use model::{ContainerId, ContainerSpec, IpcMode, PidMode, Setting, Timestamp};
 
 use super::index::IndexKey;
 use super::state::Entry;
@@ -165,7 +165,7 @@ fn running_owner<'a>(
     let id = state.resolve(name)?;
     if id == record.id {
         let reason = "a container cannot share a namespace with itself".into();
-        return Err(Error::Spec { key: "container", value: name.into(), reason });
+        return Err(Error::Spec { key: Setting::Container, value: name.into(), reason });
     }
     let entry = state.get(id)?;
     match entry.machine.state() {

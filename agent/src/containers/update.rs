@@ -1,6 +1,6 @@
 //! Updates the resource limits and restart policy of a running or stopped container.
 
-use model::{ContainerId, ContainerSpec, Limits, RestartCondition, RestartPolicy};
+use model::{ContainerId, ContainerSpec, Limits, RestartCondition, RestartPolicy, Setting};
 
 use super::ContainerManager;
 use crate::offload::blocking;
@@ -47,7 +47,7 @@ impl ContainerManager {
             {
                 let (value, reason) =
                     ("with --rm".into(), "a container that is removed on exit cannot be restarted".into());
-                return Err(Error::Spec { key: "restart policy", value, reason });
+                return Err(Error::Spec { key: Setting::RestartPolicy, value, reason });
             }
             let runs = matches!(entry.machine.state(), ContainerState::Running { .. });
             (entry.record.spec.clone(), entry.record.network.clone(), runs.then(|| executor.cgroup(&entry.record)))

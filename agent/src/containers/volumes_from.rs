@@ -1,7 +1,7 @@
 //! Resolves `--volumes-from`: the mounts that a container inherits from other containers. The result is stored in the
 //! container's record.
 
-use model::{ContainerId, Mount, MountSource, VolumeSpec};
+use model::{ContainerId, Mount, MountSource, Setting, VolumeSpec};
 
 use super::state::State;
 use crate::record::{BUILD_LABEL, ContainerRecord, VolumeUse};
@@ -52,7 +52,7 @@ fn check_duplicates(mounts: &[Mount]) -> Result<()> {
         None => Ok(()),
         Some(mount) => {
             let reason = "duplicate mount point: remove one of the mounts".into();
-            Err(Error::Spec { key: "mount target", value: mount.target.clone(), reason })
+            Err(Error::Spec { key: Setting::MountTarget, value: mount.target.clone(), reason })
         }
     }
 }

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use model::Setting;
+
 use crate::bundle::DEFAULT_PROFILE;
 use crate::{Error, Result};
 
@@ -46,7 +48,7 @@ pub fn ensure_loaded(profile: &str) -> Result<()> {
     if loaded.lines().any(|line| line.rsplit_once(" (").is_some_and(|(name, _)| name == profile)) {
         return Ok(());
     }
-    let invalid = |reason| Error::Spec { key: "apparmor profile", value: profile.into(), reason };
+    let invalid = |reason| Error::Spec { key: Setting::ApparmorProfile, value: profile.into(), reason };
     if profile != DEFAULT_PROFILE {
         return Err(invalid("the profile is not loaded into the kernel: load it with apparmor_parser -r".into()));
     }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use image::MergedRoot;
 use image::store::Image;
-use model::NetworkMode;
 use model::shim::{
     CONFIG_FILE, Lease, NamespaceSource, SPEC_FILE, SPEC_VERSION, SharedShm, ShimSpec, Snapshot, StdinMode,
     UsernsConfig,
 };
+use model::{NetworkMode, Setting};
 
 use super::{Executor, cdi, devices, init_layer};
 use crate::bundle::logging::LogInput;
@@ -186,7 +186,7 @@ impl Executor {
                 Some(program) => Ok(Some(program.clone())),
                 None => {
                     let reason = "this daemon was not started with --add-runtime for this runtime".into();
-                    Err(Error::Spec { key: "runtime", value: name.into(), reason })
+                    Err(Error::Spec { key: Setting::Runtime, value: name.into(), reason })
                 }
             },
         }

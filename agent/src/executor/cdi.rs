@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use model::DeviceRequest;
+use model::{DeviceRequest, Setting};
 
 use super::devices::host_device;
 use crate::bundle::cdi::{DeviceNode, Edits, Mount, Registry};
@@ -72,7 +72,7 @@ pub fn devices(edits: &Edits, (uid, gid): (u32, u32)) -> Result<Vec<HostDevice>>
 
 fn device(node: &DeviceNode, (uid, gid): (u32, u32)) -> Result<HostDevice> {
     let source = node.host_path.as_ref().filter(|path| !path.is_empty()).unwrap_or(&node.path);
-    let invalid = |reason: String| Error::Spec { key: "device", value: source.clone(), reason };
+    let invalid = |reason: String| Error::Spec { key: Setting::Device, value: source.clone(), reason };
     let access = node.permissions.clone().filter(|access| !access.is_empty()).unwrap_or_else(|| "rwm".into());
     let found = fs::metadata(source)
         .map_err(|error| invalid(error.to_string()))

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use model::ContainerSpec;
+use model::{ContainerSpec, Setting};
 
 use crate::bundle::{DeviceNumbers, HostDevice, limited_devices};
 use crate::{Error, Result};
@@ -34,7 +34,7 @@ pub fn devices(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
 fn spec_devices(spec: &ContainerSpec) -> Result<Vec<HostDevice>> {
     let mut found = Vec::new();
     for device in &spec.devices {
-        let invalid = |reason: String| Error::Spec { key: "device", value: device.source.clone(), reason };
+        let invalid = |reason: String| Error::Spec { key: Setting::Device, value: device.source.clone(), reason };
         if device.permissions.is_empty() || !device.permissions.bytes().all(|b| matches!(b, b'r' | b'w' | b'm')) {
             return Err(invalid(format!("permissions {:?} must be a combination of r, w and m", device.permissions)));
         }
@@ -100,7 +100,7 @@ fn all_host_devices() -> Vec<HostDevice> {
 /// Returns the major and minor numbers of the block devices that have I/O limits.
 pub fn block_devices(spec: &ContainerSpec) -> Result<DeviceNumbers> {
     let number = |path: &str| {
-        let invalid = |reason: String| Error::Spec { key: "block device", value: path.to_owned(), reason };
+        let invalid = |reason: String| Error::Spec { key: Setting::BlockDevice, value: path.to_owned(), reason };
         let metadata = fs::metadata(path).map_err(|error| invalid(error.to_string()))?;
         if metadata.mode() & libc::S_IFMT != libc::S_IFBLK {
             return Err(invalid("the path is not a block device".into()));
@@ -121,7 +121,7 @@ pub fn uses_host_devices(spec: &ContainerSpec) -> bool {
 pub fn check(spec: &ContainerSpec) -> Result<()> {
     if let Some(device) = spec.devices.iter().find(|device| !device.target.starts_with('/')) {
         let reason = "the path in the container must be absolute".into();
-        return Err(Error::Spec { key: "device", value: device.target.clone(), reason });
+        return Err(Error::Spec { key: Setting::Device, value: device.target.clone(), reason });
     }
     spec_devices(spec)?;
     block_devices(spec).map(drop)

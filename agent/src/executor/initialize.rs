@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use image::MergedRoot;
 use image::store::Image;
-use model::{ContainerSpec, MountSource};
+use model::{ContainerSpec, MountSource, Setting};
 
 use super::Executor;
 use crate::mounts::{image_volumes, volume_copies};
@@ -21,16 +21,16 @@ impl Executor {
     /// target of a volume.
     pub async fn check_paths(self: &Arc<Self>, spec: &ContainerSpec, image: Image) -> Result<()> {
         let run = &image.config.config;
-        let mut directories = vec![("working directory", bundle::working_dir(spec, run))];
+        let mut directories = vec![(Setting::WorkingDirectory, bundle::working_dir(spec, run))];
         directories.retain(|(_, path)| path != "/");
-        directories.extend(image_volumes(spec, run).into_iter().map(|target| ("VOLUME", target)));
+        directories.extend(image_volumes(spec, run).into_iter().map(|target| (Setting::ImageVolume, target)));
         for mount in &spec.mounts {
             // A subpath or a host path may be a file.
             if let MountSource::Volume { name, no_copy: false, subpath: None, spec } = &mount.source
                 && spec.driver_opts.is_empty()
                 && !name.as_ref().is_some_and(|name| self.volumes.is_host_path(name))
             {
-                directories.push(("volume target", mount.target.clone()));
+                directories.push((Setting::VolumeTarget, mount.target.clone()));
             }
         }
         if directories.is_empty() && spec.mounts.is_empty() {

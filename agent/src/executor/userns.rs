@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use model::shim::{IdMap, SPEC_FILE, ShimSpec};
-use model::{ContainerId, MountSource};
+use model::{ContainerId, MountSource, Setting};
 use net::plan::NodeKey;
 
 use super::Executor;
@@ -44,7 +44,7 @@ pub fn staging_dir(key: &NodeKey) -> PathBuf {
 /// Fails if the subordinate IDs are not configured, or if the kernel or filesystem lacks support.
 pub fn load_id_map(users: &UsernsConfig, data: &Path, kernel: (u32, u32)) -> Result<IdMap> {
     let wanted = users.remap.as_str();
-    let invalid = |reason: String| Error::Spec { key: "--userns-remap", value: wanted.into(), reason };
+    let invalid = |reason: String| Error::Spec { key: Setting::UsernsRemap, value: wanted.into(), reason };
     if wanted == "default" {
         reserve(&users.databases.join("subuid"))?;
         reserve(&users.databases.join("subgid"))?;
@@ -112,7 +112,8 @@ impl Executor {
         }
         let Some(first) = owners.first() else { return Ok(Some(OwningUserns::New(map.clone()))) };
         let number = namespace_inode(first)?;
-        let invalid = |reason: &str| Error::Spec { key: "userns", value: "private".into(), reason: reason.into() };
+        let invalid =
+            |reason: &str| Error::Spec { key: Setting::Userns, value: "private".into(), reason: reason.into() };
         if number == namespace_inode(&of_process(std::process::id()))? {
             return Err(invalid(
                 "the container whose namespace is shared uses the host's user namespace: run this container with --userns host too",

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use image::MergedRoot;
 use model::shim::IdMap;
 use model::user::UserDatabase;
-use model::{Assignments, FileTarget, Propagation};
+use model::{Assignments, FileTarget, Propagation, Setting};
 use rustix::fs::Mode;
 
 use super::etc_files::{self, EtcFileInput};
@@ -61,7 +61,7 @@ impl MountContext<'_> {
     fn to_host_ids(&self, (uid, gid): (u32, u32)) -> Result<(u32, u32)> {
         let Some(map) = self.map else { return Ok((uid, gid)) };
         map.uid(uid).zip(map.gid(gid)).ok_or_else(|| Error::Spec {
-            key: "owner",
+            key: Setting::Owner,
             value: format!("{uid}:{gid}"),
             reason: "the container's user namespace has no such user or group".into(),
         })

@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use model::{ContainerId, Relabel};
+use model::{ContainerId, Relabel, Setting};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, XattrFlags, openat};
 use rustix::io::Errno;
 
@@ -63,7 +63,7 @@ fn may_be_relabelled(path: &Path, relabel: Relabel) -> Result<()> {
     let real = std::fs::canonicalize(path).map_err(Error::io("find", path))?;
     if SYSTEM_DIRS.iter().any(|own| real == Path::new(own)) {
         let reason = format!("option {} would change the SELinux label of a host system directory", relabel.as_str());
-        return Err(Error::Spec { key: "bind source", value: path.display().to_string(), reason });
+        return Err(Error::Spec { key: Setting::BindSource, value: path.display().to_string(), reason });
     }
     Ok(())
 }

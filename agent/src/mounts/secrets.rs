@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use model::{ContainerSpec, FileTarget, SecretData};
+use model::{ContainerSpec, FileTarget, SecretData, Setting};
 use nix::mount::{MsFlags, mount};
 use rustix::fs::{Mode, fchmod};
 
@@ -41,9 +41,10 @@ impl SecretPayloads {
 
     /// Checks that the number of secret payloads is zero or matches `spec`, and likewise for configs.
     pub fn check(&self, spec: &ContainerSpec) -> Result<()> {
-        for (kind, given, wanted) in
-            [("secrets", self.secrets.len(), spec.secrets.len()), ("configs", self.configs.len(), spec.configs.len())]
-        {
+        for (kind, given, wanted) in [
+            (Setting::Secrets, self.secrets.len(), spec.secrets.len()),
+            (Setting::Configs, self.configs.len(), spec.configs.len()),
+        ] {
             if given > 0 && given != wanted {
                 let reason =
                     format!("the container has {wanted} entries in its spec, but {given} payloads were provided");

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use model::{Mount, MountSource, Propagation, Recursive};
+use model::{Mount, MountSource, Propagation, Recursive, Setting};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
 use super::prepare::{MountContext, bind, relabel_shared};
@@ -61,7 +61,7 @@ pub fn prepare_mount(
         MountSource::Tmpfs { size, mode, options, .. } => Ok(tmpfs(mount, *size, *mode, options)),
         MountSource::VolumesOf { container } => {
             let reason = "the other container's mounts were not resolved when this container was created".into();
-            Err(Error::Spec { key: "volumes_from", value: container.clone(), reason })
+            Err(Error::Spec { key: Setting::VolumesFrom, value: container.clone(), reason })
         }
     }
 }
@@ -79,7 +79,7 @@ fn host_path(path: &str, create: bool) -> Result<PathBuf> {
     let source = Path::new(path);
     if !source.is_absolute() {
         let reason = "the source must be an absolute path on this node".into();
-        return Err(Error::Spec { key: "bind source", value: path.into(), reason });
+        return Err(Error::Spec { key: Setting::BindSource, value: path.into(), reason });
     }
     if create && !source.exists() {
         fs::create_dir_all(source).map_err(Error::io("create", source))?;
@@ -97,7 +97,7 @@ fn read_only(path: &str, recursive: Recursive, kernel: (u32, u32)) -> Result<&'s
         Recursive::Enabled => Ok("ro"),
         Recursive::Readonly => {
             let reason = "bind-recursive=readonly needs Linux 5.12 or later".into();
-            Err(Error::Spec { key: "bind source", value: path.into(), reason })
+            Err(Error::Spec { key: Setting::BindSource, value: path.into(), reason })
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use api::node::SettingFinding;
-use model::{ContainerSpec, LogError, MountSource, ServiceSpec};
+use model::{ContainerSpec, LogError, MountSource, ServiceSpec, Setting};
 use tonic::Status;
 
 use super::{NodeService, blocking};
@@ -23,7 +23,7 @@ pub async fn of_services(node: &NodeService, specs: &[ServiceSpec]) -> Result<Ve
         };
         let warnings = discarded(&spec.container, node.containers().host()).into_iter().map(|discarded| {
             let Discarded { key, value, reason } = discarded;
-            SettingFinding { setting: key.into(), value, reason, ..SettingFinding::default() }
+            SettingFinding { setting: key.name().into(), value, reason, ..SettingFinding::default() }
         });
         let service = |finding| SettingFinding { service: spec.owner().to_owned(), ..finding };
         findings.extend(warnings.chain(error).map(service));
@@ -34,28 +34,36 @@ pub async fn of_services(node: &NodeService, specs: &[ServiceSpec]) -> Result<Ve
 fn discarded(spec: &ContainerSpec, host: &crate::bundle::HostInfo) -> Vec<Discarded> {
     let EffectiveSpec { spec, mut discarded } = EffectiveSpec::new(spec, host);
     let ignored = reservation::warning(spec.resources.reservations.memory);
-    discarded.extend(ignored.map(|reason| Discarded { key: "memory reservation", value: String::new(), reason }));
+    discarded.extend(ignored.map(|reason| Discarded { key: Setting::MemoryReservation, value: String::new(), reason }));
     for mount in spec.mounts.iter().filter(|_| !crate::mounts::has_selinux()) {
         if matches!(mount.source, MountSource::Bind { relabel: Some(_), .. }) {
             let reason = "SELinux is not active on this node".into();
-            discarded.push(Discarded { key: "relabel", value: mount.target.clone(), reason });
+            discarded.push(Discarded { key: Setting::Relabel, value: mount.target.clone(), reason });
         }
     }
     discarded
 }
 
-fn error_finding(setting: &str, value: &str, reason: String) -> SettingFinding {
-    SettingFinding { setting: setting.into(), value: value.into(), reason, is_error: true, service: String::new() }
+fn error_finding(setting: Setting, value: &str, reason: String) -> SettingFinding {
+    SettingFinding {
+        setting: setting.name().into(),
+        value: value.into(),
+        reason,
+        is_error: true,
+        service: String::new(),
+    }
 }
 
 fn invalid_setting(error: &Error) -> SettingFinding {
     let (setting, value) = match error {
         Error::Spec { key, value, .. } => (*key, value.as_str()),
-        Error::Signal { text } => ("stop signal", text.as_str()),
-        Error::Capability { name, .. } => ("capability", name.as_str()),
-        Error::OomScore { .. } => ("oom_score_adj", ""),
-        Error::Log(LogError::Option { option, .. } | LogError::Value { option, .. }) => ("log option", option.as_str()),
-        _ => ("", ""),
+        Error::Signal { text } => (Setting::StopSignal, text.as_str()),
+        Error::Capability { name, .. } => (Setting::Capability, name.as_str()),
+        Error::OomScore { .. } => (Setting::OomScoreAdj, ""),
+        Error::Log(LogError::Option { option, .. } | LogError::Value { option, .. }) => {
+            (Setting::LogOption, option.as_str())
+        }
+        _ => return SettingFinding { reason: error.to_string(), is_error: true, ..SettingFinding::default() },
     };
     error_finding(setting, value, error.to_string())
 }
@@ -69,6 +77,6 @@ fn missing_bind_source(spec: &ContainerSpec) -> Option<SettingFinding> {
             Ok(false) => format!("bind source path does not exist: {path}"),
             Err(error) => format!("cannot access bind source path {path}: {error}"),
         };
-        Some(error_finding("bind source", path, reason))
+        Some(error_finding(Setting::BindSource, path, reason))
     })
 }

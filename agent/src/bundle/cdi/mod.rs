@@ -11,7 +11,7 @@ mod yaml;
 
 use std::collections::BTreeMap;
 
-use model::{CDI, DeviceRequest};
+use model::{CDI, DeviceRequest, Setting};
 
 use super::validate::invalid_spec;
 use crate::Result;
@@ -85,12 +85,12 @@ impl Registry {
                     document
                         .container_edits
                         .apply(&mut edits)
-                        .map_err(|error| invalid_spec("device", &name, error.to_string()))?;
+                        .map_err(|error| invalid_spec(Setting::Device, &name, error.to_string()))?;
                 }
                 document.devices[device]
                     .container_edits
                     .apply(&mut edits)
-                    .map_err(|error| invalid_spec("device", &name, error.to_string()))?;
+                    .map_err(|error| invalid_spec(Setting::Device, &name, error.to_string()))?;
             }
         }
         Ok(edits)
@@ -125,7 +125,7 @@ impl Registry {
         };
         if !request.options.is_empty() {
             let options: Vec<&str> = request.options.keys().map(String::as_str).collect();
-            return Err(invalid_spec("device option", options.join(","), "CDI devices do not take options"));
+            return Err(invalid_spec(Setting::DeviceOption, options.join(","), "CDI devices do not take options"));
         }
         match request.driver.as_str() {
             CDI => Ok(request.device_ids.clone()),
@@ -135,17 +135,19 @@ impl Registry {
                     let reason = self.with_load_errors(format!(
                         "this node has no device of kind {GPU_KIND}: run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml` to register NVIDIA GPUs"
                     ));
-                    return Err(invalid_spec("gpus", requested(), reason));
+                    return Err(invalid_spec(Setting::Gpus, requested(), reason));
                 }
-                gpus(request, &devices).map_err(|reason| invalid_spec("gpus", requested(), reason))
+                gpus(request, &devices).map_err(|reason| invalid_spec(Setting::Gpus, requested(), reason))
             }
             "" => {
                 let wanted = request.capabilities.join(",");
-                Err(invalid_spec("device capabilities", wanted, "only the gpu capability is supported"))
+                Err(invalid_spec(Setting::DeviceCapabilities, wanted, "only the gpu capability is supported"))
             }
-            other => {
-                Err(invalid_spec("device driver", other, "the supported drivers are cdi and nvidia (through CDI)"))
-            }
+            other => Err(invalid_spec(
+                Setting::DeviceDriver,
+                other,
+                "the supported drivers are cdi and nvidia (through CDI)",
+            )),
         }
     }
 
@@ -181,11 +183,15 @@ impl Registry {
                     true => format!("no file in the node's CDI directories describes devices of kind {kind:?}"),
                     false => format!("available devices of this kind: {}", known.join(", ")),
                 };
-                Err(invalid_spec("device", qualified, self.with_load_errors(reason)))
+                Err(invalid_spec(Setting::Device, qualified, self.with_load_errors(reason)))
             }
             [(first, _), (second, _), ..] => {
                 let paths = (&self.documents[first].path, &self.documents[second].path);
-                Err(invalid_spec("device", qualified, format!("both {} and {} define this device", paths.0, paths.1)))
+                Err(invalid_spec(
+                    Setting::Device,
+                    qualified,
+                    format!("both {} and {} define this device", paths.0, paths.1),
+                ))
             }
         }
     }

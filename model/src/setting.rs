@@ -1,0 +1,112 @@
+//! The settings that a node can reject or discard.
+
+macro_rules! settings {
+    ($($variant:ident => $name:literal,)+) => {
+        /// The setting that an error or a warning is about. Clients use it to point at the user's input.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Setting {
+            $($variant,)+
+        }
+
+        impl Setting {
+            /// Returns the setting's name in messages and in the API.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)+
+                }
+            }
+
+            /// Parses a [`name`](Self::name). Returns `None` for a setting that only a later release knows.
+            pub fn from_name(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)+
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+settings! {
+    ApparmorProfile => "apparmor profile",
+    BindSource => "bind source",
+    BlkioWeight => "blkio weight",
+    BlockDevice => "block device",
+    BlockIoLimit => "block I/O limit",
+    Capability => "capability",
+    CgroupParent => "cgroup_parent",
+    Configs => "configs",
+    Container => "container",
+    ContainerLabel => "container label",
+    ContainerName => "container name",
+    CpuPeriod => "cpu_period",
+    CpuQuota => "cpu_quota",
+    CpuRt => "cpu_rt",
+    CpuShares => "cpu_shares",
+    Cpus => "cpus",
+    Cpuset => "cpuset",
+    CpusetMems => "cpuset_mems",
+    Device => "device",
+    DeviceBlkioWeight => "per-device blkio weight",
+    DeviceCapabilities => "device capabilities",
+    DeviceCgroupRule => "device cgroup rule",
+    DeviceDriver => "device driver",
+    DeviceOption => "device option",
+    Dns => "dns",
+    Domainname => "domainname",
+    ExposedPort => "exposed port",
+    ExtraHosts => "extra hosts",
+    Gpus => "gpus",
+    Group => "group",
+    HealthCheckInterval => "health check interval",
+    HealthCheckStartInterval => "health check start interval",
+    HealthCheckStartPeriod => "health check start period",
+    HealthCheckTimeout => "health check timeout",
+    Hostname => "hostname",
+    Image => "image",
+    ImageMount => "image mount",
+    ImageVolume => "VOLUME",
+    InitProcess => "init process",
+    Ipc => "ipc",
+    Label => "label",
+    LogOption => "log option",
+    Memory => "memory",
+    MemoryReservation => "memory reservation",
+    MemorySwap => "memory_swap",
+    MemorySwappiness => "memory_swappiness",
+    MountTarget => "mount target",
+    Network => "network",
+    OomKillDisable => "oom_kill_disable",
+    OomScoreAdj => "oom_score_adj",
+    Owner => "owner",
+    Pid => "pid",
+    PidsLimit => "pids limit",
+    Privileged => "privileged",
+    PublishedAddress => "published address",
+    PublishedPortProtocol => "published port protocol",
+    PublishedPorts => "published ports",
+    Relabel => "relabel",
+    RestartPolicy => "restart policy",
+    Runtime => "runtime",
+    SeccompProfile => "seccomp profile",
+    Secrets => "secrets",
+    SharedBindMount => "bind mount with shared propagation",
+    ShmSize => "shm_size",
+    StopSignal => "stop signal",
+    Sysctl => "sysctl",
+    Ulimit => "ulimit",
+    User => "user",
+    Userns => "userns",
+    UsernsRemap => "--userns-remap",
+    Volume => "volume",
+    VolumeTarget => "volume target",
+    VolumesFrom => "volumes_from",
+    WorkingDirectory => "working directory",
+    WritableCgroups => "writable-cgroups",
+}
+
+impl std::fmt::Display for Setting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name())
+    }
+}
