@@ -178,15 +178,10 @@ fn security(spec: &ContainerSpec, host: &HostInfo) -> Result<()> {
     Ok(())
 }
 
-/// Checks that `parent` is not empty, is not a hierarchy root, and has no `.` or `..` components.
+/// Checks that `parent` has no `.` or `..` components.
 fn cgroup_parent(parent: &str) -> Result<()> {
-    let mut parts = parent.split('/').filter(|part| !part.is_empty()).peekable();
-    if parts.peek().is_none() || parts.any(|part| matches!(part, "." | "..")) {
-        return Err(invalid_spec(
-            Setting::CgroupParent,
-            parent,
-            "expected a cgroup path below the hierarchy root, without . or .. components",
-        ));
+    if parent.split('/').any(|part| matches!(part, "." | "..")) {
+        return Err(invalid_spec(Setting::CgroupParent, parent, "expected a cgroup path without . or .. components"));
     }
     Ok(())
 }
