@@ -37,6 +37,7 @@ mod health;
 mod id;
 pub mod ipam;
 mod join_token;
+pub mod link_alias;
 mod local_state;
 mod logging;
 mod mesh;

@@ -174,7 +174,7 @@ impl ContainerManagerInner {
             id,
             name: task.name.clone(),
             spec,
-            network: task.spec.network.clone(),
+            network: model::link_alias::expand(task.spec.network.clone(), Some(task.slot.max(1))),
             ports: task.spec.ports.clone(),
             auto_remove: false,
             publish_all: false,

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use model::link_alias::REPLICA;
 use model::{
     AttachmentSpec, DriverOptions, EndpointMode, EndpointOptions, IpSubnet, Ipam, NetworkMode, NetworkSpec,
     ServiceSpec, Stack,
@@ -318,7 +319,7 @@ pub fn use_container_endpoints(spec: &mut ServiceSpec) {
 }
 
 /// Returns the link aliases, which only this service can resolve, each with its service or container. As in Compose, a
-/// linked service is also known by the name of its first container, with and without the project's name.
+/// linked service is also known by names that end in the replica number of the container that has the link.
 fn links(project: &Project, fields: &Fields) -> BTreeMap<String, String> {
     let split = |text: &String| {
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
@@ -327,8 +328,8 @@ fn links(project: &Project, fields: &Fields) -> BTreeMap<String, String> {
     let is_on_bridge = matches!(fields.text("network_mode").as_deref(), Some("bridge" | "default"));
     let mut links = BTreeMap::new();
     for (alias, service) in fields.texts("links").iter().map(split) {
-        links.insert(format!("{service}{}1", project.separator), service.clone());
-        links.extend(is_on_bridge.then(|| (project.scoped_name(&[&service, "1"]), service.clone())));
+        links.insert(format!("{service}{}{REPLICA}", project.separator), service.clone());
+        links.extend(is_on_bridge.then(|| (project.scoped_name(&[&service, REPLICA]), service.clone())));
         links.insert(alias, service);
     }
     links.extend(fields.texts("external_links").iter().map(split));

@@ -264,7 +264,7 @@ networks: {front: {}}
     let web = stack.services.iter().find(|service| service.key() == "web").unwrap();
     for attachment in web.network.attachments() {
         let links: Vec<_> = attachment.links.iter().map(|(alias, name)| format!("{alias}={name}")).collect();
-        assert_eq!(links, ["database=db", "db-1=db", "other=theirs"]);
+        assert_eq!(links, ["database=db", "db-{{.Task.Slot}}=db", "other=theirs"]);
     }
     let found =
         translation_errors("name: p\nservices: {a: {image: a}, b: {image: a, network_mode: host, links: ['a:x']}}\n");

@@ -281,7 +281,7 @@ fn network_mode(service: &ServiceSpec, use_aliases: bool) -> NetworkMode {
         let aliases = if use_aliases { attachment.aliases.clone() } else { Vec::new() };
         AttachmentSpec { aliases, ..attachment.clone() }
     };
-    NetworkMode::Networks(attachments.iter().map(attachment).collect())
+    model::link_alias::expand(NetworkMode::Networks(attachments.iter().map(attachment).collect()), None)
 }
 
 /// Reads the files of `--env-from-file`, which have the syntax of `.env` and may refer to the `given` variables. The
