@@ -73,9 +73,9 @@ pub struct LoadResult {
 /// Returns the process environment merged over the env files, for callers that need it before the project is loaded.
 ///
 /// # Errors
-/// Fails if there is no Compose file or an env file cannot be read.
+/// Fails if an env file cannot be read. No Compose file needs to exist.
 pub fn load_environment(options: &LoadOptions, files: &dyn Files) -> Result<BTreeMap<String, String>, Errors> {
-    Ok(discover::plan(options, files)?.env.to_map())
+    Ok(discover::initial_environment(options, files, &mut Vec::new())?.0.to_map())
 }
 
 /// Loads a project: finds its files, then interpolates, merges, validates and normalizes them, and selects services.

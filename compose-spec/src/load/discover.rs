@@ -31,20 +31,9 @@ pub struct LoadPlan {
 /// # Errors
 /// Returns [`Error::NoFile`], [`Error::Read`] or [`Error::EnvFile`].
 pub fn plan(options: &LoadOptions, files: &dyn Files) -> Result<LoadPlan, Errors> {
-    let (mut env, mut warnings) = (Env::new(options.env.clone()), Vec::new());
-    let given = options.project_directory.as_ref().map(|path| join(&options.working_dir, &path_string(path)));
-    let first = given
-        .clone()
-        .or_else(|| directory_of(&options.files, &options.working_dir))
-        .unwrap_or_else(|| options.working_dir.clone());
-    let explicit = explicit_env_files(options, &env);
-    let use_default =
-        explicit.is_empty() && !env.setting("COMPOSE_DISABLE_ENV_FILE").is_some_and(|flag| is_truthy(flag));
-    if use_default {
-        default_env_file(&first, &mut env, files, &mut warnings)?;
-    } else {
-        read_env_files(&explicit, &options.working_dir, &mut env, files, &mut warnings)?;
-    }
+    let mut warnings = Vec::new();
+    let (mut env, searched) = initial_environment(options, files, &mut warnings)?;
+    let given = given_directory(options);
     let mut paths: Vec<PathBuf> = options.files.iter().map(|path| absolute(&options.working_dir, path)).collect();
     if paths.is_empty() {
         paths = from_environment(&env, &options.working_dir);
@@ -54,10 +43,37 @@ pub fn plan(options: &LoadOptions, files: &dyn Files) -> Result<LoadPlan, Errors
     }
     let directory =
         given.or_else(|| directory_of(&paths, &options.working_dir)).unwrap_or_else(|| options.working_dir.clone());
-    if use_default && directory != first {
+    if searched.is_some_and(|searched| searched != directory) {
         default_env_file(&directory, &mut env, files, &mut warnings)?;
     }
     Ok(LoadPlan { files: paths, directory, env, warnings })
+}
+
+/// Reads the env files that are known before the Compose files are found. Also returns the directory in which it looked
+/// for `.env`, unless that file is disabled or replaced.
+///
+/// # Errors
+/// Returns [`Error::Read`] or [`Error::EnvFile`].
+pub fn initial_environment(
+    options: &LoadOptions,
+    files: &dyn Files,
+    warnings: &mut Vec<Warning>,
+) -> Result<(Env, Option<PathBuf>), Errors> {
+    let mut env = Env::new(options.env.clone());
+    let explicit = explicit_env_files(options, &env);
+    if !explicit.is_empty() || env.setting("COMPOSE_DISABLE_ENV_FILE").is_some_and(|flag| is_truthy(flag)) {
+        read_env_files(&explicit, &options.working_dir, &mut env, files, warnings)?;
+        return Ok((env, None));
+    }
+    let directory = given_directory(options)
+        .or_else(|| directory_of(&options.files, &options.working_dir))
+        .unwrap_or_else(|| options.working_dir.clone());
+    default_env_file(&directory, &mut env, files, warnings)?;
+    Ok((env, Some(directory)))
+}
+
+fn given_directory(options: &LoadOptions) -> Option<PathBuf> {
+    options.project_directory.as_ref().map(|path| join(&options.working_dir, &path_string(path)))
 }
 
 fn absolute(base: &Path, path: &Path) -> PathBuf {

@@ -1,6 +1,6 @@
 //! `orca compose create`, and the flags that it shares with `up`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::Args;
 use compose::create::{CreateOptions, PreparedRequest, RecreateOptions};
@@ -10,7 +10,7 @@ use model::{Dependency, DependencyCondition, Stack};
 
 use super::interrupt::unless_interrupted;
 use super::project::{LoadedProject, ProjectArgs};
-use super::{build, consent, pull};
+use super::{build, consent, pull, settings};
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::opts::ValueError;
@@ -147,7 +147,7 @@ impl CreateFlags {
             pull: self.pull,
             quiet_pull: self.quiet_pull,
             build: self.build,
-            remove_orphans: Some(false),
+
             no_recreate: self.no_recreate,
             yes: self.yes,
             ..Self::default()
@@ -178,7 +178,7 @@ impl CreateFlags {
 
     /// Returns the flags that `compose scale` implies.
     pub fn for_scale(scale: Vec<(String, u32)>) -> Self {
-        Self { scale, remove_orphans: Some(false), ..Self::default() }
+        Self { scale, ..Self::default() }
     }
 
     /// Returns the flags with which `compose run` creates the dependencies of its service.
@@ -186,17 +186,24 @@ impl CreateFlags {
         Self { pull, quiet_pull, build, remove_orphans: Some(remove_orphans), ..Self::default() }
     }
 
-    /// Returns the default flags, except that orphan containers are never removed and `quiet_build` is set as given.
+    /// Returns the default flags, except that `quiet_build` is set as given.
     pub fn with_quiet_build(quiet_build: bool) -> Self {
         let build = build::BuildFlags { quiet_build, ..build::BuildFlags::default() };
-        Self { build, remove_orphans: Some(false), ..Self::default() }
+        Self { build, ..Self::default() }
     }
 
-    /// Returns whether to remove orphans: the flag if given, or else `COMPOSE_REMOVE_ORPHANS` from the project's
-    /// environment, including `.env`.
-    fn removes_orphans(&self, environment: &BTreeMap<String, String>) -> bool {
-        let variable = || environment.get("COMPOSE_REMOVE_ORPHANS").is_some_and(|value| compat::compose_bool(value));
-        self.remove_orphans.unwrap_or_else(variable)
+    /// Applies `COMPOSE_REMOVE_ORPHANS` unless the flag is given. As in Compose, `up` does this but `create` does not.
+    ///
+    /// # Errors
+    /// Fails if orphans are to be both removed and ignored.
+    pub fn apply_orphan_variables(&mut self, loaded: &LoadedProject) -> Result<()> {
+        let variable = settings::get("COMPOSE_REMOVE_ORPHANS").is_some_and(|value| compat::compose_bool(&value));
+        if *self.remove_orphans.get_or_insert(variable) && ignores_orphans(loaded) {
+            return Err(Error::Compose(
+                "cannot combine COMPOSE_IGNORE_ORPHANS and --remove-orphans; unset one of them".into(),
+            ));
+        }
+        Ok(())
     }
 
     fn pull_plan(&self) -> pull::ImplicitPull {
@@ -255,10 +262,9 @@ impl CreateFlags {
         start: bool,
         recreate: &'a RecreateOptions<'a>,
     ) -> CreateOptions<'a> {
-        let environment = &loaded.project.environment;
-        let orphans = if self.removes_orphans(environment) {
+        let orphans = if self.remove_orphans == Some(true) {
             OrphanPolicy::Remove
-        } else if environment.get("COMPOSE_IGNORE_ORPHANS").is_some_and(|value| compat::compose_bool(value)) {
+        } else if ignores_orphans(loaded) {
             OrphanPolicy::Ignore
         } else {
             OrphanPolicy::Warn
@@ -273,6 +279,10 @@ impl CreateFlags {
             recreate,
         }
     }
+}
+
+fn ignores_orphans(loaded: &LoadedProject) -> bool {
+    loaded.project.environment.get("COMPOSE_IGNORE_ORPHANS").is_some_and(|value| compat::compose_bool(value))
 }
 
 /// Parses `SERVICE=NUMBER`.
@@ -317,20 +327,5 @@ impl Hooks for CliHooks<'_> {
 
     fn confirm(&mut self, question: &str) -> Result<bool> {
         Ok(terminal::stdin_is_terminal() && terminal::confirm(question)?)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn remove_orphans_flag_overrides_environment() {
-        let environment = |value: &str| BTreeMap::from([("COMPOSE_REMOVE_ORPHANS".to_owned(), value.to_owned())]);
-        let removes = |remove_orphans, environment: BTreeMap<String, String>| {
-            CreateFlags { remove_orphans, ..CreateFlags::default() }.removes_orphans(&environment)
-        };
-        assert!(removes(None, environment("1")) && !removes(None, environment("0")) && !removes(None, BTreeMap::new()));
-        assert!(removes(Some(true), environment("0")) && !removes(Some(false), environment("1")));
     }
 }

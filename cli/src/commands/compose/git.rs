@@ -11,18 +11,12 @@ use super::remote::{cache_path, create_private_dir};
 use crate::error::{Error, Result};
 use crate::git::GitRef;
 
-/// The environment variable that disables Compose files from git repositories when set to false, as in Docker Compose.
-const ENABLE_ENV_VAR: &str = "COMPOSE_EXPERIMENTAL_GIT_REMOTE";
-
 /// The default Compose file names, in order of preference.
 const COMPOSE_FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// Checks out the repository unless it is cached, and returns the local path of its Compose file.
 pub fn fetch(repository: &GitRef) -> Result<PathBuf> {
-    let switch = std::env::var(ENABLE_ENV_VAR).unwrap_or_default();
-    if matches!(switch.as_str(), "0" | "f" | "F" | "false" | "FALSE" | "False") {
-        return Err(repository.fetch_error(format!("git remotes are disabled by {ENABLE_ENV_VAR}")));
-    }
+    super::settings::require_remotes("git", "COMPOSE_EXPERIMENTAL_GIT_REMOTE")?;
     let cache = cache_path("compose-git")?;
     create_private_dir(&cache)?;
     let commit = repository.commit()?;

@@ -36,6 +36,7 @@ mod run;
 mod scale;
 mod secret_scan;
 mod select;
+mod settings;
 mod start;
 mod stats;
 mod stop;
@@ -168,7 +169,7 @@ impl Command {
 pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
     let (mut project, command) = (args.project.for_daemon(host), args.verb);
     project.read_only = command.is_read_only();
-    project.configure_output()?;
+    project.configure()?;
     let host = &project.host(host);
     match command {
         Command::Up(args) => up::up(host, &project, *args).await,
@@ -210,12 +211,12 @@ pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
 
 /// Runs `orca up`.
 pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Result<()> {
-    project.configure_output()?;
+    project.configure()?;
     up::up(&project.host(host), &project.for_daemon(host), args).await
 }
 
 /// Runs `orca down`.
 pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) -> Result<()> {
-    project.configure_output()?;
+    project.configure()?;
     down::down(&project.host(host), project, args).await
 }

@@ -12,7 +12,7 @@ use model::Stack;
 use parking_lot::Mutex;
 
 use super::consent::{self, Inputs};
-use super::{models, provider, remote};
+use super::{models, provider, remote, settings};
 use crate::client::DaemonTarget;
 use crate::docker_config::DockerConfig;
 use crate::error::{Error, Result};
@@ -151,9 +151,9 @@ impl ProjectArgs {
         Self { is_daemon_remote: !host.address.starts_with("unix://"), proxies, ..self.clone() }
     }
 
-    /// Configures output for this process from the output flags and the project's environment.
-    pub fn configure_output(&self) -> Result<()> {
-        self.manner.init(&self.environment())
+    /// Configures this process from the output flags and the `COMPOSE_*` variables, including those in env files.
+    pub fn configure(&self) -> Result<()> {
+        self.manner.init(settings::init(self.environment()))
     }
 
     /// Returns the variables from the process environment and the env files.
@@ -295,9 +295,9 @@ impl ProjectArgs {
         })
     }
 
-    /// Returns the project name from `-p` or `COMPOSE_PROJECT_NAME`, without reading any file.
+    /// Returns the project name from `-p` or `COMPOSE_PROJECT_NAME`, without reading a Compose file.
     fn given_name(&self) -> Option<String> {
-        let given = self.project_name.clone().or_else(|| std::env::var("COMPOSE_PROJECT_NAME").ok());
+        let given = self.project_name.clone().or_else(|| settings::get("COMPOSE_PROJECT_NAME"));
         given.filter(|name| !name.is_empty())
     }
 

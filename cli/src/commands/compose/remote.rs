@@ -18,7 +18,7 @@ use compose_spec::publish::{rewrite_references, summarize};
 use image::Reference;
 use parking_lot::Mutex;
 
-use super::git;
+use super::{git, settings};
 use crate::error::{Error, Result};
 use crate::git::GitRef;
 use crate::registry;
@@ -60,7 +60,8 @@ static FETCHED: LazyLock<Mutex<BTreeMap<String, PathBuf>>> = LazyLock::new(Mutex
 /// Fetches a remote Compose file and returns its local path. Returns `None` if `path` is already local.
 pub fn fetch_if_remote(path: &str) -> Option<Result<PathBuf>> {
     if let Some(name) = path.strip_prefix(SCHEME) {
-        return Some(fetch_once(path, || registry::block_on(fetch(name))));
+        let enabled = settings::require_remotes("OCI", "COMPOSE_EXPERIMENTAL_OCI_REMOTE");
+        return Some(enabled.and_then(|()| fetch_once(path, || registry::block_on(fetch(name)))));
     }
     if let Some(repository) = GitRef::parse(path) {
         return Some(repository.and_then(|repository| fetch_once(path, || git::fetch(&repository))));

@@ -91,7 +91,8 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         let reason = "no service selected: the Compose file has no service without a profile; enable a profile with --profile NAME";
         return Err(Error::NotConverged(reason.into()));
     }
-    let args = UpArgs { services: loaded.project.expand(&args.services), ..args };
+    let mut args = UpArgs { services: loaded.project.expand(&args.services), ..args };
+    args.create_flags.apply_orphan_variables(&loaded)?;
     let (flags, services) = (&args.create_flags, &args.services);
     let stack = match args.no_start {
         true => {

@@ -51,7 +51,7 @@ pub struct PlanArgs {
 /// Prints the changes that a deployment would make. Exits with code 2 if there are any.
 pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     assume_yes(args.yes);
-    args.project.configure_output()?;
+    args.project.configure()?;
     let host = args.project.host(host);
     let mut client = Client::connect_or_start(&host).await?;
     let saves = args.output.is_some();
