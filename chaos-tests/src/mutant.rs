@@ -87,6 +87,8 @@ pub enum Mutant {
     IgnoresFailures,
     /// A rolling update stops all old tasks together with the first one.
     IgnoresParallelism,
+    /// One stale replica causes all replicas of its service to be replaced.
+    RecreatesAllReplicas,
 }
 
 impl Mutant {
@@ -95,7 +97,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 34] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -129,6 +131,7 @@ impl Mutant {
         Self::OutlivesLease,
         Self::ReportsEarly,
         Self::IgnoresRemovalOrder,
+        Self::RecreatesAllReplicas,
     ];
 
     /// Mutates the commands of a leader's plan.
@@ -200,8 +203,17 @@ impl Mutant {
         }
     }
 
-    /// Mutates the state after `entry` was applied, by overwriting task statuses regardless of their revision.
+    /// Mutates the state after `entry` was applied.
     pub fn mutate_state(self, entry: &Entry, state: &mut State) {
+        if let (Self::RecreatesAllReplicas, [Command::ApplyStack(apply)]) = (self, &entry.commands[..]) {
+            for stale in apply.stale_tasks.iter().filter_map(|id| state.tasks.get(id)) {
+                if let Some(service) =
+                    state.services.get_mut(&stale.service).filter(|it| !it.spec.uses_rolling_updates())
+                {
+                    service.spec_version += 1;
+                }
+            }
+        }
         for command in entry.commands.iter().filter(|_| self == Self::TakesStaleStatus) {
             let Command::ReportStatuses { reports, .. } = command else { continue };
             for (task, status) in reports {

@@ -139,6 +139,7 @@ impl Release {
             start_stopped: true,
             no_start: false,
             force: Vec::new(),
+            stale_tasks: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
             expected_version,

@@ -327,8 +327,8 @@ impl CreateOptions<'_> {
         keep_replicas: Vec<String>,
     ) -> ApplyStackRequest {
         let (start, recreate_options) = (self.start, self.recreate);
-        let outdated: BTreeSet<&str> =
-            containers.iter().filter(|it| stale.contains(&it.id)).map(containers::service).collect();
+        let stale = || containers.iter().filter(|it| stale.contains(&it.id));
+        let outdated: BTreeSet<&str> = stale().map(containers::service).collect();
         let recreate = if self.no_recreate { Recreate::Never } else { Recreate::Changed };
         let force = |key: &str| match recreate_options.services.is_empty()
             || recreate_options.services.iter().any(|name| name == key)
@@ -337,7 +337,8 @@ impl CreateOptions<'_> {
             false => recreate_options.dependencies,
         };
         // `pre_start` hooks run again when their service is recreated.
-        let forced = stack.services.iter().filter(|spec| force(spec.owner()) || outdated.contains(spec.owner()));
+        let reruns = |spec: &ServiceSpec| spec.step_of.as_deref().is_some_and(|owner| outdated.contains(owner));
+        let forced = stack.services.iter().filter(|spec| force(spec.owner()) || reruns(spec));
         ApplyStackRequest {
             stack: Some(stack.clone().into()),
             recreate: recreate.into(),
@@ -346,6 +347,7 @@ impl CreateOptions<'_> {
             no_start: !start,
             keep_replicas,
             force: forced.map(|spec| spec.key().to_owned()).collect(),
+            stale_tasks: stale().filter_map(|it| Some(it.task.as_ref()?.task.clone())).collect(),
             renew_volumes: recreate_options.volumes,
         }
     }

@@ -124,6 +124,7 @@ impl TestCluster {
             start_stopped: false,
             no_start: false,
             force: Vec::new(),
+            stale_tasks: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
             expected_version: None,

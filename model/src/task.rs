@@ -109,7 +109,7 @@ pub struct Task {
     pub name: String,
     /// The service's spec at the time the task was created. Most tasks of a service share it.
     pub spec: Arc<TaskSpec>,
-    /// The service's `spec_version` at the time the task was created.
+    /// The service's `spec_version` when the task was created, or a later one for which `up` kept the task.
     pub spec_version: u64,
     /// The assigned node. `None` until the task is scheduled.
     pub node: Option<NodeId>,

@@ -96,6 +96,10 @@ impl World {
     fn apply_stack(&mut self, name: &str, recreate: Recreate) -> Option<Command> {
         let stack = stacks::scaled(self.stacks.get(name)?.clone(), self.scale_factor() / self.user_count());
         let (start_stopped, ids) = (self.random.chance(70), IdSource::new(self.random.next_u128()));
+        // Some deployments find that the second replicas run an old image.
+        let state = &self.manager.state;
+        let tasks = state.services_of_stack(name).flat_map(|service| state.tasks_of(service.id));
+        let stale_tasks = tasks.filter(|task| task.slot == 2 && !start_stopped).map(|task| task.id).collect();
         Some(Command::ApplyStack(Box::new(ApplyStack {
             stack,
             recreate,
@@ -103,6 +107,7 @@ impl World {
             start_stopped,
             no_start: false,
             force: Vec::new(),
+            stale_tasks,
             renew_volumes: false,
             keep_replicas: Vec::new(),
             expected_version: None,

@@ -32,12 +32,14 @@ pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<
             spec.container.unset_env.clear();
         }
     }
+    let stale_tasks: Result<Vec<model::TaskId>, _> = request.stale_tasks.iter().map(|id| id.parse()).collect();
     Ok(ApplyStack {
         recreate: recreate(request.recreate)?,
         remove_orphans: request.remove_orphans,
         start_stopped: request.start_stopped,
         no_start: request.no_start,
         force: request.force,
+        stale_tasks: stale_tasks.map_err(|error| Status::invalid_argument(error.to_string()))?,
         renew_volumes: request.renew_volumes,
         keep_replicas: request.keep_replicas,
         expected_version: None,

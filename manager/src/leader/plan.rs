@@ -219,6 +219,7 @@ mod tests {
             start_stopped: false,
             no_start: false,
             force: Vec::new(),
+            stale_tasks: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
             expected_version: None,

@@ -283,6 +283,8 @@ pub struct ApplyStack {
     pub no_start: bool,
     /// Keys of services whose containers are recreated even if nothing has changed.
     pub force: Vec<String>,
+    /// Tasks to replace even if their definition is unchanged, because an image name refers to a new image.
+    pub stale_tasks: Vec<TaskId>,
     /// Whether recreated containers get new anonymous volumes.
     pub renew_volumes: bool,
     /// Keys of services that keep their current replica count.

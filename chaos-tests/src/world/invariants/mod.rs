@@ -16,6 +16,7 @@ mod processes;
 pub mod reservations;
 mod restarts;
 mod singletons;
+mod stale_replicas;
 pub mod volumes;
 
 use std::fmt::Debug;
@@ -43,6 +44,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(reservations::Reservations),
         Box::new(restarts::Restarts),
         Box::new(singletons::Singletons::default()),
+        Box::new(stale_replicas::StaleReplicas),
         Box::new(volumes::Volumes),
     ]
 }

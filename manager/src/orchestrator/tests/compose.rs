@@ -119,3 +119,18 @@ fn dependency_whose_post_start_hook_failed_blocks_until_an_explicit_start() {
     world.apply([Command::SetIntent { tasks, action: IntentAction::Start, ids: IdSource::new(7) }]);
     assert_eq!(world.task("web").desired, TaskState::Running);
 }
+
+#[test]
+fn only_the_replica_with_another_definition_is_recreated() {
+    for (image, kept_slot) in [("a", 1), ("b", 2)] {
+        let mut world = running(web(1, "a"));
+        world.up_with(web(2, "b"), |apply| apply.recreate = Recreate::Never).unwrap();
+        world.converge();
+        let before: Vec<_> = world.tasks("web").iter().map(|task| task.id).collect();
+        world.up(web(2, image)).unwrap();
+        world.converge();
+        assert_eq!(images_by_slot(&world), [format!("1 {image}"), format!("2 {image}")]);
+        let kept = world.tasks("web").into_iter().filter(|task| before.contains(&task.id));
+        assert_eq!(kept.map(|task| task.slot).collect::<Vec<_>>(), [kept_slot]);
+    }
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task,
+    ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task, TaskId,
     TaskState, compose_label,
 };
 
@@ -200,13 +200,20 @@ impl Draft<'_> {
         }
         let declared_labels = spec.container.labels.clone();
         copy_descriptive_labels(&mut spec.container, &before.spec.container);
-        let differs =
-            before.spec.needs_recreate(&spec) || changed.affects(&spec) || self.has_outdated_task(&before, &spec);
+        let is_forced = apply.force.iter().any(|key| key == spec.key()) || changed.affects(&spec);
+        let (current, outdated) = self.partition_tasks(&before, &spec, &apply.stale_tasks);
         let recreate = match apply.recreate {
-            Recreate::Changed => differs || apply.force.iter().any(|key| key == spec.key()),
+            Recreate::Changed => is_forced || before.spec.needs_recreate(&spec) || !outdated.is_empty(),
             Recreate::Force => true,
             Recreate::Never => false,
         };
+        let is_partial = apply.recreate == Recreate::Changed
+            && !is_forced
+            && !apply.renew_volumes
+            && self.state.has_feature_level(2);
+        let stays = |task: &&&Task| recreate && is_partial && can_keep(task, &before.spec, &spec);
+        let kept: Vec<Task> = current.iter().filter(stays).copied().cloned().collect();
+        let keeps_all = !kept.is_empty() && kept.len() == current.len() + outdated.len();
         if recreate {
             spec.container.labels = declared_labels;
         }
@@ -217,21 +224,28 @@ impl Draft<'_> {
             let after = self.with_new_spec(before, spec, recreate);
             let renews = recreate && apply.renew_volumes;
             let volumes_since = if renews { after.spec_version } else { after.volumes_since };
+            for task in kept {
+                self.put_task(Task { spec_version: after.spec_version, ..task });
+            }
             self.put_service(Service { volumes_since, removing: false, create_only, ..after });
         }
-        Ok(recreate.then_some(id))
+        Ok((recreate && !keeps_all).then_some(id))
     }
 
-    /// Returns whether a Compose service still has a container that an earlier `up --no-recreate` has kept although its
-    /// definition had changed.
-    fn has_outdated_task(&self, service: &Service, spec: &ServiceSpec) -> bool {
-        let is_kept = |task: &&Task| task.is_live() && task.spec_version == service.spec_version;
-        let differs = |task: &Task| {
-            task.spec.network != spec.network
-                || task.spec.ports != spec.container_ports().unwrap_or_default()
-                || !is_same_container(&task.spec.container, &spec.container)
-        };
-        !spec.uses_rolling_updates() && self.state.tasks_of(service.id).filter(is_kept).any(differs)
+    /// Splits the tasks of a Compose service into those that have the definition in `spec` and those that are outdated.
+    /// A service has both kinds after `up --no-recreate` has added replicas.
+    fn partition_tasks(&self, service: &Service, spec: &ServiceSpec, stale: &[TaskId]) -> (Vec<&Task>, Vec<&Task>) {
+        if spec.uses_rolling_updates() {
+            return Default::default();
+        }
+        let tasks =
+            self.state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == service.spec_version);
+        tasks.partition(|task| {
+            !stale.contains(&task.id)
+                && task.spec.network == spec.network
+                && task.spec.ports == spec.container_ports().unwrap_or_default()
+                && is_same_container(&task.spec.container, &spec.container)
+        })
     }
 
     /// Recreates the services that use a network, secret or config changed by this deployment, but that are not part of
@@ -414,11 +428,23 @@ fn copy_descriptive_labels(to: &mut ContainerSpec, from: &ContainerSpec) {
     }
 }
 
-/// Returns whether a task's container has the declared definition. Ignores the IDs of secrets and configs, which a task
-/// has even if its service has none.
+/// Returns whether a task that has the definition in `after` can move to the new spec version without being replaced.
+fn can_keep(task: &Task, before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let of_task = ServiceSpec {
+        container: ContainerSpec { labels: after.container.labels.clone(), ..task.spec.container.clone() },
+        network: task.spec.network.clone(),
+        ports: task.spec.ports.clone(),
+        ..before.clone()
+    };
+    !of_task.needs_recreate(after)
+}
+
+/// Returns whether a task's container has the declared definition. Ignores descriptive labels, and the IDs of secrets
+/// and configs, which a task has even if its service has none.
 fn is_same_container(of_task: &ContainerSpec, declared: &ContainerSpec) -> bool {
     let without_ids = |spec: &ContainerSpec| {
         let mut spec = spec.clone();
+        copy_descriptive_labels(&mut spec, declared);
         spec.secrets.iter_mut().for_each(|file| file.id = None);
         spec.configs.iter_mut().for_each(|file| file.id = None);
         spec

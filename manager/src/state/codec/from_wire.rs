@@ -270,6 +270,7 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             renew_volumes,
             force,
             expected_version,
+            stale_tasks,
         } = apply;
         let recreate =
             control::Recreate::try_from(recreate).map_err(|_| CodecError::InvalidValue(recreate.to_string()))?;
@@ -281,6 +282,7 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             no_start,
             renew_volumes,
             force,
+            stale_tasks: parse_all(stale_tasks)?,
             keep_replicas,
             expected_version: Some(expected_version).filter(|expected_version| *expected_version > 0),
             ids: ids(source)?,

@@ -207,6 +207,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             keep_replicas,
             expected_version,
             ids: source,
+            stale_tasks,
         } = apply;
         Self {
             stack: Some(stack.into()),
@@ -216,6 +217,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             no_start,
             renew_volumes,
             force,
+            stale_tasks: strings(stale_tasks),
             keep_replicas,
             ids: ids(source),
             expected_version: expected_version.unwrap_or_default(),

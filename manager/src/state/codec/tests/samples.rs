@@ -164,6 +164,7 @@ fn apply_stack() -> ApplyStack {
         start_stopped: true,
         no_start: false,
         force: Vec::new(),
+        stale_tasks: Vec::new(),
         renew_volumes: false,
         keep_replicas: vec!["web".into()],
         expected_version: None,
