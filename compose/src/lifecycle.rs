@@ -164,7 +164,10 @@ impl<'a> Lifecycle<'a> {
     pub(crate) async fn stop_within_timeout(self, tasks: &[Task]) -> Result<()> {
         let Some(timeout) = self.timeout else { return Ok(()) };
         let timeout = Some(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
-        let stops = running_containers(tasks).map(|container| {
+        // The reported phase lags behind the node, so a container that seems to be down may be running by now.
+        let unfinished = tasks.iter().filter(|task| !task.status.state.is_terminal());
+        let containers = unfinished.filter_map(|task| Some(task.status.container.as_ref()?.id.to_string()));
+        let stops = containers.map(|container| {
             let mut node = self.session.node();
             async move { node.stop_container(StopContainerRequest { container, timeout, signal: None }).await }
         });
