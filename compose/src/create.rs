@@ -44,6 +44,8 @@ pub struct Application<'a> {
 pub struct CreateOptions<'a> {
     /// Whether to also start the containers.
     pub start: bool,
+    /// Whether no container starts before [`Deployment::start`], so that the caller can attach first.
+    pub defer_start: bool,
     /// Whether to recreate the containers of the named services even if nothing has changed.
     pub force_recreate: bool,
     /// Whether to keep existing containers even if their configuration or image has changed.
@@ -326,7 +328,7 @@ impl CreateOptions<'_> {
         stale: &BTreeSet<String>,
         keep_replicas: Vec<String>,
     ) -> ApplyStackRequest {
-        let (start, recreate_options) = (self.start, self.recreate);
+        let (start, recreate_options) = (self.start && !self.defer_start, self.recreate);
         let stale = || containers.iter().filter(|it| stale.contains(&it.id));
         let outdated: BTreeSet<&str> = stale().map(containers::service).collect();
         let recreate = if self.no_recreate { Recreate::Never } else { Recreate::Changed };

@@ -257,7 +257,7 @@ impl ContainerManagerInner {
                 return self.dispatch(id, Event::StartFailed { generation, code, error: message });
             }
         };
-        let attach = self.hooks.lock().remove(&id);
+        let attach = self.take_attach_hook(id);
         let started = match self.namespace_owners(&record) {
             Ok(peers) => self.executor.start(&record, peers, generation, attach).await,
             Err(error) => Err(error.into()),

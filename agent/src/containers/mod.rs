@@ -8,6 +8,7 @@ mod create;
 mod drain;
 mod driver;
 mod files;
+mod followers;
 mod hooks;
 mod index;
 mod links;

@@ -38,6 +38,8 @@ pub struct Entry {
     pub restarted_for: Vec<RunId>,
     /// The generation of the last run that was assigned its addresses.
     pub addressed_generation: u64,
+    /// The clients that are attached to each new run.
+    pub followers: Vec<tokio::sync::mpsc::Sender<crate::shim_client::Session>>,
     pub boot: Boot,
     /// The health monitor of the last run that has exited, whose results `inspect` still shows.
     pub last_monitor: Option<Monitor>,
@@ -88,6 +90,7 @@ impl Entry {
             progress: watch::Sender::new(progress),
             restarted_for: Vec::new(),
             addressed_generation: 0,
+            followers: Vec::new(),
             boot: Boot::Done,
             last_monitor: None,
         }

@@ -58,8 +58,7 @@ impl Executor {
     /// Starts a run of a container.
     ///
     /// First creates the network namespace and the bundle concurrently. Then creates the container and connects its
-    /// networks concurrently, and finally starts its process. If `attach` is given, the process starts only after
-    /// `attach` has returned.
+    /// networks concurrently, and finally starts its process once `attach` has returned.
     ///
     /// # Errors
     /// Returns a [`StartFailure`] with Docker's exit code. Everything created for the run is cleaned up.
@@ -68,7 +67,7 @@ impl Executor {
         record: &ContainerRecord,
         peers: NamespaceOwners,
         generation: u64,
-        attach: Option<Attach>,
+        attach: Attach,
     ) -> Result<StartedRun, StartFailure> {
         let exclusive = self.start_lock(record.id);
         let _alone = exclusive.lock().await;
@@ -87,14 +86,10 @@ impl Executor {
         run
     }
 
-    async fn launch(&self, record: &ContainerRecord, attach: Option<Attach>) -> Result<StartedRun, StartFailure> {
+    async fn launch(&self, record: &ContainerRecord, attach: Attach) -> Result<StartedRun, StartFailure> {
         let bundle = self.paths.bundle(record.id);
         let mut child = self.create_and_connect(record).await?;
-        let started = match attach {
-            Some(attach) => self.attach_and_start(bundle, attach).await,
-            None => shim_client::start(&bundle).await.map_err(|error| Error::from(error).into()),
-        };
-        match started {
+        match self.attach_and_start(bundle, attach).await {
             Ok((pid, started_at)) => {
                 let pid = u32::try_from(pid).unwrap_or(0);
                 let started_at = Timestamp(i64::try_from(started_at).unwrap_or(i64::MAX));

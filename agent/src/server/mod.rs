@@ -1,7 +1,7 @@
 //! The node's gRPC services, including `orca.node.v1.Node` and `orca.network.v1.Networks`.
 //!
 //! - [`containers`]: container lifecycle and listing.
-//! - [`logs`], [`attach`], [`exec`]: streams, built on [`session`].
+//! - [`logs`], [`live_output`], [`attach`], [`exec`]: streams, built on [`session`].
 //! - [`files`]: `orca.files.v1.Files`, built on [`crate::files`].
 //! - [`images`], [`upload`], [`volumes`], [`networks`], [`disk_usage`]: images, volumes, networks and disk usage.
 //! - [`node`], [`preflight`], [`reset`]: operations on the entire node.
@@ -16,6 +16,7 @@ mod exec;
 mod files;
 mod findings;
 mod images;
+mod live_output;
 mod logs;
 mod networks;
 mod node;
@@ -127,6 +128,7 @@ macro_rules! delegate {
         impl node_server::Node for NodeService {
             type LogsStream = ResponseStream<wire::LogRecord>;
             type LogsBatchedStream = ResponseStream<wire::LogBatch>;
+            type FollowOutputStream = ResponseStream<wire::LiveOutput>;
             type AttachStream = ResponseStream<wire::StreamOutput>;
             type ExecStream = ResponseStream<wire::StreamOutput>;
             type StatsStream = ResponseStream<wire::StatsResponse>;
@@ -164,6 +166,7 @@ delegate! {
     containers::resize_container(wire::ResizeContainerRequest) -> wire::ResizeContainerResponse;
     logs::logs(wire::LogsRequest) -> ResponseStream<wire::LogRecord>;
     logs::logs_batched(wire::LogsRequest) -> ResponseStream<wire::LogBatch>;
+    live_output::follow_output(wire::FollowOutputRequest) -> ResponseStream<wire::LiveOutput>;
     attach::attach(Streaming<wire::AttachInput>) -> ResponseStream<wire::StreamOutput>;
     exec::exec(Streaming<wire::ExecInput>) -> ResponseStream<wire::StreamOutput>;
     images::import_image(Streaming<wire::ImportImageRequest>) -> wire::ImportImageResponse;

@@ -46,9 +46,17 @@ pub struct LineSplitter([Vec<u8>; 2]);
 impl LineSplitter {
     /// Consumes a chunk of output and returns the lines that it completes.
     pub fn split(&mut self, run: &LogRun) -> Vec<Line> {
+        self.split_with_prefix(run, "")
+    }
+
+    /// Like [`split`](Self::split), but begins each line with `prefix`. Use it for output that has no timestamps.
+    pub fn split_with_prefix(&mut self, run: &LogRun, prefix: &str) -> Vec<Line> {
         let partial = &mut self.0[usize::from(run.stderr)];
         let mut lines = Vec::new();
         for chunk in run.text.split_inclusive(|byte| *byte == b'\n') {
+            if partial.is_empty() {
+                partial.extend_from_slice(prefix.as_bytes());
+            }
             partial.extend_from_slice(chunk);
             let mut rest = Vec::new();
             if !partial.ends_with(b"\n") {

@@ -5,9 +5,11 @@
 //! restarts or its node becomes reachable again.
 //!
 //! - [`lines`]: splits a container's log into lines and tracks the read position. Pure.
+//! - [`live`]: reads the output of a container that stores no logs.
 //! - [`merge`]: merges lines by timestamp. Pure.
 
 mod lines;
+mod live;
 mod merge;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +25,7 @@ use tonic::{Code, Status};
 use crate::client::Client;
 use crate::error::Error;
 use lines::{Line, LineSplitter, LogCursor};
+pub use live::LiveStream;
 use merge::LineMerger;
 
 /// The delay between attempts to read from an unreachable container.
@@ -123,6 +126,13 @@ impl LogMux {
     /// Starts reading the logs of the container that `request` names. Returns the zero-based index that identifies the
     /// container in events. Set `has_exited` if the container has already exited.
     pub fn add_reader(&mut self, client: Client, request: LogsRequest, has_exited: bool) -> usize {
+        let reader = self.new_reader(client, request, has_exited);
+        let index = reader.index;
+        tokio::spawn(reader.run_to_end());
+        index
+    }
+
+    fn new_reader(&mut self, client: Client, request: LogsRequest, has_exited: bool) -> LogReader {
         let index = self.sources.len();
         let run = self.expected.borrow().runs.get(&request.container).copied().unwrap_or_default();
         self.sources.insert(request.container.clone(), (index, run));
@@ -135,9 +145,7 @@ impl LogMux {
         let (expected, events) = (self.expected.subscribe(), self.sender.clone());
         let request = LogsRequest { timestamps: true, ..request };
         let cursor = LogCursor::default();
-        let reader = LogReader { index, client, request, cursor, run, has_exited, failures: 0, expected, events };
-        tokio::spawn(reader.run_to_end());
-        index
+        LogReader { index, client, request, cursor, run, has_exited, failures: 0, expected, events }
     }
 
     /// Returns whether any known run still has output to deliver.

@@ -1,7 +1,7 @@
-# An attached `up` reports the exit of a container whose log driver is `none`.
+# An attached `up` shows the output of a container that stores no logs, also when it starts that container again.
 # Source: docker/compose, attachContainer in pkg/compose/attach.go.
 . "$COMPAT_DIR/compose.sh"
 services <<'X'
-  job: {image: busybox, command: sh -c 'echo hello; exit 3', logging: {driver: none}}
+  job: {image: busybox, command: sh -c 'echo hello; echo oops >&2; exit 3', logging: {driver: none}}
 X
-says 'hello|exited with code [0-9]+|incomplete' up --exit-code-from job
+for _ in 1 2; do says 'job-1 +\| [a-z]+|exited with code [0-9]+|incomplete' up --exit-code-from job; done

@@ -1,12 +1,12 @@
 //! Attached mode of `orca up`: prints the logs of every container, and stops the application on Ctrl-C.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::node::LogsRequest;
+use api::node::{GetNodeRequest, LogsRequest};
 use compose::lifecycle::Lifecycle;
 use compose::{Progress, ProjectState, ServiceGraph, Session, StateWatch};
-use model::{ContainerId, Service, Stack, Task, Timestamp};
+use model::{ContainerId, LogDriver, Service, ServiceSpec, Stack, Task, Timestamp};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::exits::{Exit, ExitTracker};
@@ -14,7 +14,7 @@ use super::interrupt::INTERRUPTED;
 use super::logs::{LogPrinter, has_ended, label};
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::log_mux::{LogEvent, LogMux, StartTimes};
+use crate::log_mux::{LiveStream, LogEvent, LogMux, StartTimes};
 use crate::output::{format, progress, reporter};
 
 /// Options for attached mode.
@@ -36,6 +36,8 @@ pub struct AttachOptions {
     pub started_at: Timestamp,
     /// The services whose logs are shown.
     pub shown: BTreeSet<String>,
+    /// The result of [`unlogged_services`].
+    pub unlogged: BTreeSet<String>,
     /// The services that `up` waits for. Once all of them have exited, `up` exits and leaves the other services
     /// running.
     pub awaited: BTreeSet<String>,
@@ -81,6 +83,8 @@ pub struct AttachedApp {
     options: AttachOptions,
     printer: LogPrinter,
     outputs: LogMux,
+    /// The streams of the containers without logs that have not started yet, by container ID.
+    streams: BTreeMap<String, LiveStream>,
     /// The name of each container whose logs are read, without the project prefix.
     labels: Vec<String>,
     interrupts: Signal,
@@ -109,6 +113,7 @@ impl AttachedApp {
             exits: ExitTracker::new(options.started_at),
             options,
             outputs: LogMux::new(),
+            streams: BTreeMap::new(),
             labels: Vec::new(),
             interrupts: signal(SignalKind::interrupt()).map_err(error)?,
             terminations: signal(SignalKind::terminate()).map_err(error)?,
@@ -134,6 +139,7 @@ impl AttachedApp {
         let mut watch = self.watch().await?;
         let view = next(&mut watch).await?;
         self.announce(&view);
+        self.open_streams(&view).await;
         self.update(&view);
         let mut started = Box::pin(started);
         let result = loop {
@@ -197,6 +203,16 @@ impl AttachedApp {
         view.services.iter().filter(is_selected).flat_map(tasks_of).collect()
     }
 
+    /// Attaches to the containers that store no logs.
+    async fn open_streams(&mut self, view: &ProjectState) {
+        for (_, task) in self.tasks(view, &self.options.unlogged) {
+            let Some(id) = task.status.container.as_ref().map(|container| container.id.to_string()) else { continue };
+            if let Some(stream) = LiveStream::open(&self.client, id.clone()).await {
+                self.streams.insert(id, stream);
+            }
+        }
+    }
+
     fn announce(&self, view: &ProjectState) {
         let tasks = self.tasks(view, &self.options.shown).into_iter().filter(|(it, _)| it.spec.step_of.is_none());
         let names: BTreeSet<&str> = tasks.map(|(_, task)| label(&task.name, &self.project)).collect();
@@ -235,7 +251,7 @@ impl AttachedApp {
     /// Starts reading the logs of newly started containers.
     fn follow(&mut self, view: &ProjectState) {
         let mut started = Vec::new();
-        for (_, task) in self.tasks(view, &self.options.shown) {
+        for (service, task) in self.tasks(view, &self.options.shown) {
             // Register all names first, because the longest name determines the prefix width.
             let label = label(&task.name, &self.project).to_owned();
             self.printer.add(label.clone());
@@ -243,13 +259,18 @@ impl AttachedApp {
             // Keep the runs from earlier snapshots. While a new task takes over an existing container, that container
             // briefly belongs to no task.
             self.runs.insert(container.id.to_string(), container.started_at);
-            started.push((label, logs_request(container.id, self.options.started_at)));
+            started.push((service, label, logs_request(container.id, self.options.started_at)));
         }
         self.outputs.set_expected(self.runs.clone(), true);
-        for (label, request) in started {
+        for (service, label, request) in started {
             if !self.outputs.contains(&request.container) {
                 self.labels.push(label);
-                self.outputs.add_reader(self.client.clone(), request, false);
+                if self.options.unlogged.contains(service.spec.owner()) {
+                    let stream = self.streams.remove(&request.container);
+                    self.outputs.add_live_reader(self.client.clone(), request, stream);
+                } else {
+                    self.outputs.add_reader(self.client.clone(), request, false);
+                }
             }
         }
     }
@@ -331,6 +352,23 @@ impl AttachedApp {
         }
         self.finish().await
     }
+}
+
+/// Returns the services among `shown` whose log driver may store nothing on the node. To show all their output, `up`
+/// must attach to their containers before they start.
+pub async fn unlogged_services(
+    client: &mut Client,
+    stack: &Stack,
+    shown: &BTreeSet<String>,
+) -> Result<BTreeSet<String>> {
+    let default = client.node.get_node(GetNodeRequest {}).await?.into_inner().logging_driver;
+    let has_logs = |spec: &ServiceSpec| {
+        let driver = spec.container.log.driver;
+        let name = if driver == LogDriver::Default { default.as_str() } else { driver.name() };
+        [LogDriver::JsonFile.name(), LogDriver::Local.name()].contains(&name)
+    };
+    let unlogged = stack.services.iter().filter(|spec| shown.contains(spec.owner()) && !has_logs(spec));
+    Ok(unlogged.map(|spec| spec.owner().to_owned()).collect())
 }
 
 async fn next(watch: &mut StateWatch) -> Result<ProjectState> {

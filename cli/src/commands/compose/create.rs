@@ -45,6 +45,9 @@ pub struct CreateFlags {
     /// data is lost)
     #[arg(short, long, alias = "y")]
     pub yes: bool,
+    /// See [`CreateOptions::defer_start`].
+    #[arg(skip)]
+    pub defer_start: bool,
 }
 
 /// Arguments of `orca compose create`.
@@ -271,6 +274,7 @@ impl CreateFlags {
         };
         CreateOptions {
             start,
+            defer_start: self.defer_start,
             force_recreate: self.force_recreate,
             no_recreate: self.no_recreate,
             scale: &self.scale,

@@ -116,6 +116,11 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     if host.dry_run {
         return args.create_flags.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;
     }
+    let unlogged = match args.detach || args.wait {
+        true => BTreeSet::new(),
+        false => attached::unlogged_services(&mut client, &stack, &shown).await?,
+    };
+    args.create_flags.defer_start = !unlogged.is_empty();
     let mut deployment =
         args.create_flags.create(&mut client, &loaded, stack, !args.no_start, &recreate_options).await?;
     let session = reporter::session(&client);
@@ -143,6 +148,7 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
         timeout,
         started_at: deployment.submitted_at,
         shown,
+        unlogged,
         named: args.services,
     };
     let mut foreground = AttachedApp::new(&client, &deployment.stack, options)?;

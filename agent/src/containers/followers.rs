@@ -1,0 +1,70 @@
+//! Attaches clients to every run of a container before its process starts, so that they miss no output.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::ContainerId;
+use tokio::sync::mpsc;
+
+use super::state::State;
+use super::{AttachHook, ContainerManager, ContainerManagerInner};
+use crate::Result;
+use crate::shim_client::{self, Session};
+use crate::task::ContainerState;
+
+/// The number of runs that a slow client can lag behind before it misses one.
+const RUN_BACKLOG: usize = 16;
+/// How long a new follower waits for a start that is in progress.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl ContainerManager {
+    /// Returns a channel with a session for the container's current run, if any, and for each later run. The channel
+    /// closes when the container is removed.
+    ///
+    /// # Errors
+    /// Fails if the container does not exist.
+    pub(crate) async fn follow_runs(&self, id: ContainerId) -> Result<mpsc::Receiver<Session>> {
+        let (sender, runs) = mpsc::channel(RUN_BACKLOG);
+        if let Some(entry) = self.shared.state.lock().entries.get_mut(&id) {
+            entry.followers.retain(|follower| !follower.is_closed());
+            entry.followers.push(sender.clone());
+        }
+        // A start in progress may have attached its followers already.
+        let is_starting =
+            |state: &State| state.get(id).is_ok_and(|entry| entry.machine.state() == ContainerState::Starting);
+        self.shared.wait_while(START_TIMEOUT, is_starting).await;
+        let is_running = matches!(self.shared.state.lock().get(id)?.machine.state(), ContainerState::Running { .. });
+        if is_running && runs.is_empty() {
+            self.shared.attach_follower(id, &sender).await;
+        }
+        Ok(runs)
+    }
+}
+
+impl ContainerManagerInner {
+    /// Returns the hook for the next start. It attaches the followers, and the client that requested the start.
+    pub(super) fn take_attach_hook(self: &Arc<Self>, id: ContainerId) -> AttachHook {
+        let (shared, requester) = (self.clone(), self.hooks.lock().remove(&id));
+        Box::new(move |bundle| {
+            Box::pin(async move {
+                let followers = shared.state.lock().get(id).map(|entry| entry.followers.clone()).unwrap_or_default();
+                for follower in followers {
+                    shared.attach_follower(id, &follower).await;
+                }
+                match requester {
+                    Some(attach) => attach(bundle).await,
+                    None => Ok(()),
+                }
+            })
+        })
+    }
+
+    /// Attaches one follower to the current run. A failure does not affect the container.
+    async fn attach_follower(&self, id: ContainerId, follower: &mpsc::Sender<Session>) {
+        let Ok(permit) = follower.try_reserve() else { return };
+        match shim_client::attach(&self.executor.paths().bundle(id), false).await {
+            Ok(session) => permit.send(session),
+            Err(error) => tracing::debug!(container = %id.short(), %error, "failed to follow the container's output"),
+        }
+    }
+}
