@@ -62,6 +62,7 @@ pub use error::{Error, Errors, Position, Warning};
 pub use files::{FileError, Files};
 pub use interpolate::variables::Variable;
 pub use load::{LoadOptions, LoadResult, load, load_environment, load_uninterpolated};
+pub use locate::ResourceKind;
 pub use privileges::{Privilege, privileges};
 pub use project::{Project, Services};
 pub use schema::attributes;

@@ -4,6 +4,15 @@ use crate::error::Position;
 use crate::node::Node;
 use crate::project::Project;
 
+/// A top-level section of a Compose file whose entries services refer to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResourceKind {
+    Network,
+    Volume,
+    Secret,
+    Config,
+}
+
 impl Project {
     /// Returns the position of a setting and its key path, such as `services.web.cap_add[0]`.
     ///
@@ -31,8 +40,21 @@ impl Project {
         (Position::new(node.key_span, &self.sources), path)
     }
 
-    /// Returns whether an item of the list at `path` contains `value`, has it as its source or target, or mounts that
-    /// file.
+    /// Returns the position and key path of the top-level resource whose full name is `name`, if the files declare it.
+    pub fn locate_resource(&self, kind: ResourceKind, name: &str) -> Option<(Position, String)> {
+        let (section, resources) = match kind {
+            ResourceKind::Network => ("networks", &self.networks),
+            ResourceKind::Volume => ("volumes", &self.volumes),
+            ResourceKind::Secret => ("secrets", &self.secrets),
+            ResourceKind::Config => ("configs", &self.configs),
+        };
+        let (key, node) =
+            resources.iter().find(|(key, node)| node.get("name").and_then(Node::as_str).unwrap_or(key) == name)?;
+        Some((Position::new(node.key_span, &self.sources), format!("{section}.{key}")))
+    }
+
+    /// Returns whether an item of the list at `path` contains `value`, has it as its source, target or published port,
+    /// or mounts that file.
     fn refers_to(&self, path: &str, item: &Node, value: &str) -> bool {
         let has = |node: &Node, key: &str| node.get(key).and_then(Node::as_str) == Some(value);
         let objects = match path {
@@ -41,7 +63,8 @@ impl Project {
             _ => {
                 return item.as_str().is_some_and(|text| text.contains(value))
                     || has(item, "source")
-                    || has(item, "target");
+                    || has(item, "target")
+                    || has(item, "published");
             }
         };
         item.get("source")

@@ -23,7 +23,7 @@ use crate::session::Session;
 use crate::startup::Startup;
 use crate::state::ProjectState;
 use crate::volumes::VolumeChanges;
-use crate::{containers, down, dry_run, inherited_mounts, local_node, name_conflict, shared, stale_images};
+use crate::{containers, down, dry_run, external, inherited_mounts, local_node, name_conflict, shared, stale_images};
 
 /// A loaded project, and the settings from its files that a [`Stack`] does not hold.
 #[derive(Debug)]
@@ -103,20 +103,21 @@ pub async fn create<H: Hooks>(
     let (mut view, mut containers) = ProjectState::with_containers(session, lifecycle.project).await?;
     local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
-    let volumes = VolumeChanges::find(session, &stack, &app.unused_volumes).await?;
+    let volumes = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
-    Orphans::find(app.project, &view, &containers)
-        .apply_policy(session, &view, options.orphans)
-        .remove(lifecycle, &view)
-        .await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
     if !options.recreate.volumes {
         inherited_mounts::apply(session, hooks, &mut stack, &view).await?;
     }
+    let orphans = Orphans::find(app.project, &view, &containers).apply_policy(session, &view, options.orphans);
+    if !orphans.services.is_empty() || !orphans.one_offs.is_empty() {
+        local_node::preflight_without_ports(session, app.project, options.checkable(&stack)).await?;
+        orphans.remove(lifecycle, &view).await?;
+    }
     local_node::preflight(session, app.project, &options.checkable(&stack)).await?;
     networks.check_endpoints(session, &stack, &containers).await?;
     let mut is_recreated = !networks.diverged.is_empty();
-    networks.apply(lifecycle).await?;
+    networks.apply(lifecycle, app.project).await?;
     is_recreated |= volumes.apply(lifecycle, hooks, &stack, options.assume_yes).await?;
     let kept_replicas = options.kept_replicas(app.kept_replicas);
     let scaled =
@@ -170,7 +171,7 @@ pub async fn prepare<H: Hooks>(
     let (view, containers) = ProjectState::with_containers(session, &stack.name).await?;
     local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
-    let (recreated, implicit) = VolumeChanges::find(session, &stack, &app.unused_volumes).await?.dry_run();
+    let (recreated, implicit) = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?.dry_run();
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
     if !options.recreate.volumes {
@@ -192,8 +193,8 @@ pub async fn prepare<H: Hooks>(
     Ok(PreparedRequest { before: before.collect(), implicit, networks, request })
 }
 
-/// Warns if the project's name is taken on the connected node, and pins the services to that node. Returns the changes
-/// that the node's networks need.
+/// Warns if the project's name is taken on the connected node, pins the services to that node, and checks that their
+/// external objects exist. Returns the changes that the node's networks need.
 async fn bind_to_node(
     session: &Session,
     app: &Application<'_>,
@@ -203,7 +204,8 @@ async fn bind_to_node(
     name_conflict::check(session, app.project, app.is_remote).await?;
     local_node::pin(session, stack).await?;
     stack.networks.extend(app.unused_networks.iter().cloned());
-    let mut changes = networks::resolve(session, stack).await?;
+    let mut changes = networks::resolve(session, app.project, stack).await?;
+    external::check(session, app.project, stack, options.start).await?;
     if options.no_recreate {
         changes.diverged.clear();
     }
@@ -307,11 +309,16 @@ impl CreateOptions<'_> {
         if self.no_recreate { Ok(BTreeSet::new()) } else { stale_images::find(hooks, stack, containers).await }
     }
 
-    /// Returns the part of the stack that must pass the preflight check. Ports are needed only to start a container.
+    /// Returns the part of the stack that must pass the preflight check. Ports and users are needed only to start a
+    /// container.
     fn checkable(&self, stack: &Stack) -> Stack {
         let mut checkable = stack.clone();
         checkable.services.retain(|spec| spec.mode.slots() != Some(0));
-        checkable.services.iter_mut().filter(|_| !self.start).for_each(|spec| spec.ports.clear());
+        for spec in checkable.services.iter_mut().filter(|_| !self.start) {
+            spec.ports.clear();
+            spec.container.user = None;
+            spec.container.group_add.clear();
+        }
         checkable
     }
 

@@ -20,6 +20,7 @@ mod deployment;
 pub mod down;
 pub mod dry_run;
 mod error;
+mod external;
 mod failure_logs;
 mod findings;
 mod graph;

@@ -3,7 +3,7 @@
 use api::control::GetClusterRequest;
 use api::node::{GetNodeRequest, PreflightRequest};
 use compose_spec::Project;
-use model::{Node, NodeId, Stack};
+use model::{Node, NodeId, ServiceSpec, Stack};
 
 use crate::error::{Error, Result};
 use crate::findings;
@@ -48,7 +48,13 @@ pub async fn preflight(session: &Session, project: &Project, stack: &Stack) -> R
     let services = stack.services.iter().cloned().map(Into::into).collect();
     let reply = session.node().preflight(PreflightRequest { services }).await?.into_inner();
     reply.warnings.iter().for_each(|warning| session.reporter().warn(warning));
-    let mut problems = findings::report(session.reporter(), project, reply.findings);
-    problems.extend(reply.problems);
-    if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
+    findings::report(session.reporter(), project, reply.findings)
+}
+
+/// Like [`preflight`], but can run while orphans still hold their ports. Reports no warnings.
+pub(crate) async fn preflight_without_ports(session: &Session, project: &Project, stack: Stack) -> Result<()> {
+    let services = stack.services.into_iter().map(|spec| ServiceSpec { ports: Vec::new(), ..spec }.into()).collect();
+    let mut found = session.node().preflight(PreflightRequest { services }).await?.into_inner().findings;
+    found.retain(|finding| finding.is_error);
+    findings::report(session.reporter(), project, found)
 }

@@ -9,12 +9,13 @@ use api::control::ListNetworksRequest;
 use api::network::{CreateRequest, ListRequest, Network, RemoveRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
-use compose_spec::Project;
+use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{IpSubnet, NetworkMode, NetworkSpec, Stack, Task};
 
 use crate::containers;
 use crate::error::{Error, Result};
+use crate::findings::{at_attribute, at_resource};
 use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;
@@ -31,7 +32,10 @@ pub struct NetworkChanges {
 
 /// Takes the local networks out of `stack`, and marks the attachments to them and to external local networks. Changes
 /// nothing on the node.
-pub async fn resolve(session: &Session, stack: &mut Stack) -> Result<NetworkChanges> {
+///
+/// # Errors
+/// Fails if a static address is outside the subnets of an external local network.
+pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack) -> Result<NetworkChanges> {
     let mut changes = NetworkChanges::default();
     if stack.networks.is_empty() && stack.external_networks.is_empty() {
         return Ok(changes);
@@ -43,6 +47,9 @@ pub async fn resolve(session: &Session, stack: &mut Stack) -> Result<NetworkChan
     let is_local = |name: &String| find(name).is_some_and(|(it, on)| on.stack.is_none() && !it.pools.is_empty());
     let (mut local, shared): (Vec<_>, Vec<_>) = stack.external_networks.drain(..).partition(is_local);
     stack.external_networks = shared;
+    for (network, _) in local.iter().filter_map(|name| find(name)) {
+        check_addresses(project, stack, network)?;
+    }
     for spec in declared {
         let name = spec.name.clone();
         let differs = |hash: &String| spec.labels.get(CONFIG_HASH) != Some(hash);
@@ -65,6 +72,21 @@ pub async fn resolve(session: &Session, stack: &mut Stack) -> Result<NetworkChan
     }
     mark_local(stack, &local);
     Ok(changes)
+}
+
+fn check_addresses(project: &Project, stack: &Stack, network: &LocalNetwork) -> Result<()> {
+    let subnets: Vec<IpSubnet> = network.pools.iter().filter_map(|pool| pool.subnet.parse().ok()).collect();
+    let name = &network.name;
+    for spec in &stack.services {
+        let attachments = spec.network.attachments().iter().filter(|on| on.network == *name);
+        let mut addresses = attachments.flat_map(|on| [on.ipv4_address, on.ipv6_address]).flatten();
+        if let Some(address) = addresses.find(|address| !subnets.iter().any(|subnet| subnet.contains(*address))) {
+            let reason =
+                format!("{address} is outside the subnets of network {name}; see `orca network inspect {name}`");
+            return Err(Error::Preflight(vec![at_attribute(project, spec.owner(), "networks", name, &reason)]));
+        }
+    }
+    Ok(())
 }
 
 fn mark_local(stack: &mut Stack, local: &[String]) {
@@ -102,17 +124,20 @@ impl NetworkChanges {
     /// # Errors
     /// Fails if the node rejects a network, or if containers of others are running on a diverged network. The missing
     /// networks are then not created.
-    pub async fn apply(self, lifecycle: Lifecycle<'_>) -> Result<()> {
+    pub async fn apply(self, lifecycle: Lifecycle<'_>, project: &Project) -> Result<()> {
         // Remove all old subnets first, because networks may swap them.
         for spec in &self.diverged {
             remove_diverged(lifecycle, &spec.name).await?;
         }
-        create(lifecycle.session, self.diverged.into_iter().chain(self.missing).collect()).await.map(drop)
+        create(lifecycle.session, Some(project), self.diverged.into_iter().chain(self.missing).collect())
+            .await
+            .map(drop)
     }
 }
 
-/// Creates networks on the node, all or none. Returns the names of those that did not exist yet.
-pub async fn create(session: &Session, mut specs: Vec<NetworkSpec>) -> Result<Vec<String>> {
+/// Creates networks on the node, all or none. Returns the names of those that did not exist yet. An error
+/// points at the network in the Compose `file`.
+pub async fn create(session: &Session, file: Option<&Project>, mut specs: Vec<NetworkSpec>) -> Result<Vec<String>> {
     let mut created = Vec::new();
     if specs.is_empty() {
         return Ok(created);
@@ -134,7 +159,9 @@ pub async fn create(session: &Session, mut specs: Vec<NetworkSpec>) -> Result<Ve
             Err(_) if list(session).await.is_ok_and(|all| all.iter().any(|(it, _)| it.name == name)) => {}
             Err(status) => {
                 discard(session, created).await;
-                return Err(status.into());
+                let Some(file) = file else { return Err(status.into()) };
+                let reason = Error::from(status).to_string();
+                return Err(Error::Preflight(vec![at_resource(file, ResourceKind::Network, &name, &reason)]));
             }
         }
     }

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use api::node::{CreateVolumeRequest, ListVolumesRequest, RemoveVolumeRequest, Volume};
+use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{MountSource, ServiceSpec, Stack, VolumeSpec};
 
 use crate::down;
 use crate::error::{Error, Result};
+use crate::findings::at_resource;
 use crate::hooks::Hooks;
 use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
@@ -28,7 +30,12 @@ impl VolumeChanges {
     ///
     /// # Errors
     /// Fails if an external volume does not exist.
-    pub async fn find(session: &Session, stack: &Stack, unused: &[(String, VolumeSpec)]) -> Result<Self> {
+    pub async fn find(
+        session: &Session,
+        project: &Project,
+        stack: &Stack,
+        unused: &[(String, VolumeSpec)],
+    ) -> Result<Self> {
         let unused = unused.iter().map(|(name, spec)| (name.as_str(), spec));
         let declared: BTreeMap<&str, &VolumeSpec> =
             stack.services.iter().flat_map(named_volumes).chain(unused).collect();
@@ -41,7 +48,7 @@ impl VolumeChanges {
             match existing.iter().find(|volume| volume.name == name) {
                 None if spec.external => {
                     let reason = format!("external volume {name:?} not found; create it with `orca volume create`");
-                    return Err(Error::NotConverged(reason));
+                    return Err(Error::Preflight(vec![at_resource(project, ResourceKind::Volume, name, &reason)]));
                 }
                 None => changes.missing.push((name.to_owned(), spec.clone())),
                 Some(_) if spec.external => {}

@@ -16,6 +16,7 @@ mod name_generator;
 mod networks;
 mod ops;
 mod ports;
+mod preflight;
 mod shared_namespaces;
 mod shared_volumes;
 mod start_order;
@@ -157,18 +158,6 @@ impl ContainerManager {
     /// Returns what the node's kernel and configuration support.
     pub fn host(&self) -> &crate::bundle::HostInfo {
         self.shared.executor.host()
-    }
-
-    /// Validates a spec as creating a container does, without needing its image.
-    ///
-    /// # Errors
-    /// Returns an error that names the first invalid setting.
-    pub async fn check_spec(&self, spec: &ContainerSpec, network: &NetworkMode) -> Result<()> {
-        let executor = &self.shared.executor;
-        let spec = ContainerSpec { log: spec.log.clone().with_defaults(executor.default_log()), ..spec.clone() };
-        executor.check(&spec, network).await?;
-        create::check_shared_network(network, &spec)?;
-        create::check_hostname_and_workdir(&spec)
     }
 
     /// Stops accepting new containers, from both managers and users. Called when the node is reset.

@@ -8,7 +8,7 @@ use image::store::Image;
 use model::{ContainerSpec, MountSource, Setting};
 
 use super::Executor;
-use crate::mounts::{image_volumes, volume_copies};
+use crate::mounts::{check_user, image_volumes, volume_copies};
 use crate::offload::on_dedicated_thread;
 use crate::record::ContainerRecord;
 use crate::{Error, Result, bundle};
@@ -48,6 +48,21 @@ impl Executor {
                     Err(Error::Spec { key, value, reason })
                 }
             }
+        })
+        .await
+    }
+
+    /// Checks that the image has the user and the groups that the spec names. See [`check_user`].
+    ///
+    /// # Errors
+    /// Fails if a name is unknown or a layer is corrupt.
+    pub async fn check_user(self: &Arc<Self>, spec: &ContainerSpec, image: Image) -> Result<()> {
+        if spec.user.is_none() && spec.group_add.is_empty() {
+            return Ok(());
+        }
+        let (executor, spec) = (self.clone(), spec.clone());
+        on_dedicated_thread("checking a container's user", move || {
+            check_user(&MergedRoot::new(executor.images.prepare(&image, &executor.unpacker)?), &spec)
         })
         .await
     }

@@ -29,7 +29,7 @@ pub use prepare::{Images, MountContext, payloads_exist, prepare_all, prepare_per
 pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};
 pub use secrets::{SecretPayloads, mount_secrets};
-pub use user_database::{resolve_user, user_database};
+pub use user_database::{check_user, resolve_user, user_database};
 pub use volumes::{VolumeRecord, Volumes, anonymous_name};
 
 #[allow(unused_imports)] // used by the doc links above

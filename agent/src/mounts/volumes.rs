@@ -143,14 +143,22 @@ impl Volumes {
         Ok(self.get(&wanted.name).unwrap_or(wanted))
     }
 
+    /// Validates the name and the driver options of a volume.
+    ///
+    /// # Errors
+    /// Returns [`Error::Name`] or [`Error::Volume`].
+    pub fn check(name: &str, spec: &VolumeSpec) -> Result<()> {
+        check_object_name("volume", name)?;
+        Driver::from_spec(name, spec).map(drop)
+    }
+
     /// Registers `wanted` unless a volume with that name exists. Returns whether the volume is new.
     ///
     /// # Errors
     /// See [`create`](Self::create).
     pub fn ensure(&self, wanted: VolumeRecord) -> Result<bool> {
         let (name, spec) = (&wanted.name, &wanted.spec);
-        check_object_name("volume", name)?;
-        Driver::from_spec(name, spec)?;
+        Self::check(name, spec)?;
         let mut records = self.records.lock();
         if records.contains_key(name) {
             return Ok(false);

@@ -16,19 +16,27 @@ use crate::cgroup::reservation;
 pub async fn of_services(node: &NodeService, specs: &[ServiceSpec]) -> Result<Vec<SettingFinding>, Status> {
     let mut findings = Vec::new();
     for spec in specs {
-        let container = spec.container.clone();
-        let error = match node.containers().check_spec(&spec.container, &spec.network).await {
-            Ok(()) => blocking("checking bind mounts", move || Ok(missing_bind_source(&container))).await?,
-            Err(error) => Some(invalid_setting(&error)),
-        };
+        let error = first_error(node, spec).await?;
         let warnings = discarded(&spec.container, node.containers().host()).into_iter().map(|discarded| {
             let Discarded { key, value, reason } = discarded;
             SettingFinding { setting: key.name().into(), value, reason, ..SettingFinding::default() }
         });
-        let service = |finding| SettingFinding { service: spec.owner().to_owned(), ..finding };
-        findings.extend(warnings.chain(error).map(service));
+        findings.extend(warnings.chain(error).map(|finding| of_service(spec, finding)));
     }
     Ok(findings)
+}
+
+/// Attributes a finding to the service that declares `spec`.
+pub fn of_service(spec: &ServiceSpec, finding: SettingFinding) -> SettingFinding {
+    SettingFinding { service: spec.owner().to_owned(), ..finding }
+}
+
+async fn first_error(node: &NodeService, spec: &ServiceSpec) -> Result<Option<SettingFinding>, Status> {
+    let container = spec.container.clone();
+    if let Some(missing) = blocking("checking bind mounts", move || Ok(missing_bind_source(&container))).await? {
+        return Ok(Some(missing));
+    }
+    Ok(node.containers().check_service(spec).await.err().map(|error| invalid_setting(&error)))
 }
 
 fn discarded(spec: &ContainerSpec, host: &crate::bundle::HostInfo) -> Vec<Discarded> {
@@ -44,7 +52,8 @@ fn discarded(spec: &ContainerSpec, host: &crate::bundle::HostInfo) -> Vec<Discar
     discarded
 }
 
-fn error_finding(setting: Setting, value: &str, reason: String) -> SettingFinding {
+/// Describes an invalid setting. `value` identifies the entry if the setting is a list.
+pub fn error_finding(setting: Setting, value: &str, reason: String) -> SettingFinding {
     SettingFinding {
         setting: setting.name().into(),
         value: value.into(),
@@ -59,6 +68,8 @@ fn invalid_setting(error: &Error) -> SettingFinding {
         Error::Spec { key, value, .. } => (*key, value.as_str()),
         Error::Signal { text } => (Setting::StopSignal, text.as_str()),
         Error::Capability { name, .. } => (Setting::Capability, name.as_str()),
+        Error::NameInUse { .. } => (Setting::ContainerName, ""),
+        Error::Volume { name, .. } => (Setting::Volume, name.as_str()),
         Error::OomScore { .. } => (Setting::OomScoreAdj, ""),
         Error::Log(LogError::Option { option, .. } | LogError::Value { option, .. }) => {
             (Setting::LogOption, option.as_str())

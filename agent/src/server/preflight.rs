@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use api::node as wire;
 use image::Store;
-use model::{MountSource, NetworkMode, PortSpec, Protocol, ServiceSpec};
+use model::{MountSource, NetworkMode, PortSpec, Protocol, ServiceSpec, Setting};
 use tonic::Status;
 
-use super::{NodeService, blocking, findings};
+use super::findings::{self, error_finding};
+use super::{NodeService, blocking};
 use crate::network::plan::ports_conflict;
 
 /// The ports that one service or container publishes on this node.
@@ -31,19 +32,19 @@ pub async fn preflight(
     let mut warnings = warnings(&specs, service.node().networks.creation_warnings(publishes).await);
     let unpublishable = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
         let network = service.node().networks.first_if_none_host_routed(&spec.network)?;
-        Some(format!(
-            "service {}: its ports cannot be published: on network {network}, containers are reached directly at their own addresses",
-            spec.key()
-        ))
+        let reason = format!(
+            "its ports cannot be published: on network {network}, containers are reached directly at their own addresses"
+        );
+        Some(findings::of_service(spec, error_finding(Setting::PublishedPorts, "", reason)))
     });
-    let unpublishable: Vec<String> = unpublishable.collect();
-    let findings = findings::of_services(service, &specs).await?;
+    let mut findings: Vec<_> = unpublishable.collect();
+    findings.extend(findings::of_services(service, &specs).await?);
     let store = service.node().images.clone();
     let check = move || Ok((problems(&specs, &store, &published), missing_files(&specs)));
-    let (mut problems, missing_files) = blocking("running preflight checks", check).await?;
-    problems.extend(unpublishable);
+    let (problems, missing_files) = blocking("running preflight checks", check).await?;
+    findings.extend(problems);
     warnings.extend(missing_files);
-    Ok(wire::PreflightResponse { problems, warnings, findings })
+    Ok(wire::PreflightResponse { warnings, findings })
 }
 
 fn published(service: &NodeService) -> Vec<PublishedPorts> {
@@ -69,21 +70,28 @@ fn warnings(specs: &[ServiceSpec], network: Vec<String>) -> Vec<String> {
 }
 
 /// Returns the problems that prevent the services from running, without duplicates and in service order.
-fn problems(specs: &[ServiceSpec], store: &Store, published: &[PublishedPorts]) -> Vec<String> {
-    let (own, others): (Vec<_>, Vec<_>) =
+fn problems(specs: &[ServiceSpec], store: &Store, published: &[PublishedPorts]) -> Vec<wire::SettingFinding> {
+    let (own, mut others): (Vec<_>, Vec<_>) =
         published.iter().partition(|published| specs.iter().any(|spec| spec.name == published.holder));
+    let declare = |spec: &ServiceSpec| PublishedPorts { holder: spec.name.clone(), ports: spec.ports.clone() };
+    let declared: Vec<PublishedPorts> = specs.iter().map(declare).collect();
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
-    for spec in specs {
+    for (spec, declared) in specs.iter().zip(&declared) {
         let mounted = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
-            MountSource::Image { image, .. } => Some(image),
+            MountSource::Image { image, .. } => Some((Setting::ImageMount, image)),
             _ => None,
         });
-        let images = std::iter::once(&spec.container.image).chain(mounted);
-        let missing = images.filter_map(|image| image_problem(image, store));
-        let ports = spec.ports.iter().filter_map(|port| port_problem(port, &own, &others));
-        let new = missing.chain(ports).filter(|problem| seen.insert(problem.clone()));
-        found.extend(new.map(|problem| format!("service {}: {problem}", spec.key())));
+        let images = std::iter::once((Setting::Image, &spec.container.image)).chain(mounted);
+        let missing =
+            images.filter_map(|(setting, image)| Some(error_finding(setting, image, image_problem(image, store)?)));
+        let ports = spec.ports.iter().filter_map(|port| {
+            let reason = port_problem(port, &own, &others)?;
+            Some(error_finding(Setting::PublishedPorts, &port.published?.to_string(), reason))
+        });
+        let new = missing.chain(ports).filter(|problem| seen.insert(problem.reason.clone()));
+        found.extend(new.map(|problem| findings::of_service(spec, problem)));
+        others.push(declared);
     }
     found
 }
@@ -195,7 +203,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
         let found = problems(&[spec("web", Vec::new()), spec("other", Vec::new())], &store, &[]);
-        assert_eq!(found, ["service web: No such image: missing:1; pull, import or load it"]);
+        let found: Vec<_> = found.iter().map(|it| (it.service.as_str(), it.reason.as_str())).collect();
+        assert_eq!(found, [("web", "No such image: missing:1; pull, import or load it")]);
     }
 
     #[test]

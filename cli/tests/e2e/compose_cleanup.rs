@@ -238,3 +238,43 @@ fn same_project_name_from_another_directory_causes_a_warning() {
         node.ok(&["down", "-t", "0", "-p", name, "-f", two]);
     }
 }
+
+#[test]
+fn rejected_input_names_its_place_and_changes_nothing() {
+    let node = Node::start().with_busybox();
+    node.file("compose.yml", "name: shop\nservices: {old: {image: busybox, command: 'true', network_mode: none}}");
+    node.ok(&["compose", "create"]);
+    node.ok(&["create", "--name", "taken", "busybox", "true"]);
+    node.ok(&["network", "create", "--subnet", "10.77.0.0/24", "outer"]);
+    let objects = || [&["ps", "-aq"][..], &["network", "ls", "-q"], &["volume", "ls", "-q"]].map(|args| node.ok(args));
+    let before = objects();
+    for (setting, resource, key) in [
+        ("user: nope", "", "services.web.user"),
+        ("group_add: ['1', nope]", "", "services.web.group_add[1]"),
+        ("container_name: taken", "", "services.web.container_name"),
+        ("working_dir: /bin/sh", "", "services.web.working_dir"),
+        ("platform: linux/arm64\n    pull_policy: never", "", "services.web.platform"),
+        ("network_mode: nope", "", "services.web.network_mode"),
+        ("pid: container:nope", "", "services.web.pid"),
+        ("volumes_from: ['container:nope:ro']", "", "services.web.volumes_from[0]"),
+        (
+            "networks: {outer: {ipv4_address: 10.1.1.1}}",
+            "networks: {outer: {external: true}}",
+            "services.web.networks.outer",
+        ),
+        ("networks: [default, lan]", "networks: {lan: {external: true}}", "networks.lan"),
+        ("volumes: ['data:/data']", "volumes: {data: {external: true}}", "volumes.data"),
+        ("volumes: ['data:/data']", "volumes: {data: {driver_opts: {type: ext4}}}", "volumes.data"),
+        ("secrets: [key]", "secrets: {key: {external: true}}", "secrets.key"),
+    ] {
+        node.file(
+            "compose.yml",
+            &format!("name: shop\nservices:\n  web:\n    image: busybox\n    {setting}\n{resource}"),
+        );
+        let error = node.fails(1, &["up", "-d", "--remove-orphans"]);
+        let line = if key.starts_with("services.") { 5 } else { 6 };
+        assert!(error.contains(&format!("compose.yml:{line}:")) && error.contains(key), "{setting}: {error}");
+        assert_eq!(objects(), before, "{setting}");
+    }
+    node.ok(&["compose", "-p", "shop", "down"]);
+}

@@ -78,7 +78,7 @@ fn macvlan_network_supports_full_lifecycle() {
         "services: {web: {image: busybox, ports: ['80:80'], networks: [lan]}}\nnetworks: {lan: {external: true}}\n",
     );
     let error = node.fails(1, &["compose", "-p", "out", "-f", file.to_str().unwrap(), "up", "-d"]);
-    assert!(error.contains("service web: its ports cannot be published: on network lan"), "{error}");
+    assert!(error.contains("services.web.ports: its ports cannot be published: on network lan"), "{error}");
 
     let error = node.fails(125, &["run", "--rm", "--network", "lan", "-p", "80:80", "busybox", "true"]);
     assert!(error.contains("lan") && error.contains("--publish"), "{error}");

@@ -219,16 +219,37 @@ pub async fn ensure_images(
     pull: ImplicitPull,
     quiet: bool,
 ) -> Result<()> {
-    let due = filter_due(client, pull.required_images(loaded, keys)).await?;
+    let needs = pull.required_images(loaded, keys);
+    for need in needs.iter().filter(|need| need.policy == PullPolicy::Never) {
+        check_platform(client, loaded, need).await?;
+    }
+    let due = filter_due(client, needs).await?;
     let mut failures = pull_all(client, due, false, !quiet).await;
     failures.retain(|(need, _)| builders(loaded, keys, &need.image).next().is_none());
-    fail_if_any(failures)
+    fail_if_any(loaded, failures)
 }
 
-fn fail_if_any(failures: Vec<(RequiredImage, Error)>) -> Result<()> {
-    let describe = |(need, error): (RequiredImage, Error)| match error.to_string() {
-        error if error.starts_with("cannot pull ") => format!("service {}: {error}", need.service),
-        error => format!("service {}: cannot pull {}: {error}", need.service, need.image),
+/// Fails if the local image of a service is for another platform than the service requires.
+async fn check_platform(client: &Client, loaded: &LoadedProject, need: &RequiredImage) -> Result<()> {
+    let RequiredImage { service, image, platform: Some(platform), .. } = need else { return Ok(()) };
+    let is_own = loaded.project.service(service).is_some_and(|it| it.image() == Some(image.as_str()));
+    let found = registry::find_image(&mut client.clone(), image).await?;
+    if !is_own || found.is_none_or(|found| matches_platform(&found, Some(platform))) {
+        return Ok(());
+    }
+    let (at, path) = loaded.project.locate(service, &["platform", "image"], "");
+    Err(Error::Compose(format!(
+        "{at}{path}: image {image} does not match the specified platform; pull it with --platform {platform}"
+    )))
+}
+
+fn fail_if_any(loaded: &LoadedProject, failures: Vec<(RequiredImage, Error)>) -> Result<()> {
+    let describe = |(need, error): (RequiredImage, Error)| {
+        let (at, path) = loaded.project.locate(&need.service, &["image", "volumes"], &need.image);
+        match error.to_string() {
+            error if error.starts_with("cannot pull ") => format!("{at}{path}: {error}"),
+            error => format!("{at}{path}: cannot pull {}: {error}", need.image),
+        }
     };
     let messages: Vec<String> = failures.into_iter().map(describe).collect();
     if messages.is_empty() { Ok(()) } else { Err(Error::NotConverged(messages.join("\n"))) }
@@ -285,7 +306,7 @@ pub async fn pull(host: &DaemonTarget, project: &ProjectArgs, args: PullArgs) ->
             "Some service image(s) must be built from source by running:\n    orca compose build {services}"
         ));
     }
-    match fail_if_any(failures) {
+    match fail_if_any(&loaded, failures) {
         Err(error) if args.ignore_pull_failures => options::warn(&error.to_string()),
         result => result?,
     }

@@ -28,7 +28,7 @@ pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
     images::check_unchanged(&client, &saved.image_ids).await?;
     let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
     let session = reporter::session(&client);
-    let created = networks::create(&session, saved.networks).await?;
+    let created = networks::create(&session, None, saved.networks).await?;
     let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.encrypted }).await;
     // After a lost connection, the managers may have applied the plan.
     if reply.as_ref().is_err_and(|status| status.code() != tonic::Code::Unavailable) {

@@ -53,6 +53,6 @@ fn up_pulls_according_to_pull_policy() {
     let missing = node.file("missing.yml", &format!("services:\n  a:\n    image: {}/missing\n", registry.address));
     let missing = missing.to_str().unwrap();
     let error = node.fails(1, &["compose", "-f", missing, "pull"]);
-    assert!(error.contains("service a: cannot pull 127.0.0.1:5000/missing: manifest for"), "{error}");
+    assert!(error.contains("services.a.image: cannot pull 127.0.0.1:5000/missing: manifest for"), "{error}");
     node.ok(&["compose", "-f", missing, "pull", "--ignore-pull-failures"]);
 }

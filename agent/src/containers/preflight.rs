@@ -1,0 +1,43 @@
+//! Validates a service as creating and starting its containers would, without changing anything.
+
+use model::{ContainerSpec, MountSource, ServiceSpec};
+
+use super::{ContainerManager, create};
+use crate::mounts::Volumes;
+use crate::{Error, Result};
+
+impl ContainerManager {
+    /// Validates a service against the node, and against its image if the node has it.
+    ///
+    /// # Errors
+    /// Returns an error that names the first invalid setting.
+    pub async fn check_service(&self, service: &ServiceSpec) -> Result<()> {
+        let executor = &self.shared.executor;
+        let log = service.container.log.clone().with_defaults(executor.default_log());
+        let spec = ContainerSpec { log, ..service.container.clone() };
+        executor.check(&spec, &service.network).await?;
+        create::check_shared_network(&service.network, &spec)?;
+        create::check_hostname_and_workdir(&spec)?;
+        create::check_labels(&spec.labels)?;
+        self.check_name(service)?;
+        for mount in &spec.mounts {
+            if let MountSource::Volume { name: Some(name), spec, .. } = &mount.source {
+                Volumes::check(name, spec)?;
+            }
+        }
+        let Ok(image) = executor.image(&spec.image).await else { return Ok(()) };
+        executor.check_paths(&spec, image.clone()).await?;
+        executor.check_user(&spec, image).await
+    }
+
+    /// Fails if a container outside the service's project has the name of the service's first container.
+    fn check_name(&self, service: &ServiceSpec) -> Result<()> {
+        let (name, state) = (service.container_name_of(1), self.shared.state.lock());
+        let Some(holder) = state.by_name(&name) else { return Ok(()) };
+        let project = service.stack.as_ref().map(|member| member.stack.as_str());
+        match state.get(holder)?.record.project() == project {
+            true => Ok(()),
+            false => Err(Error::NameInUse { name, holder: holder.short() }),
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Checks that the objects exist which a project uses but does not create.
+
+use api::control::{ListConfigsRequest, ListNetworksRequest, ListSecretsRequest};
+use api::node::InspectContainerRequest;
+use compose_spec::{Project, ResourceKind};
+use model::{ServiceSpec, Stack};
+use tonic::Code;
+
+use crate::error::{Error, Result};
+use crate::findings::{at_attribute, at_resource};
+use crate::session::Session;
+
+/// Checks the external networks, secrets, configs and containers of a stack whose local networks are resolved. `start`
+/// is whether its containers will be started.
+///
+/// # Errors
+/// Returns [`Error::Preflight`] with the file, line and key of each missing object.
+pub async fn check(session: &Session, project: &Project, stack: &Stack, start: bool) -> Result<()> {
+    let mut problems = missing_networks(session, project, stack).await?;
+    problems.extend(missing_files(session, project, stack).await?);
+    problems.extend(missing_containers(session, project, stack, start).await?);
+    problems.dedup();
+    if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
+}
+
+async fn missing_networks(session: &Session, project: &Project, stack: &Stack) -> Result<Vec<String>> {
+    if stack.external_networks.is_empty() {
+        return Ok(Vec::new());
+    }
+    let existing = session.control().list_networks(ListNetworksRequest::default()).await?.into_inner().networks;
+    let existing: Vec<String> = existing.into_iter().filter_map(|network| Some(network.spec?.name)).collect();
+    let describe = |name: &String| {
+        let hint = "create it with `orca network create`";
+        if let Some(service) = project.services().find(|service| service.text("network_mode") == Some(name.as_str())) {
+            return at_attribute(
+                project,
+                service.name,
+                "network_mode",
+                name,
+                &format!("network {name} not found; {hint}"),
+            );
+        }
+        let reason = format!("network {name} declared as external, but could not be found; {hint}");
+        at_resource(project, ResourceKind::Network, name, &reason)
+    };
+    Ok(stack.external_networks.iter().filter(|name| !existing.contains(name)).map(describe).collect())
+}
+
+async fn missing_files(session: &Session, project: &Project, stack: &Stack) -> Result<Vec<String>> {
+    let containers = || stack.services.iter().map(|spec| &spec.container);
+    let mut secrets: Vec<&String> = containers().flat_map(|it| &it.secrets).map(|file| &file.secret).collect();
+    secrets.retain(|name| stack.secrets.iter().all(|own| own.name != **name));
+    if !secrets.is_empty() {
+        let existing = session.control().list_secrets(ListSecretsRequest {}).await?.into_inner().secrets;
+        secrets.retain(|name| existing.iter().flat_map(|it| &it.spec).all(|spec| spec.name != **name));
+    }
+    let mut configs: Vec<&String> = containers().flat_map(|it| &it.configs).map(|file| &file.config).collect();
+    configs.retain(|name| stack.configs.iter().all(|own| own.name != **name));
+    if !configs.is_empty() {
+        let existing = session.control().list_configs(ListConfigsRequest {}).await?.into_inner().configs;
+        configs.retain(|name| existing.iter().flat_map(|it| &it.spec).all(|spec| spec.name != **name));
+    }
+    let describe = |kind, noun: &str, name: &str| {
+        at_resource(project, kind, name, &format!("no such {noun}: {name}; create it with `orca {noun} create`"))
+    };
+    let secrets = secrets.into_iter().map(|name| describe(ResourceKind::Secret, "secret", name));
+    Ok(secrets.chain(configs.into_iter().map(|name| describe(ResourceKind::Config, "config", name))).collect())
+}
+
+async fn missing_containers(session: &Session, project: &Project, stack: &Stack, start: bool) -> Result<Vec<String>> {
+    let mut problems = Vec::new();
+    for key in stack.services.iter().filter(|spec| spec.mode.slots() != Some(0)).map(ServiceSpec::key) {
+        for (attribute, name) in named_containers(project, key) {
+            // Docker looks up the owner of a network namespace only when the container starts.
+            if attribute == "network_mode" && !start || stack.services.iter().any(|spec| may_create(spec, name)) {
+                continue;
+            }
+            match session
+                .node()
+                .inspect_container(InspectContainerRequest { container: name.to_owned(), size: false })
+                .await
+            {
+                Ok(_) => {}
+                Err(status) if status.code() == Code::NotFound => {
+                    let reason = format!("No such container: {name}; create it first");
+                    problems.push(at_attribute(project, key, attribute, name, &reason));
+                }
+                Err(status) => return Err(status.into()),
+            }
+        }
+    }
+    Ok(problems)
+}
+
+/// Returns whether a container of the service can have this name.
+fn may_create(spec: &ServiceSpec, name: &str) -> bool {
+    let slot = name.rsplit(['-', '_']).next().and_then(|number| number.parse().ok());
+    spec.container_name_of(slot.unwrap_or(1)) == name
+}
+
+/// Returns the containers that a service needs, each with the attribute that names it.
+fn named_containers<'a>(project: &'a Project, key: &str) -> Vec<(&'static str, &'a str)> {
+    let Some(service) = project.service(key) else { return Vec::new() };
+    let items = |key: &'static str| service.list(&[key]).iter().filter_map(move |item| Some((key, item.as_str()?)));
+    let modes = ["network_mode", "pid", "ipc"].into_iter().filter_map(|key| Some((key, service.text(key)?)));
+    let shared =
+        modes.chain(items("volumes_from")).filter_map(|(key, text)| Some((key, text.strip_prefix("container:")?)));
+    // On other networks, a link is only an alias, and its target may appear later.
+    let links = items("external_links").filter(|_| matches!(service.text("network_mode"), Some("bridge" | "default")));
+    shared.chain(links).filter_map(|(key, text)| Some((key, text.split(':').next()?))).collect()
+}
