@@ -294,6 +294,9 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.node.v1.Node/InspectVolume",
 ];
 
+/// The error that a worker returns for cluster management requests.
+pub const NOT_A_MANAGER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";
+
 /// An interceptor that can restrict a connection to read-only RPCs and route its calls to another node.
 #[derive(Debug, Clone, Default)]
 pub struct CallPolicy {

@@ -11,7 +11,7 @@ use model::compose_label::CONFIG_HASH;
 use model::{NetworkSpec, ServiceMode, ServiceSpec, Stack, Task, Timestamp, VolumeSpec};
 
 use crate::deployment::Deployment;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
 use crate::hooks::{Hooks, PendingImages};
 use crate::lifecycle::Lifecycle;
@@ -21,7 +21,7 @@ use crate::plan::{DryRunStep, Plan};
 use crate::progress::{Baseline, Progress};
 use crate::session::Session;
 use crate::startup::Startup;
-use crate::state::ProjectState;
+use crate::state::{ProjectState, StateWatch};
 use crate::volumes::VolumeChanges;
 use crate::{containers, down, dry_run, external, inherited_mounts, local_node, name_conflict, shared, stale_images};
 
@@ -89,7 +89,7 @@ pub struct PreparedRequest {
 /// Prepares images and volumes, then submits the stack to the managers. Does not wait for the containers.
 ///
 /// # Errors
-/// Returns [`crate::Error::Preflight`], or the error of a hook or request.
+/// Returns [`Error::Preflight`], or the error of a hook or request.
 pub async fn create<H: Hooks>(
     session: &Session,
     hooks: &mut H,
@@ -201,6 +201,8 @@ async fn bind_to_node(
     stack: &mut Stack,
     options: &CreateOptions<'_>,
 ) -> Result<NetworkChanges> {
+    // On a worker, fail before any image is pulled or built.
+    StateWatch::open(session, &stack.name).await.map_err(Error::explain_worker)?;
     name_conflict::check(session, app.project, app.is_remote).await?;
     local_node::pin(session, stack).await?;
     stack.networks.extend(app.unused_networks.iter().cloned());

@@ -57,7 +57,8 @@ impl ProjectState {
     /// managers learn of those with a delay, so a command that directly follows `kill` would otherwise miss the exit.
     pub async fn with_containers(session: &Session, project: &str) -> Result<(Self, Vec<Container>)> {
         let (mut watch, containers) =
-            tokio::try_join!(StateWatch::open(session, project), containers::list(session, project, &[], true))?;
+            tokio::try_join!(StateWatch::open(session, project), containers::list(session, project, &[], true))
+                .map_err(Error::explain_worker)?;
         let mut view = watch.next().await?;
         let deadline = tokio::time::Instant::now() + REPORT_TIMEOUT;
         while view.lags_behind(&containers) {

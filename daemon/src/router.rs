@@ -5,6 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use api::client::NOT_A_MANAGER;
 use http::{Request, Response};
 use manager::middleware::{self, Actor, AuthProxyLayer};
 use tokio::sync::watch;
@@ -14,9 +15,6 @@ use tonic::service::Routes;
 use tower_service::Service;
 
 use crate::caller::UserNameCache;
-
-/// The error that a worker returns for cluster management requests.
-const NOT_A_MANAGER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";
 
 /// The error for a request that another manager forwarded because it still considers this node the leader. On this
 /// error, the forwarding manager looks for the new leader.

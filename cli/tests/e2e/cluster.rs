@@ -70,6 +70,7 @@ fn workers_join_run_tasks_and_leave() {
     assert_eq!(cluster.host(2).ok(&["ps", "-q"]).lines().count(), 2);
     // A worker rejects cluster commands and points to a manager.
     assert!(cluster.host(2).fails(&["node", "ls"]).contains("not a manager"));
+    assert!(cluster.host(2).fails(&["compose", "-p", "shop", "down"]).contains("only managers store projects"));
     // A worker keeps its role and its containers across a daemon restart.
     let before = cluster.host(2).ok(&["ps", "-q"]);
     cluster.kill_daemon(2);
