@@ -2,7 +2,7 @@
 
 use ring::digest::{SHA256, digest};
 
-use super::json;
+use super::{empty_objects, json};
 use crate::node::{Map, Node, Span, Value};
 use crate::typed;
 
@@ -17,11 +17,7 @@ pub fn service_hash(service: &Node, excluded: &[&str]) -> String {
 
 /// Returns the hex SHA-256 of a network's JSON.
 pub fn network_hash(network: &Node) -> String {
-    let mut network = network.clone();
-    if let Some(map) = network.as_map_mut() {
-        map.entry("ipam".to_owned()).or_insert_with(|| Node::new(Value::Map(Map::new()), Span::default()));
-    }
-    sha256_hex(go_json(&to_json("networks", network)).as_bytes())
+    sha256_hex(go_json(&to_json("networks", network.clone())).as_bytes())
 }
 
 /// Returns the hex SHA-256 of a volume's JSON, with the default driver filled in.
@@ -51,7 +47,8 @@ fn service_json(service: &Node, excluded: &[&str]) -> serde_json::Value {
 fn to_json(section: &str, node: Node) -> serde_json::Value {
     let span = Span::default();
     let entries = Node::new(Value::Map(Map::from_iter([("s".to_owned(), node)])), span);
-    let project = Node::new(Value::Map(Map::from_iter([(section.to_owned(), entries)])), span);
+    let mut project = Node::new(Value::Map(Map::from_iter([(section.to_owned(), entries)])), span);
+    empty_objects::add(&mut project);
     let mut value = json::to_ordered_value(&typed::without_extensions(&project, &typed::PROJECT), &typed::PROJECT);
     json::apply_docker_quirks(&mut value);
     value[section]["s"].take()
