@@ -220,6 +220,17 @@ class Docker(Engine):
             f"--config-file={configuration}",
         ]
 
+    def install_compose(self):
+        """Adds the Compose plugin of the differential tests to this client, and returns its version."""
+        root = Path(__file__).resolve().parents[2]
+        reference = Path(os.environ.get("COMPAT_CACHE", root / "target/compat")) / "docker"
+        if subprocess.run([root / "compat/install-docker", reference], stdout=subprocess.DEVNULL).returncode != 0:
+            raise Failed("cannot install Docker Compose")
+        config = Path(self.variables()["DOCKER_CONFIG"])
+        config.mkdir(exist_ok=True)
+        (config / "cli-plugins").symlink_to(reference / "config/cli-plugins")
+        return self.run("compose", "version", "--short").strip()
+
     def extra_cgroups(self):
         return [f"{self.sandbox.prefix}/{self.name}-containers"]
 
