@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus};
+use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus, TemplateContext};
 
 use super::index::IndexKey;
 use super::state::Entry;
@@ -12,7 +12,6 @@ use super::{ContainerManager, ContainerManagerInner};
 use crate::mounts::payloads_exist;
 use crate::record::TaskRef;
 use crate::task::Event;
-use crate::templating::TemplateContext;
 use crate::worker::{self, Action, Observed, ObservedContainer, first_revision};
 use crate::{clock, signal};
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use image::MergedRoot;
 use model::shim::IdMap;
 use model::user::UserDatabase;
-use model::{Assignments, FileTarget, Propagation, Setting};
+use model::{Assignments, FileTarget, Propagation, Setting, TemplateContext};
 use rustix::fs::Mode;
 
 use super::etc_files::{self, EtcFileInput};
@@ -16,7 +16,6 @@ use super::{Volumes, relabel, spec_mounts, templated, user_database};
 use crate::bundle::{MountPoint, selinux};
 use crate::paths::Paths;
 use crate::record::ContainerRecord;
-use crate::templating::TemplateContext;
 use crate::{Error, Result};
 
 /// The node resources and settings that are needed to prepare a container's mounts.

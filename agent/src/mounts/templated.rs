@@ -4,11 +4,10 @@
 //! functions `env`, `secret` and `config` return the container's environment variables and the contents of its other
 //! secrets and configs.
 
-use model::{ContainerSpec, FileTarget};
+use model::{ContainerSpec, FileTarget, TemplateContext};
 use serde_json::json;
 use template::{FunctionMode, MissingField, Template, Value};
 
-use crate::templating::TemplateContext;
 use crate::{Error, Result};
 
 /// The data that a container's templates can refer to.

@@ -8,7 +8,7 @@ use super::source::{crates, location};
 /// agent drives `net`. The shim is the parent of every container and depends only on `model`. `daemon` assembles a node
 /// from these crates.
 const ALLOWED: &[(&str, &[&str])] = &[
-    ("model", &[]),
+    ("model", &["template"]),
     ("api", &["model"]),
     ("compose-spec", &["model"]),
     ("docker-api", &["model", "api"]),

@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use model::{ContainerSpec, MountSource, ServiceEndpoint, Task};
 use serde_json::json;
 use template::{FunctionMode, MissingField, Template, Value};
+
+use crate::{ContainerSpec, MountSource, ServiceEndpoint, Task};
 
 /// The values of the template placeholders for one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -106,7 +107,7 @@ impl TemplateContext {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::{Mount, VolumeSpec};
+    use crate::{Mount, VolumeSpec};
     use proptest::prelude::*;
 
     #[test]
