@@ -151,6 +151,11 @@ impl Agent {
         let (handled_tx, submitted) = watch::channel(Default::default());
         let (db, host, images) = (Arc::new(db), Arc::new(host), Arc::new(images));
         let volumes = Arc::new(Volumes::new(paths.volumes(), paths.mounts(), contents.volumes));
+        let scanned = volumes.clone();
+        for record in blocking("scanning volumes", move || Ok(scanned.rediscover())).await? {
+            tracing::info!(volume = record.name, "found a volume that is missing from the database");
+            db.save_volume(&record);
+        }
         let image_sources =
             Arc::new(ImageSources::new(registries, ImagePeers::new(managers.clone(), networks.clone())));
         let lease = Arc::new(Lease::load(paths.lease()));

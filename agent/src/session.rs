@@ -203,7 +203,8 @@ impl Session {
         let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
         let latest = if is_standalone { BTreeSet::new() } else { self.images.recently_tagged(MAX_REPORTED_IMAGES) };
         let images = latest.iter().map(image::Digest::short).collect();
-        NodeDescription { mesh, authority, volumes, attached, images, ..self.description.clone() }
+        let volume_ids = self.volumes.ids();
+        NodeDescription { mesh, authority, volumes, volume_ids, attached, images, ..self.description.clone() }
     }
 
     /// Returns the subnets that the node uses outside swarm networks, or `before` if they cannot be read.

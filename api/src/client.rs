@@ -259,6 +259,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/ListNetworks",
     "orca.control.v1.Control/ListSecrets",
     "orca.control.v1.Control/ListConfigs",
+    "orca.control.v1.Control/ListClusterVolumes",
     "orca.control.v1.Control/ListImports",
     "orca.control.v1.Control/WatchStack",
     "orca.daemon.v1.Daemon/GetDaemon",

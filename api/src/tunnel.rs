@@ -31,6 +31,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/Stats",
     "/orca.node.v1.Node/Events",
     "/orca.node.v1.Node/ListContainers",
+    "/orca.node.v1.Node/ListVolumes",
     "/orca.node.v1.Node/InspectContainer",
     "/orca.node.v1.Node/WaitContainer",
     "/orca.node.v1.Node/ResizeContainer",

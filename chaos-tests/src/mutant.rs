@@ -6,10 +6,8 @@ use std::sync::Arc;
 use agent::task;
 use agent::worker;
 use manager::orchestrator::orphaned::OrphanPlan;
-use manager::state::{Command, Entry, State};
+use manager::state::{Command, Entry, State, codec};
 use model::{AssignmentsDiff, Availability, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState};
-
-use crate::stacks::named_volumes;
 
 /// A bug injected by altering the inputs or outputs of the manager and agent logic. The logic itself is never modified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,8 +58,10 @@ pub enum Mutant {
     Overbooks,
     /// The scheduler ignores host port conflicts.
     SharesPorts,
-    /// The scheduler ignores which nodes have a task's volumes.
-    IgnoresVolumes,
+    /// The managers keep no volume records, and choose any node that has a volume of the same name.
+    ForgetsVolumes,
+    /// The agent starts a task on a volume whose data was replaced.
+    IgnoresVolumeIds,
     /// The agent treats a successful exit as a failure.
     TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
@@ -121,7 +121,8 @@ impl Mutant {
         Self::IgnoresAvailability,
         Self::Overbooks,
         Self::SharesPorts,
-        Self::IgnoresVolumes,
+        Self::ForgetsVolumes,
+        Self::IgnoresVolumeIds,
         Self::TreatsSuccessAsFailure,
         Self::LosesEntries,
         Self::RestartsAll,
@@ -144,9 +145,6 @@ impl Mutant {
                 });
             }
             Self::SharesPorts => redirect_assignments(state, commands, |service, _| !service.spec.ports.is_empty()),
-            Self::IgnoresVolumes => redirect_assignments(state, commands, |service, node| {
-                named_volumes(&service.spec.container).any(|name| !node.description.volumes.contains(name))
-            }),
             Self::KeepsTasks => {
                 commands.retain(|c| !matches!(c, Command::SetDesired { desired: TaskState::Remove, .. }))
             }
@@ -214,11 +212,18 @@ impl Mutant {
                 }
             }
         }
+        if self == Self::ForgetsVolumes {
+            state.volumes = Default::default();
+        }
         for command in entry.commands.iter().filter(|_| self == Self::TakesStaleStatus) {
             let Command::ReportStatuses { reports, .. } = command else { continue };
             for (task, status) in reports {
-                if let Some(task) = state.tasks.get_mut(task) {
+                if let Some(task) = state.tasks.get_mut(task).filter(|task| task.status != *status) {
                     Arc::make_mut(task).status = status.clone();
+                    // Decoding rebuilds the indexes, which depend on the status.
+                    if let Ok(indexed) = codec::decode_state(&codec::encode_state(state)) {
+                        *state = indexed;
+                    }
                 }
             }
         }

@@ -173,13 +173,14 @@ fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) 
         (reservations.nano_cpus, reservations.memory) = (500_000_000 * random.below(4), random.below(4) << 30);
     }
     reservations.generic.extend(random.chance(5).then(|| ("gpu".to_owned(), 1)));
-    if random.chance(10) {
-        let source = MountSource::Volume {
-            name: Some(format!("{}_data", service.name)),
-            no_copy: false,
-            subpath: None,
-            spec: VolumeSpec::default(),
+    if random.chance(20) {
+        let name = match (random.below(3), &service.stack) {
+            (0, Some(member)) => format!("{}_shared", member.stack),
+            (1, _) => format!("{}_{{{{.Task.Slot}}}}", service.name),
+            _ => format!("{}_data", service.name),
         };
+        let source =
+            MountSource::Volume { name: Some(name), no_copy: false, subpath: None, spec: VolumeSpec::default() };
         service.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
     }
     if random.chance(10) && !service.mode.is_job() {
@@ -268,10 +269,10 @@ pub fn change(stack: &mut Stack, random: &mut Random) {
     }
 }
 
-/// Returns the names of a container's named volumes.
-pub fn named_volumes(spec: &ContainerSpec) -> impl Iterator<Item = &String> {
-    spec.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Volume { name, .. } => name.as_ref(),
+/// Returns the names of the named volumes of a container in `slot`.
+pub fn named_volumes(spec: &ContainerSpec, slot: u32) -> impl Iterator<Item = String> {
+    spec.mounts.iter().filter_map(move |mount| match &mount.source {
+        MountSource::Volume { name, .. } => Some(name.as_ref()?.replace("{{.Task.Slot}}", &slot.to_string())),
         _ => None,
     })
 }

@@ -5,6 +5,14 @@ use std::path::PathBuf;
 /// A command failure, with a message for the user.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// Several nodes have a volume with this name.
+    #[error("volume {volume} exists on several nodes: {}. Select one with --node", nodes.join(", "))]
+    AmbiguousVolume { volume: String, nodes: Vec<String> },
+    /// A command would abandon a volume's data.
+    #[error(
+        "services would start without the data of volume {volume} on node {node}: add --accept-data-loss to confirm"
+    )]
+    DataLossNotAccepted { volume: String, node: String },
     /// The daemon rejected or failed a request.
     #[error("{message}")]
     Daemon {

@@ -98,6 +98,8 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::IsManager { .. }
         | ApplyError::NodeIsUp { .. }
         | ApplyError::MayStillRun { .. }
+        | ApplyError::NodeHasVolumes { .. }
+        | ApplyError::VolumeInUse { .. }
         | ApplyError::NameConflict { .. }
         | ApplyError::OwnedByStack { .. }
         | ApplyError::NetworkInUse { .. }

@@ -50,7 +50,8 @@ fn leave_commands(state: &State, node: NodeId) -> Vec<Command> {
     const REMOVED_MAX: usize = 1_000;
     let has_room = state.cluster.as_ref().is_some_and(|cluster| cluster.removed.len() < REMOVED_MAX);
     let never_connected = state.nodes.get(&node).is_some_and(|node| !node.has_connected());
-    let removal = (has_room && never_connected).then_some(Command::RemoveNode { node, force: true });
+    let removal =
+        (has_room && never_connected).then_some(Command::RemoveNode { node, force: true, volumes: Default::default() });
     [Command::NodeLeft { node }].into_iter().chain(removal).collect()
 }
 

@@ -1,5 +1,6 @@
 //! Test fixture for the pure modules: a state with a fake clock and deterministic IDs, and helpers for building specs.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::{
@@ -258,9 +259,22 @@ impl TestCluster {
 
     /// Reports that a task's container is running.
     pub fn run(&mut self, task: &Task, health: Health) {
+        let volumes = self.identify_volumes(task);
         self.report(task, TaskState::Running, |status| {
-            status.container = Some(container(ContainerPhase::Running, health))
+            (status.container, status.volumes) = (Some(container(ContainerPhase::Running, health)), volumes);
         });
+    }
+
+    /// Creates a task's volumes on its node as an agent would, and returns the IDs of the node's volumes.
+    fn identify_volumes(&mut self, task: &Task) -> BTreeMap<String, model::VolumeId> {
+        let Some(node) = task.node.filter(|_| !task.volumes.is_empty()) else { return BTreeMap::new() };
+        let mut description = self.state.nodes[&node].description.clone();
+        for name in task.volumes.keys() {
+            description.volumes.insert(name.clone());
+            description.volume_ids.entry(name.clone()).or_insert(model::VolumeId::from_random(self.ids.next_id()));
+        }
+        self.apply([Command::RegisterNode { node, description: description.clone() }]);
+        description.volume_ids
     }
 
     /// Reports that a task's container has exited with `code`.

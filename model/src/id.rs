@@ -123,6 +123,8 @@ object_id!(/// The id of a secret.
     SecretId, "a secret");
 object_id!(/// The id of a config.
     ConfigId, "a config");
+object_id!(/// The identity of the data in a volume, chosen by the node that first stored it.
+    VolumeId, "a volume");
 
 /// The id of a container: 64 hex digits, of which the first 12 are the short id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

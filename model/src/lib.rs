@@ -66,6 +66,7 @@ pub mod time_spec;
 mod unlock_key;
 mod update_config;
 pub mod user;
+mod volume;
 
 pub use address::*;
 pub use address_reservation::*;
@@ -102,3 +103,4 @@ pub use templating::*;
 pub use time::*;
 pub use unlock_key::*;
 pub use update_config::*;
+pub use volume::*;

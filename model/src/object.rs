@@ -243,6 +243,9 @@ pub struct NodeDescription {
     pub authority: Vec<u8>,
     /// Named volumes whose data is stored only on this node.
     pub volumes: BTreeSet<String>,
+    /// The IDs of those volumes that a service task has started on.
+    #[serde(skip)]
+    pub volume_ids: BTreeMap<String, crate::VolumeId>,
     /// Subnets that are in use on the node and that the managers do not control. Each maps to a description of its
     /// owner, such as `device eth0` or `network front`.
     pub subnets: BTreeMap<IpSubnet, String>,

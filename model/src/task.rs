@@ -1,12 +1,13 @@
 //! Tasks. A task assigns one version of a service's spec to one slot on one node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Attachment, ContainerId, ContainerSpec, EndpointMode, Health, Meta, NetworkMode, NodeId, PortSpec, ServiceId,
-    ServiceSpec, TaskId, Timestamp,
+    ServiceSpec, TaskId, Timestamp, VolumeClaims, VolumeId,
 };
 
 /// The lifecycle state of a task. It only moves forward. The numbers are those of SwarmKit's `TaskState` and leave gaps
@@ -131,6 +132,8 @@ pub struct Task {
     /// The fencing token. If it is set, the task may run only while its node holds a lease. A later task of the same
     /// service has a higher token.
     pub fencing_token: Option<u64>,
+    /// The local volumes that tie the task's slot to its node. Empty until the task is assigned.
+    pub volumes: VolumeClaims,
     /// The status that the agent last reported.
     pub status: TaskStatus,
 }
@@ -222,6 +225,9 @@ pub struct TaskStatus {
     pub error: Option<String>,
     /// The container's status, once the container exists.
     pub container: Option<ContainerStatus>,
+    /// The IDs of the local volumes that the container mounts, by name.
+    #[serde(skip)]
+    pub volumes: BTreeMap<String, VolumeId>,
 }
 
 /// The observed state of a container.

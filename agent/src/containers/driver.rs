@@ -15,6 +15,7 @@ use super::{ContainerEvent, ContainerManager, ContainerManagerInner, volumes_fro
 use crate::events::transitions::{self, StateSnapshot};
 use crate::executor::{Recovered, StartFailure, StartedRun};
 use crate::health::Check;
+use crate::mounts::Volumes;
 use crate::network::{HeldAddresses, mode_network};
 use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::shim_client::ShimClientError;
@@ -169,6 +170,8 @@ impl ContainerManagerInner {
             None => self.executor.image(reference).await?,
         };
         self.await_volume_sharers(id, Sharers::Sources).await;
+        // This comes before volumes are created, so that a missing volume is not replaced by an empty one.
+        self.check_volumes(id, Volumes::verify).await?;
         let (mut mounts, _) = volumes_from::mounts(&self.state.lock(), &record)?;
         self.resolve_image_mounts(&mut mounts).await?;
         for warning in volumes_from::warnings(&mounts, crate::mounts::has_selinux()) {
@@ -240,7 +243,11 @@ impl ContainerManagerInner {
         }
         self.await_owners(id).await;
         self.await_port_release(id, generation).await;
-        let addressed = match self.await_addresses(id).await {
+        let ready = async {
+            self.check_volumes(id, Volumes::identify).await?;
+            self.await_addresses(id).await
+        };
+        let addressed = match ready.await {
             Ok(()) => self.refresh_addresses(id),
             Err(error) => Some(Err(error)),
         };

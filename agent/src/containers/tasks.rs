@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus, TemplateContext};
+use model::{Assignments, ContainerId, Task, TaskId, TaskState, TaskStatus, TemplateContext, VolumeClaims};
 
 use super::index::IndexKey;
 use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner};
-use crate::mounts::payloads_exist;
+use crate::mounts::{Volumes, payloads_exist};
+use crate::offload::blocking;
 use crate::record::TaskRef;
 use crate::task::Event;
 use crate::worker::{self, Action, Observed, ObservedContainer, first_revision};
-use crate::{clock, signal};
+use crate::{Result, clock, signal};
 
 /// The environment variable that passes the fencing token to a container.
 const FENCING_TOKEN: &str = "ORCA_FENCING_TOKEN";
@@ -33,10 +34,11 @@ impl ContainerManager {
     /// Returns the latest status of every task.
     pub(crate) fn reports(&self) -> BTreeMap<TaskId, TaskStatus> {
         let state = self.shared.state.lock();
-        let of_containers = state
-            .entries
-            .with_key(&IndexKey::Task)
-            .filter_map(|entry| Some((entry.record.task?.task, entry.record.status.clone())));
+        let of_containers = state.entries.with_key(&IndexKey::Task).filter_map(|entry| {
+            let record = &entry.record;
+            let volumes = self.shared.executor.volumes().ids_of(record.volumes.iter().map(|volume| &volume.name));
+            Some((record.task?.task, TaskStatus { volumes, ..record.status.clone() }))
+        });
         state.reports.clone().into_iter().chain(of_containers).collect()
     }
 }
@@ -65,6 +67,19 @@ impl ContainerManagerInner {
                 return;
             }
         }
+    }
+
+    /// Runs `check` on the volume claims of a container's task, if it has any.
+    pub(super) async fn check_volumes(
+        &self,
+        id: ContainerId,
+        check: fn(&Volumes, &VolumeClaims) -> Result<()>,
+    ) -> Result<()> {
+        let owner = self.state.lock().entries.get(&id).and_then(|entry| entry.record.task);
+        let task = owner.and_then(|owner| self.executor.contents().borrow().tasks.get(&owner.task).cloned());
+        let Some(task) = task.filter(|task| !task.volumes.is_empty()) else { return Ok(()) };
+        let executor = self.executor.clone();
+        blocking("checking volumes", move || check(executor.volumes(), &task.volumes)).await
     }
 
     fn observe(&self, desired: &Assignments) -> Observed {
@@ -195,7 +210,7 @@ impl ContainerManagerInner {
             at: now.wall,
             message: message.into(),
             error,
-            container: None,
+            ..TaskStatus::default()
         };
         self.state.lock().reports.insert(task.id, status);
         self.changes.send_modify(|count| *count += 1);

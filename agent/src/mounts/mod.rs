@@ -21,6 +21,7 @@ mod secrets;
 mod spec_mounts;
 mod templated;
 mod user_database;
+mod volume_identity;
 mod volumes;
 
 pub use init::{INIT, init};

@@ -36,7 +36,9 @@ pub struct VolumeRecord {
 /// The node's volumes. Methods that access the disk are blocking.
 #[derive(Debug)]
 pub struct Volumes {
-    root: PathBuf,
+    pub(super) root: PathBuf,
+    /// A cache of the ID files, by volume name.
+    pub(super) ids: Mutex<BTreeMap<String, model::VolumeId>>,
     records: Mutex<BTreeMap<String, VolumeRecord>>,
     /// Per-volume locks, held while a volume is mounted and populated.
     volume_locks: KeyedLocks<String, Mutex<()>>,
@@ -48,6 +50,7 @@ impl Volumes {
     pub fn new(root: PathBuf, mounts: PathBuf, records: BTreeMap<String, VolumeRecord>) -> Self {
         Self {
             root,
+            ids: Mutex::default(),
             records: Mutex::new(records),
             volume_locks: KeyedLocks::default(),
             mounts: RefCountedMounts::new(mounts),
@@ -214,7 +217,7 @@ impl Volumes {
                 work(&data, None)
             }
             Driver::Directory => {
-                make_dir(&data)?;
+                self.create_data_dir(name)?;
                 work(&data, Some(&self.root.join(name).join(STAGING_DIR)))
             }
         }
@@ -247,6 +250,7 @@ impl Volumes {
             renamed => renamed.map_err(Error::io("rename", &dir))?,
         }
         let record = records.remove(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
+        self.ids.lock().remove(name);
         Ok(DetachedVolume { record, trash_dir })
     }
 

@@ -51,7 +51,7 @@ pub struct Sandbox {
     pub has_embedded_dns: bool,
     /// Upstream DNS servers for external names. If empty, the host's servers are used.
     pub dns: Vec<model::NameServer>,
-    /// Whether the container has an `ndots` option of its own, of the daemon or of the host.
+    /// Whether the container, the daemon or the host sets an `ndots` option.
     pub has_ndots: bool,
     /// The host addresses that the container may access.
     pub host_access: HostAccess,

@@ -231,5 +231,6 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         message,
         error: machine.error().map(Into::into),
         container: Some(container),
+        volumes: BTreeMap::new(),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use model::SecretData;
 
 use super::secret::Redacted;
+use super::volume::{ids_from_wire, ids_to_wire};
 use super::{WireEnum, from_wire_list, nanos, or_default, parse_field, parse_optional, port, to_wire_list};
 use crate::{Error, control, types};
 
@@ -166,6 +167,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             generic,
             authority,
             volumes,
+            volume_ids,
             subnets,
             attached,
             images,
@@ -183,6 +185,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             generic,
             authority,
             volumes: volumes.into_iter().collect(),
+            volume_ids: ids_to_wire(volume_ids),
             subnets: subnets.into_iter().map(|(subnet, holder)| (subnet.to_string(), holder)).collect(),
             attached: to_wire_list(attached),
             claims: to_wire_list(claims),
@@ -207,6 +210,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             generic,
             authority,
             volumes,
+            volume_ids,
             subnets,
             attached,
             images,
@@ -226,6 +230,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             generic,
             authority,
             volumes: volumes.into_iter().collect(),
+            volume_ids: ids_from_wire("node_description.volume_ids", volume_ids)?,
             subnets: subnets.collect::<Result<_, Error>>()?,
             attached: from_wire_list(attached)?,
             claims: from_wire_list(claims)?,

@@ -34,4 +34,5 @@ same_fields! {
     RaftMember { raft, address }
     ConfigSpec { name, labels, stack, data, template }
     RunRequest { stopped, restarts }
+    VolumeUser { service, slot }
 }

@@ -7,7 +7,7 @@
 //!
 //! - `container`, `security`, `mount`, `resources`, `limits`: container specs
 //! - `network`, `service`, `secret`: user-specified specs
-//! - `object`, `task`, `assignment`: store objects and agent assignments
+//! - `object`, `task`, `volume`, `assignment`: store objects and agent assignments
 //! - `cluster`: nodes and cluster settings
 //! - `audit`: the audit log and stack releases
 //! - `macros`: messages whose fields are identical on both sides
@@ -26,6 +26,7 @@ mod secret;
 mod security;
 mod service;
 mod task;
+mod volume;
 
 use std::collections::BTreeMap;
 use std::str::FromStr;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use model::{TaskState, Timestamp};
 
+use super::volume::{claims_from_wire, claims_to_wire, ids_from_wire, ids_to_wire};
 use super::{WireEnum, from_wire_list, or_default, parse_field, parse_optional, required, to_wire_list};
 use crate::{Error, types};
 
@@ -30,6 +31,7 @@ impl From<model::Task> for types::Task {
             failed_attempts,
             pinned_node,
             fencing_token,
+            volumes,
             status,
         } = task;
         Self {
@@ -48,6 +50,7 @@ impl From<model::Task> for types::Task {
             failed_attempts,
             pinned_node: pinned_node.map(|node| node.to_string()),
             fencing_token,
+            volumes: claims_to_wire(volumes),
             status: Some(status.into()),
         }
     }
@@ -73,6 +76,7 @@ impl TryFrom<types::Task> for model::Task {
             failed_attempts,
             pinned_node,
             fencing_token,
+            volumes,
             status,
         } = task;
         Ok(Self {
@@ -91,6 +95,7 @@ impl TryFrom<types::Task> for model::Task {
             failed_attempts,
             pinned_node: parse_optional("task.pinned_node", pinned_node)?,
             fencing_token,
+            volumes: claims_from_wire(volumes)?,
             status: or_default(status)?,
         })
     }
@@ -125,9 +130,17 @@ impl TryFrom<types::TaskSpec> for model::TaskSpec {
 
 impl From<model::TaskStatus> for types::TaskStatus {
     fn from(status: model::TaskStatus) -> Self {
-        let model::TaskStatus { state, revision, at, message, error, container } = status;
+        let model::TaskStatus { state, revision, at, message, error, container, volumes } = status;
         let container = container.map(Into::into);
-        Self { state: u32::from(state as u16), revision, at: at.0, message, error, container }
+        Self {
+            state: u32::from(state as u16),
+            revision,
+            at: at.0,
+            message,
+            error,
+            container,
+            volumes: ids_to_wire(volumes),
+        }
     }
 }
 
@@ -135,7 +148,7 @@ impl TryFrom<types::TaskStatus> for model::TaskStatus {
     type Error = Error;
 
     fn try_from(status: types::TaskStatus) -> Result<Self, Error> {
-        let types::TaskStatus { state: number, revision, at, message, error, container } = status;
+        let types::TaskStatus { state: number, revision, at, message, error, container, volumes } = status;
         Ok(Self {
             state: state("task_status.state", number)?,
             revision,
@@ -143,6 +156,7 @@ impl TryFrom<types::TaskStatus> for model::TaskStatus {
             message,
             error,
             container: container.map(TryInto::try_into).transpose()?,
+            volumes: ids_from_wire("task_status.volumes", volumes)?,
         })
     }
 }

@@ -230,9 +230,11 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
         failed_attempts: 2,
         pinned_node: None,
         fencing_token: None,
+        volumes: Default::default(),
         status: TaskStatus {
             state: TaskState::Failed,
             revision: 19,
+            volumes: Default::default(),
             at: Timestamp(20),
             message: text("ended"),
             error: some("exit code 137"),

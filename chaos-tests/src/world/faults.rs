@@ -72,6 +72,7 @@ impl World {
                     self.manager.skew_secs = clock::random_skew(&mut self.random);
                 }
             }
+            8 if self.random.chance(30) => self.wipe_volume(node),
             _ => self.crash(node),
         }
     }

@@ -18,6 +18,7 @@ mod leader;
 mod node;
 mod session;
 mod users;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

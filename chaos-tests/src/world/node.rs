@@ -45,6 +45,8 @@ pub struct Node {
     pub lease: Duration,
     /// The node's named volumes, which are never removed.
     pub volumes: BTreeSet<String>,
+    /// The identity of the data in each volume that a container has started on.
+    pub volume_ids: BTreeMap<String, model::VolumeId>,
     pub clock: Clock,
     pub daemon: Daemon,
 }
@@ -107,6 +109,7 @@ impl Node {
             saved_assignments: None,
             lease: Duration::ZERO,
             volumes: BTreeSet::new(),
+            volume_ids: BTreeMap::new(),
             daemon: Daemon::default(),
         }
     }
@@ -314,6 +317,8 @@ impl World {
         };
         record.persisted = machine.save();
         let mut next = status(id, machine);
+        let names = named_volumes(&record.spec, record.slot);
+        next.volumes = names.filter_map(|name| Some((name.clone(), *agent.volume_ids.get(&name)?))).collect();
         if early && machine.is_stopping() {
             next.state = TaskState::Shutdown;
         }
@@ -457,7 +462,7 @@ impl World {
             runs: 0,
             requested_runs: 0,
         };
-        let volumes: Vec<String> = named_volumes(&record.spec).cloned().collect();
+        let volumes: Vec<String> = named_volumes(&record.spec, record.slot).collect();
         let agent = &mut self.nodes[node];
         if agent.containers.values().any(|other| other.name == record.name) {
             self.record_violation(format!("two containers are named {}", record.name));

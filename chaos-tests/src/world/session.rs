@@ -93,7 +93,8 @@ impl World {
             generic.insert("gpu".into(), 2);
         }
         let (nano_cpus, memory, volumes) = (4_000_000_000, 8 << 30, self.nodes[node].volumes.clone());
-        NodeDescription { nano_cpus, memory, labels, generic, volumes, ..NodeDescription::default() }
+        let volume_ids = self.nodes[node].volume_ids.clone();
+        NodeDescription { nano_cpus, memory, labels, generic, volumes, volume_ids, ..NodeDescription::default() }
     }
 
     /// Schedules sending the node's description if the node has a session. Without a session nothing is needed, because

@@ -18,6 +18,7 @@ mod cluster_identity;
 mod cluster_images;
 mod cluster_managers;
 mod cluster_upgrade;
+mod cluster_volumes;
 mod compat;
 mod compose;
 mod compose_cleanup;

@@ -16,12 +16,16 @@ mod secrets;
 mod services;
 mod stacks;
 mod unlock_key;
+mod volumes;
 mod watch;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::control::control_server::Control;
+use api::control::{
+    AbandonVolumeRequest, AbandonVolumeResponse, ListClusterVolumesRequest, ListClusterVolumesResponse,
+};
 use api::control::{
     ApplyPlanRequest, ApplyPlanResponse, ApplyStackRequest, ApplyStackResponse, BackupRequest, ControlTasksRequest,
     ControlTasksResponse, CreateConfigRequest, CreateConfigResponse, CreateNetworkRequest, CreateNetworkResponse,
@@ -186,6 +190,20 @@ impl Control for ControlApi {
 
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<RemoveNodeResponse>, Status> {
         nodes::remove_node(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn list_cluster_volumes(
+        &self,
+        _: Request<ListClusterVolumesRequest>,
+    ) -> Result<Response<ListClusterVolumesResponse>, Status> {
+        Ok(Response::new(volumes::list(&self.store.snapshot())))
+    }
+
+    async fn abandon_volume(
+        &self,
+        request: Request<AbandonVolumeRequest>,
+    ) -> Result<Response<AbandonVolumeResponse>, Status> {
+        volumes::abandon(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn list_imports(

@@ -16,7 +16,7 @@ use super::{ControlApi, parse, to_status};
 use crate::ca;
 use crate::error::Error;
 use crate::leader;
-use crate::state::{Command, State};
+use crate::state::{Command, NodeVolumes, State};
 use crate::store::Store;
 
 /// Minimum heartbeat timeout. Busy machines would miss a shorter one.
@@ -181,7 +181,12 @@ pub async fn check_demotion(store: &Store, node: NodeId) -> Result<(), Error> {
 }
 
 pub async fn remove_node(api: &ControlApi, request: RemoveNodeRequest) -> Result<RemoveNodeResponse, Status> {
-    let RemoveNodeRequest { node, force } = request;
-    api.propose(Command::RemoveNode { node: parse(&node)?, force }).await?;
+    let RemoveNodeRequest { node, force, accept_data_loss, keep_volumes } = request;
+    api.propose(Command::RemoveNode {
+        node: parse(&node)?,
+        force,
+        volumes: NodeVolumes::from_flags(keep_volumes, accept_data_loss),
+    })
+    .await?;
     Ok(RemoveNodeResponse {})
 }

@@ -191,6 +191,7 @@ pub fn new_task(
         failed_attempts: 0,
         pinned_node,
         fencing_token: None,
+        volumes: Default::default(),
         status: TaskStatus { state: TaskState::Pending, at: now, ..TaskStatus::default() },
     }
 }

@@ -8,14 +8,13 @@ mod volume_affinity;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Attribute, NodeId, ServiceId, SlotKey, Task, TaskId};
+use model::{Attribute, NodeId, Service, ServiceId, SlotKey, SlotVolume, Task, TaskId};
 
 use crate::allocator::{exhausted_pools, network_missing_vip};
-use crate::state::{Command, State};
+use crate::state::{Command, State, Volumes};
 use filter::{rejection_reason, unallocated_network};
 use image_locality::ImageLocality;
 use node_info::AvailableResources;
-use volume_affinity::VolumeAffinity;
 
 /// The sort key that decides in which order nodes are tried: fewest live tasks of the service first, then fewest tasks
 /// overall.
@@ -97,6 +96,8 @@ struct Nodes<'a> {
     /// reused for all services, so placing a task stays cheap in a large cluster.
     order: BTreeSet<(usize, NodeId)>,
     images: ImageLocality<'a>,
+    /// The volume records, including the slots that this pass has bound.
+    volumes: Volumes,
 }
 
 impl<'a> Nodes<'a> {
@@ -104,7 +105,7 @@ impl<'a> Nodes<'a> {
         let resources: BTreeMap<_, _> =
             state.nodes.values().map(|node| (node.id, AvailableResources::new(state, node))).collect();
         let order = resources.iter().map(|(node, resources)| (resources.tasks(), *node)).collect();
-        Self { state, resources, order, images: ImageLocality::new(state) }
+        Self { state, resources, order, images: ImageLocality::new(state), volumes: state.volumes.clone() }
     }
 
     fn tasks(&self, node: NodeId) -> usize {
@@ -123,8 +124,6 @@ struct ServiceScheduler<'a, 'b> {
     slot_nodes: BTreeMap<SlotKey, NodeId>,
     /// The nodes that have the service's image.
     image_nodes: BTreeSet<NodeId>,
-    /// The nodes that hold the service's volumes, if tasks are restricted to them.
-    volume_affinity: Option<VolumeAffinity>,
     /// The nodes that have the image or a live task of the service, in rank order.
     order: BTreeSet<Rank>,
     /// Nodes that were unsuitable for a task. These nodes are skipped for other tasks with the same spec, because no
@@ -149,23 +148,11 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         }
         let service = state.services.get(&service);
         let preferences = service.map_or(&[][..], |service| &service.spec.placement.preferences);
-        let volume_affinity = service.filter(|service| service.spec.placement.node.is_none());
-        let volume_affinity = volume_affinity.and_then(|service| volume_affinity::volume_affinity(state, service));
         let (order, rejected, reasons) = Default::default();
         let image_nodes = nodes.images.nodes_with_image(state, image);
         let special: BTreeSet<NodeId> = live_counts.keys().chain(&image_nodes).copied().collect();
-        let mut group = Self {
-            nodes,
-            task_counts,
-            live_counts,
-            slot_nodes,
-            image_nodes,
-            volume_affinity,
-            order,
-            rejected,
-            reasons,
-            preferences,
-        };
+        let mut group =
+            Self { nodes, task_counts, live_counts, slot_nodes, image_nodes, order, rejected, reasons, preferences };
         for node in special.into_iter().filter(|node| state.nodes.contains_key(node)) {
             group.nodes.order.remove(&(group.nodes.tasks(node), node));
             group.add_candidate(node);
@@ -189,9 +176,6 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     }
 
     fn rejection_reason(&self, task: &Task, node: NodeId) -> Option<String> {
-        if let Some(homes) = self.volume_affinity.as_ref().filter(|homes| !homes.nodes.contains(&node)) {
-            return Some(homes.reason.clone());
-        }
         let own = self.task_counts.get(&node).copied().unwrap_or_default();
         rejection_reason(self.nodes.state, task, node, self.nodes.resources.get(&node), own)
     }
@@ -221,6 +205,9 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
                 network.spec.name
             ));
         }
+        if let Some(found) = service.and_then(|service| self.find_near_volumes(service, task)) {
+            return found;
+        }
         let found = match (task.pinned_node, self.preferences) {
             (Some(node), _) => match self.rejection_reason(task, node) {
                 Some(reason) => return Err(format!("the task's node is not suitable: {reason}")),
@@ -238,9 +225,34 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
                     .min_by_key(|rank| self.rank_after_replacement(task, *rank))
                     .map(|rank| rank.node)
             }
-            (None, preferences) => self.preferred(task, preferences),
+            (None, _) => self.best_of_all(task),
         };
         found.ok_or_else(|| explain(&self.reasons))
+    }
+
+    /// Finds the best node among those that the task's volumes allow. Returns `None` if the volumes do not matter.
+    fn find_near_volumes(&self, service: &Service, task: &Task) -> Option<Result<NodeId, String>> {
+        let Nodes { state, volumes, .. } = &*self.nodes;
+        let Some(affinity) = volume_affinity::required(state, volumes, service, task) else {
+            return self.best_of(task, volume_affinity::preferred(state, volumes, service, task)?).map(Ok);
+        };
+        Some(self.best_of(task, affinity.nodes.iter().copied()).ok_or_else(|| {
+            let reasons = affinity.nodes.iter().filter_map(|node| self.rejection_reason(task, *node));
+            let reasons = Vec::from_iter(reasons.collect::<BTreeSet<_>>()).join("; ");
+            let reasons = if reasons.is_empty() { reasons } else { format!(" ({reasons})") };
+            format!("{}{reasons}; {}", affinity.location, volume_affinity::CHOICES)
+        }))
+    }
+
+    /// Returns the suitable candidate that best spreads the service according to its placement preferences. For
+    /// example, with a rack label as the preference, picks a node in the rack with the fewest tasks of the service.
+    fn best_of(&self, task: &Task, candidates: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
+        let (branches, current) =
+            (self.branch_counts(self.preferences), self.slot_nodes.get(&task.slot_key()).copied());
+        candidates.into_iter().filter(|node| self.rejection_reason(task, *node).is_none()).min_by_key(|node| {
+            let loads = self.branch_loads(*node, current, self.preferences, &branches);
+            (loads, self.rank_after_replacement(task, self.rank(*node)))
+        })
     }
 
     /// Returns the rank that a node will have once the task that `task` replaces has stopped.
@@ -284,6 +296,12 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         if let Some(free) = self.nodes.resources.get_mut(&node) {
             free.reserve(task);
         }
+        let state = self.nodes.state;
+        if let (Some(service), Some(node)) = (state.services.get(&task.service), state.nodes.get(&node)) {
+            for wanted in SlotVolume::all(service, &task.spec.container, task.slot) {
+                self.nodes.volumes.bind(&wanted, node);
+            }
+        }
         self.add_candidate(node);
     }
 
@@ -301,22 +319,12 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         self.nodes.order.extend(theirs);
     }
 
-    /// Returns the suitable node that best spreads the service according to its placement preferences. For example,
-    /// with a rack label as the preference, picks a node in the rack with the fewest tasks of the service.
-    fn preferred(&mut self, task: &Task, preferences: &[Attribute]) -> Option<NodeId> {
-        let all = self.nodes.order.iter().map(|(_, node)| self.rank(*node)).chain(self.order.iter().copied());
-        let checked: Vec<(Rank, Option<String>)> =
-            all.map(|rank| (rank, self.rejection_reason(task, rank.node))).collect();
-        let (branches, current) = (self.branch_counts(preferences), self.slot_nodes.get(&task.slot_key()).copied());
-        let suitable = checked.iter().filter(|(_, reason)| reason.is_none()).map(|(rank, _)| *rank);
-        let load = |rank: &Rank| {
-            (self.branch_loads(rank.node, current, preferences, &branches), self.rank_after_replacement(task, *rank))
-        };
-        let found = suitable.min_by_key(load).map(|rank| rank.node);
-        for (rank, reason) in checked {
-            reason.into_iter().for_each(|reason| self.reject(rank, reason));
-        }
-        found
+    /// Compares all nodes, for a task whose best node is not simply the first in rank order.
+    fn best_of_all(&mut self, task: &Task) -> Option<NodeId> {
+        // If no node is suitable, this records the reasons.
+        self.first_suitable(task)?;
+        let shared = self.nodes.order.iter().map(|(_, node)| *node);
+        self.best_of(task, shared.chain(self.order.iter().map(|rank| rank.node)))
     }
 
     /// Counts the service's live tasks in each branch of the placement preference tree. A branch is a prefix of a
@@ -369,3 +377,5 @@ fn explain(reasons: &BTreeMap<String, usize>) -> String {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod volume_tests;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{MountSource, NodeDescription, NodeId, NodeState, ServiceSpec, TaskState, UpdateOrder};
+use model::{NodeDescription, NodeId, NodeState, ServiceSpec, TaskState, UpdateOrder};
 
 use super::schedule;
 use crate::state::Command;
@@ -272,48 +272,6 @@ fn generic_resources_and_host_ports_limit_placement() {
     world.reconcile();
     assert_eq!(counts(&world).into_values().collect::<Vec<_>>(), [1, 1]);
     assert_eq!(reason(&world), "no suitable node (2 nodes: host port 80/tcp is already in use)");
-}
-
-/// Makes the named volume `shop_data` the service's only mount.
-fn with_volume(spec: ServiceSpec) -> ServiceSpec {
-    let mut spec = spec;
-    let source = MountSource::Volume {
-        name: Some("shop_data".into()),
-        no_copy: false,
-        subpath: None,
-        spec: model::VolumeSpec::default(),
-    };
-    spec.container.mounts = vec![model::Mount { target: "/data".into(), read_only: false, source }];
-    spec
-}
-
-#[test]
-fn tasks_run_on_nodes_that_hold_their_volumes() {
-    let mut world = TestCluster::new(3);
-    let has_it = |id, name: &str| {
-        let volumes = ["shop_data".to_owned()].into();
-        let description = NodeDescription { hostname: name.into(), volumes, ..crate::test_fixture::description() };
-        Command::RegisterNode { node: node(id), description }
-    };
-    world.apply([has_it(3, "three")]);
-    // Volume affinity wins even if that node is heavily loaded.
-    let mut other = ServiceSpec { mode: replicas(4), ..service("other") };
-    other.placement.node = Some(node(3));
-    world.up(stack([other, with_volume(rolling("db", |_| ()))])).unwrap();
-    world.finish();
-    assert_eq!(world.task("db").node, Some(node(3)));
-    // The task waits for a down node, because the volume would be empty on any other node.
-    world.apply([Command::SetNodeState { node: node(3), state: NodeState::Down }]);
-    world.reconcile();
-    assert_eq!(world.live("db")[0].node, None);
-    assert_eq!(reason(&world), "no suitable node (1 node: down; 2 nodes: volume shop_data is on three)");
-    // A service with more replicas gets a separate volume on each of its nodes.
-    world.apply([Command::SetNodeState { node: node(3), state: NodeState::Ready }]);
-    world.finish();
-    world.update("db", |spec| spec.mode = replicas(3));
-    world.finish();
-    let nodes: BTreeSet<_> = world.live("db").into_iter().filter_map(|task| task.node).collect();
-    assert_eq!(nodes.len(), 3);
 }
 
 #[test]

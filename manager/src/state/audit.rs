@@ -86,6 +86,7 @@ pub fn derive_events(
                 task(before.tasks.get(id).map(AsRef::as_ref), after.tasks.get(id).map(AsRef::as_ref)),
             ),
             Event::Task(_) => return None,
+            Event::VolumesAbandoned(id) => ("volume", id.to_string(), abandoned_volumes(before, after, *id)),
             Event::Network(id) => {
                 let spec = |state: &State| state.networks.get(id).map(|network| network.spec.clone());
                 ("network", id.to_string(), simple_change(spec(before), spec(after), |spec| spec.name.clone()))
@@ -196,6 +197,14 @@ fn node(old: Option<&Node>, new: Option<&Node>) -> ObjectChange {
         changes.record_names(&["labels"]);
     }
     (!changes.0.is_empty()).then(|| ("update", name(new), changes))
+}
+
+/// Names the volumes on `node` whose records were deleted.
+fn abandoned_volumes(before: &State, after: &State, node: model::NodeId) -> ObjectChange {
+    let gone: Vec<_> = before.volumes.on(node).filter(|it| after.volumes.get(&it.name, node).is_none()).collect();
+    let attributes = [("node".to_owned(), gone.first()?.hostname.clone())];
+    let names: Vec<&str> = gone.iter().map(|volume| volume.name.as_str()).collect();
+    Some(("abandon", names.join(", "), Changes(attributes.into())))
 }
 
 /// Returns the start, stop or restart that a user requested for a task's container.

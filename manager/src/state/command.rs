@@ -163,7 +163,10 @@ pub enum Command {
         node: NodeId,
         /// Whether to remove the node even if it is not down.
         force: bool,
+        volumes: NodeVolumes,
     },
+    /// Unbinds all service slots from the copy of a volume on `node`, so that they may start without its data.
+    AbandonVolume { name: String, node: NodeId },
     /// Records that a node has joined or left the Raft group.
     SetManager {
         node: NodeId,
@@ -306,6 +309,29 @@ pub enum Recreate {
     Force,
     /// Never recreate containers.
     Never,
+}
+
+/// What happens to the volumes that services have on a node when the node is removed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum NodeVolumes {
+    /// They prevent the removal.
+    #[default]
+    Protect,
+    /// Their tasks wait until the machine joins again.
+    Keep,
+    /// Their tasks start without the data.
+    Abandon,
+}
+
+impl NodeVolumes {
+    /// Converts the flags of `node rm`. If both are set, the data is kept.
+    pub fn from_flags(keep_volumes: bool, accept_data_loss: bool) -> Self {
+        match (keep_volumes, accept_data_loss) {
+            (true, _) => Self::Keep,
+            (false, true) => Self::Abandon,
+            (false, false) => Self::Protect,
+        }
+    }
 }
 
 /// An action that a user requests on a task's container.

@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 
 use imbl::{OrdMap, OrdSet};
 use model::{
-    ConfigId, ContainerId, NetworkId, NodeId, PublishMode, SecretId, Service, ServiceId, SlotKey, Task, TaskId,
+    ConfigId, ContainerId, NetworkId, NodeId, PublishMode, SecretId, Service, ServiceId, SlotKey, SlotVolume, Task,
+    TaskId,
 };
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -23,6 +24,8 @@ pub struct Index {
     pub services_by_stack: OrdMap<String, OrdMap<String, ServiceId>>,
     /// Services by the name of each network that they are attached to.
     pub services_by_network: OrdMap<String, OrdSet<ServiceId>>,
+    /// Services by the sharing key of each local volume that they mount.
+    pub services_by_volume: OrdMap<String, OrdSet<ServiceId>>,
     /// Services that publish ports on every node through the routing mesh.
     pub publishing: OrdSet<ServiceId>,
     /// Services that are being rebalanced.
@@ -197,6 +200,9 @@ impl Index {
         for attachment in service.spec.network.attachments() {
             self.services_by_network.entry(attachment.network.clone()).or_default().insert(id);
         }
+        for volume in SlotVolume::all(service, &service.spec.container, 1) {
+            self.services_by_volume.entry(volume.sharing_key()).or_default().insert(id);
+        }
         if uses_routing_mesh(service) {
             self.publishing.insert(id);
         }
@@ -210,6 +216,9 @@ impl Index {
         self.services_by_name.remove(&service.spec.name);
         for attachment in service.spec.network.attachments() {
             remove(&mut self.services_by_network, &attachment.network, &id);
+        }
+        for volume in SlotVolume::all(service, &service.spec.container, 1) {
+            remove(&mut self.services_by_volume, &volume.sharing_key(), &id);
         }
         self.publishing.remove(&id);
         self.rebalancing.remove(&id);

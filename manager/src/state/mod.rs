@@ -14,24 +14,26 @@ mod index;
 pub mod invariants;
 mod ring;
 mod tasks;
+mod volumes;
 
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 use model::{
-    AddressClaim, Cluster, Config, ConfigId, ContainerId, DependencyCondition, LocalState, Network, NetworkId, Node,
-    NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskId,
+    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, DependencyCondition, LocalState, Network,
+    NetworkId, Node, NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskId,
 };
 
 pub use apply::{ApplyError, BRIDGE, StackChanges, apply, changed_services, next_state};
 pub use approval::ImportApproval;
 pub use audit::AuditLog;
-pub use command::{ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, Recreate};
+pub use command::{ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate};
 pub use dedup::AppliedRequests;
 pub use ids::IdSource;
 use index::{Index, NameKey};
 pub use index::{Load, uses_routing_mesh};
 pub use tasks::Tasks;
+pub use volumes::Volumes;
 
 /// The cluster state that all managers replicate through Raft.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -47,6 +49,7 @@ pub struct State {
     pub networks: OrdMap<NetworkId, Network>,
     pub secrets: OrdMap<SecretId, Arc<Secret>>,
     pub configs: OrdMap<ConfigId, Arc<Config>>,
+    pub volumes: Volumes,
     /// The audit log of changes and who made them.
     pub audit_log: AuditLog,
     /// The release history of each stack, by stack name, oldest first.
@@ -75,6 +78,8 @@ pub enum Event {
     Secret(SecretId),
     /// A config was created, updated or removed.
     Config(ConfigId),
+    /// A user has given up the data of volumes on this node.
+    VolumesAbandoned(NodeId),
 }
 
 impl State {
@@ -162,6 +167,26 @@ impl State {
     /// Returns the services that are being rebalanced.
     pub fn rebalancing_services(&self) -> impl Iterator<Item = &Service> {
         self.index.rebalancing.iter().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the services that mount the local volume with this [key](model::SlotVolume::sharing_key).
+    pub fn services_sharing<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a Service> + use<'a> {
+        self.index.services_by_volume.get(key).into_iter().flatten().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns whether a service that is bound to `volume` still exists.
+    pub fn is_volume_in_use(&self, volume: &ClusterVolume) -> bool {
+        volume.users.iter().any(|user| self.service_named(&user.service).is_some())
+    }
+
+    /// Returns whether `node` is a member that last reported data with the identity of `volume`.
+    pub fn holds_volume(&self, node: &Node, volume: &ClusterVolume) -> bool {
+        !self.has_left(node) && volume.id.is_some_and(|id| node.description.volume_ids.get(&volume.name) == Some(&id))
+    }
+
+    /// Returns whether `node` has left the swarm. It is listed until an operator removes it.
+    pub fn has_left(&self, node: &Node) -> bool {
+        node.key.is_empty() && node.state == model::NodeState::Down && self.is_worker(node.id)
     }
 
     /// Looks up a service by its full name.

@@ -17,10 +17,11 @@ const NAME_MAX: usize = 255;
 /// Maximum bytes in an architecture, operating system, version or digest prefix.
 const SHORT_FIELD_MAX: usize = 64;
 const LABEL_VALUE_MAX: usize = 4 << 10;
-// Maximum total bytes per list. Together they limit a description to about 1 MiB.
+// Maximum total bytes per list. Together they limit a description to about 1.5 MiB.
 const LABELS_MAX: usize = 64 << 10;
 const GENERIC_MAX: usize = 16 << 10;
 const VOLUMES_MAX: usize = 512 << 10;
+const VOLUME_IDS_MAX: usize = 256 << 10;
 const ATTACHED_MAX: usize = 256 << 10;
 const CLAIMS_MAX: usize = 256 << 10;
 /// Number of nodes up to which the full list size limits apply. In larger clusters the limits shrink proportionally, so
@@ -78,6 +79,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         generic,
         authority,
         volumes,
+        volume_ids,
         subnets,
         attached,
         images,
@@ -90,6 +92,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         ReservationStatus::Taken(holder) => 64 + claim.container.len() + holder.len(),
         _ => 64 + claim.container.len(),
     };
+    let volume_ids = volume_ids.into_iter().filter(|(name, _)| is_name(name));
     NodeDescription {
         hostname: sanitize_line(&hostname, NAME_MAX),
         architecture: sanitize_line(&architecture, SHORT_FIELD_MAX),
@@ -102,6 +105,8 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         generic: take_bytes(generic, GENERIC_MAX / divisor, |(kind, _)| kind.len()).collect(),
         authority: if authority.len() <= CA_DIGEST_LEN { authority } else { Vec::new() },
         volumes: take_bytes(volumes.into_iter().filter(|name| is_name(name)), VOLUMES_MAX / divisor, String::len)
+            .collect(),
+        volume_ids: take_bytes(volume_ids, VOLUME_IDS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
             .collect(),
         subnets: subnets
             .iter()

@@ -124,6 +124,7 @@ fn every_node_description_field_is_size_limited_and_printable() {
         labels: texts().zip(texts()).collect(),
         generic: texts().zip(0..).collect(),
         authority: long.into_bytes(),
+        volume_ids: (0..50_000).map(|number| (number.to_string(), model::VolumeId::from_random(number))).collect(),
         volumes: texts().chain((0..9_000).map(|number| format!("{number:0200}"))).collect(),
         subnets: (0..).map(subnet).zip(texts()).collect(),
         attached: texts()
@@ -207,7 +208,10 @@ fn nodes_lose_access_when_they_leave_or_are_removed_or_demoted() {
     let sender =
         |world: &TestCluster, id, role| Sender::current(&world.state, Caller::Node { node: node(id), role }, node(id));
     assert_eq!(sender(&world, 1, NodeRole::Manager), Ok(worker(1)));
-    world.apply([Command::NodeLeft { node: node(1) }, Command::RemoveNode { node: node(2), force: true }]);
+    world.apply([
+        Command::NodeLeft { node: node(1) },
+        Command::RemoveNode { node: node(2), force: true, volumes: Default::default() },
+    ]);
     for number in 1..=2 {
         assert_eq!(sender(&world, number.into(), WORKER), Err(Rejection::NotMember { node: node(number.into()) }));
         assert!(matches!(world.try_apply([admit(node(number.into()), number)]), Err(ApplyError::NotFound { .. })));

@@ -158,12 +158,13 @@ prop_compose! {
         mesh in maybe(mesh_end()),
         (labels, generic) in (labels(), btree_map(text(), any::<u64>(), 0..3)),
         authority in proptest::collection::vec(any::<u8>(), 0..3),
+        volume_ids in btree_map(text(), super::id(model::VolumeId::from_random), 0..3).boxed(),
         (volumes, subnets) in (proptest::collection::btree_set(text(), 0..3), btree_map(subnet(), text(), 0..3)),
         (attached, claims, images) in (few(attached()), few(claim()), proptest::collection::btree_set(text(), 0..3)),
     ) -> NodeDescription {
         NodeDescription {
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
-            subnets, attached, images, claims,
+            volume_ids, subnets, attached, images, claims,
         }
     }
 }
@@ -243,8 +244,9 @@ prop_compose! {
         message in text(),
         error in maybe(text()),
         container in maybe(container_status()),
+        volumes in btree_map(text(), super::id(model::VolumeId::from_random), 0..3),
     ) -> TaskStatus {
-        TaskStatus { state, revision, at, message, error, container }
+        TaskStatus { state, revision, at, message, error, container, volumes }
     }
 }
 
@@ -266,13 +268,13 @@ prop_compose! {
         predecessor in maybe(super::id(TaskId::from_random)),
         volumes_since in maybe(any::<u64>().boxed()),
         (pinned_node, fencing_token) in (maybe(super::id(NodeId::from_random)), maybe(any::<u64>())),
-        status in task_status().boxed(),
+        (volumes, status) in (btree_map(text(), maybe(super::id(model::VolumeId::from_random)), 0..3), task_status()).boxed(),
     ) -> Task {
         Task {
             id, meta, service, slot, name, spec_version, node, desired,
             spec: TaskSpec { container, network, has_own_endpoint, ports }.into(),
             intent: RunRequest { stopped, restarts }, failed_attempts, predecessor, volumes_since, pinned_node, fencing_token,
-            status,
+            volumes, status,
         }
     }
 }

@@ -45,7 +45,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(restarts::Restarts),
         Box::new(singletons::Singletons::default()),
         Box::new(stale_replicas::StaleReplicas),
-        Box::new(volumes::Volumes),
+        Box::new(volumes::Volumes::default()),
     ]
 }
 

@@ -1,34 +1,50 @@
-//! A task with a named volume is placed on a node that has the volume, according to the state that the leader saw.
+//! A task never starts on a different copy of a volume, or on an empty one, than its slot last wrote.
+
+use std::collections::BTreeMap;
 
 use manager::state::State;
-use model::{Node, Task};
+use model::{Node, ServiceId, SlotVolume, Task, VolumeId};
 
 use super::{Invariant, Observation};
 use crate::stacks::named_volumes;
 use crate::world::World;
 
-#[derive(Debug)]
-pub struct Volumes;
+#[derive(Debug, Default)]
+pub struct Volumes {
+    /// The data that each slot last started on. The key also says whether the service was a job at the time.
+    written: BTreeMap<(ServiceId, bool, u32, String), VolumeId>,
+}
 
 impl Invariant for Volumes {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
-        let Observation::Entry { base_state, .. } = observation else { return Ok(()) };
-        match observation.assigned_tasks(world).into_iter().find(|(task, node)| lacks_volume(base_state, node, task)) {
-            Some((task, _)) => Err(format!("{} was placed on a node that does not have its volume", task.name)),
-            None => Ok(()),
+        let Observation::Started { node, container } = observation else { return Ok(()) };
+        let node = &world.nodes[*node];
+        // The tasks of a global service have no slot number.
+        let Some(record) = node.containers.get(container).filter(|record| record.slot > 0) else { return Ok(()) };
+        // A partitioned node may still run a task whose service has been removed.
+        if !world.state().tasks.contains_key(&record.task) {
+            return Ok(());
         }
+        for name in named_volumes(&record.spec, record.slot) {
+            let data = node.volume_ids[&name];
+            let key = (record.service, record.is_job, record.slot, name.clone());
+            if self.written.insert(key, data).is_some_and(|before| before != data) {
+                return Err(format!("{} started without the data that it wrote to volume {name}", record.name));
+            }
+        }
+        Ok(())
     }
 }
 
-/// Returns whether one of the task's volumes exists on other nodes but not on `node`. A volume is ignored if fewer
-/// nodes have it than the service has slots, because each task then gets a separate volume.
+/// Returns whether one of the task's volumes exists, and `node` does not have the copy that its slot is bound to.
 pub fn lacks_volume(state: &State, node: &Node, task: &Task) -> bool {
-    let Some(slots) = state.services.get(&task.service).and_then(|service| service.spec.mode.slots()) else {
-        return false;
-    };
-    named_volumes(&task.spec.container).any(|name| {
-        let has_it = |node: &&Node| node.description.volumes.contains(name);
-        let holders = state.nodes.values().filter(has_it).count();
-        holders > 0 && holders >= slots as usize && !has_it(&node)
+    let Some(service) = state.services.get(&task.service) else { return false };
+    SlotVolume::all(service, &task.spec.container, task.slot).any(|wanted| match state.volumes.bound(&wanted) {
+        Some(volume) => volume.node != node.id || volume.id.is_some() && !state.holds_volume(node, volume),
+        None => {
+            let name = wanted.name();
+            let is_reported = state.nodes.values().any(|node| node.description.volumes.contains(&name));
+            is_reported || state.volumes.named(&name).next().is_some()
+        }
     })
 }

@@ -13,6 +13,12 @@ pub struct RemoveArgs {
     /// Force remove a node that is still up; it loses access to the swarm
     #[arg(short, long)]
     force: bool,
+    /// Remove a node that holds volumes of services; those services start again without that data
+    #[arg(long)]
+    accept_data_loss: bool,
+    /// Remove a node that holds volumes of services; those services wait until the machine joins again
+    #[arg(long, conflicts_with = "accept_data_loss")]
+    keep_volumes: bool,
     /// Node IDs or hostnames
     #[arg(required = true)]
     nodes: Vec<String>,
@@ -26,7 +32,12 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     for name in &args.nodes {
         let removed = match nodes.find(name) {
             Ok(node) => {
-                let request = RemoveNodeRequest { node: node.id.to_string(), force: args.force };
+                let request = RemoveNodeRequest {
+                    node: node.id.to_string(),
+                    force: args.force,
+                    accept_data_loss: args.accept_data_loss,
+                    keep_volumes: args.keep_volumes,
+                };
                 client.control.remove_node(request).await.map(drop).map_err(Error::from)
             }
             Err(error) => Err(error),

@@ -16,6 +16,9 @@ use crate::output::format::{self, Format, Listing, natural_key};
 /// Arguments of `orca volume ls`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
+    /// List the named local volumes of all nodes, with their size and the services that use them
+    #[arg(long)]
+    cluster: bool,
     /// Provide filter values, such as dangling=true or label=KEY
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
@@ -37,6 +40,10 @@ const LISTING: Listing<'_> = Listing {
 pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["dangling", "driver", "label", "name"])?;
     let dangling = filters.bool_value("dangling")?;
+    if args.cluster {
+        let format = args.format.unwrap_or(Format::Table);
+        return super::cluster::list(&mut Client::connect(host).await?, &filters, format, args.quiet).await;
+    }
     let format = listing_format(args.format, args.quiet, |config| &config.volumes_format)?;
     let mut client = Client::connect(host).await?;
     let mut volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;

@@ -1,5 +1,6 @@
 //! `orca volume`: manages volumes.
 
+mod cluster;
 mod create;
 mod inspect;
 mod list;

@@ -13,6 +13,15 @@ pub struct RemoveArgs {
     /// Do not error if a volume does not exist
     #[arg(short, long)]
     force: bool,
+    /// Make the cluster forget the volume, so that its services start without it; the files stay on the node
+    #[arg(long)]
+    cluster: bool,
+    /// With --cluster, the node whose copy to forget, if several nodes have one
+    #[arg(long, requires = "cluster")]
+    node: Option<String>,
+    /// With --cluster, confirm that services may start on an empty volume or on another copy
+    #[arg(long, requires = "cluster")]
+    accept_data_loss: bool,
     /// Volumes to remove
     #[arg(required = true)]
     volumes: Vec<String>,
@@ -23,12 +32,18 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let mut failures = 0;
     for volume in args.volumes {
-        let request = RemoveVolumeRequest { volume: volume.clone(), force: args.force };
-        match client.node.remove_volume(request).await {
-            Ok(_) => format::write(&format!("{volume}\n"))?,
-            Err(status) => {
+        let removed = if args.cluster {
+            super::cluster::abandon(&mut client, &volume, args.node.as_deref(), args.accept_data_loss).await
+        } else {
+            let request = RemoveVolumeRequest { volume: volume.clone(), force: args.force };
+            client.node.remove_volume(request).await.map(drop).map_err(Error::from)
+        };
+        match removed {
+            Ok(()) => format::write(&format!("{volume}\n"))?,
+            Err(Error::NotFound { .. }) if args.force => {}
+            Err(error) => {
                 failures += 1;
-                eprintln!("orca: {}", Error::from(status));
+                eprintln!("orca: {error}");
             }
         }
     }

@@ -48,7 +48,7 @@ impl Draft<'_> {
         node.ok_or_else(|| ApplyError::NotFound { kind: "node", name: id.to_string() })
     }
 
-    fn put_node(&mut self, node: Node) {
+    pub(super) fn put_node(&mut self, node: Node) {
         self.events.insert(Event::Node(node.id));
         self.state.nodes.insert(node.id, Node { meta: self.updated_meta(node.meta), ..node });
     }
@@ -66,6 +66,7 @@ impl Draft<'_> {
         };
         self.put_node(node);
         self.update_claims(id, &description.claims);
+        self.observe_node_volumes(id);
         if is_new {
             self.trigger_auto_rebalance();
         }

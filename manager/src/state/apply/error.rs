@@ -259,6 +259,15 @@ pub enum ApplyError {
         /// The task's name.
         task: String,
     },
+    /// Removing the node would abandon the data of services.
+    #[error(
+        "node {node} holds the data of these volumes: {}. Add --accept-data-loss to start their services without that data, or --keep-volumes to make them wait until the machine joins again",
+        volumes.join(", ")
+    )]
+    NodeHasVolumes { node: String, volumes: Vec<String> },
+    /// A task that may be running uses the volume.
+    #[error("volume {volume} is in use by task {task}: scale its service to 0 or drain its node first")]
+    VolumeInUse { volume: String, task: String },
     /// A singleton service has a spec that would run more than one container at a time.
     #[error("service {service} is a singleton: {reason}")]
     Singleton { service: String, reason: &'static str },

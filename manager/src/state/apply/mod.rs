@@ -17,6 +17,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod validate_stack;
+mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -133,7 +134,8 @@ impl Draft<'_> {
                 self.admit_node(*node, key, *role, address, *availability)
             }
             Command::UpdateNode { node, spec, expected_version } => self.update_node(*node, spec, *expected_version),
-            Command::RemoveNode { node, force } => self.remove_node(*node, *force),
+            Command::RemoveNode { node, force, volumes } => self.remove_node_and_volumes(*node, *force, *volumes),
+            Command::AbandonVolume { name, node } => self.abandon_volume(name, *node),
             Command::SetManager { node, manager } => self.set_manager(*node, manager.as_ref()),
             Command::CreateService { spec, ids } => {
                 self.within_cluster_limit([&**spec], |draft| draft.create_service(spec, *ids))

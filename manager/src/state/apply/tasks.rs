@@ -28,6 +28,13 @@ impl Draft<'_> {
         self.state.put_task(task);
     }
 
+    fn put_status(&mut self, task: Task, status: TaskStatus) {
+        let task = Task { status, ..task };
+        let with_volumes = (!task.volumes.is_empty()).then(|| task.clone());
+        self.put_task(task);
+        with_volumes.iter().for_each(|task| self.observe_task_volumes(task));
+    }
+
     pub(super) fn create_task(&mut self, task: &Task, expected_version: u64) -> Result<(), ApplyError> {
         let service = self.state.services.get(&task.service);
         let service =
@@ -89,7 +96,8 @@ impl Draft<'_> {
         let status = TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() };
         let is_leased = self.state.services.get(&task.service).is_some_and(|service| service.spec.needs_lease());
         let fencing_token = is_leased.then_some(self.version);
-        self.put_task(Task { node: Some(node), status, fencing_token, ..task });
+        let volumes = self.bind_volumes(&task, node)?;
+        self.put_task(Task { node: Some(node), status, fencing_token, volumes, ..task });
         Ok(())
     }
 
@@ -113,7 +121,7 @@ impl Draft<'_> {
             ..task.status.clone()
         };
         if task.status.accepts(&status) {
-            self.put_task(Task { status, ..task });
+            self.put_status(task, status);
         }
     }
 
@@ -130,7 +138,7 @@ impl Draft<'_> {
         for (id, status) in reports {
             let Some(task) = self.state.tasks.get(id).filter(|task| task.node == Some(node)) else { continue };
             if is_agent_state(status.state) && task.status.accepts(status) {
-                self.put_task(Task { status: status.clone(), ..Task::clone(task) });
+                self.put_status(Task::clone(task), status.clone());
             }
         }
         Ok(())
@@ -230,6 +238,14 @@ impl Draft<'_> {
             desired,
             status: TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() },
             ..ended.clone()
+        };
+        let next = match self.renewed_claims(&ended) {
+            Some(volumes) => Task { volumes, ..next },
+            // The scheduler finds the node that now has the data.
+            None => {
+                let status = TaskStatus { state: TaskState::Pending, ..next.status.clone() };
+                Task { node: None, predecessor: None, volumes: Default::default(), status, ..next }
+            }
         };
         self.events.insert(Event::Task(ended.id));
         self.state.drop_task(ended.id);

@@ -8,7 +8,9 @@ use api::{control, log as wire, types};
 use model::{Availability, FirewallRule, NodeRole, SecretData, TaskState};
 
 use super::{CodecError, FORMAT};
-use crate::state::{ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, Recreate, State};
+use crate::state::{
+    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, State,
+};
 
 fn parse<T: FromStr>(text: String) -> Result<T, CodecError> {
     text.parse().map_err(|_| CodecError::InvalidValue(text.chars().take(100).collect()))
@@ -186,7 +188,12 @@ impl TryFrom<wire::Command> for Command {
                 let (node, expected_version) = object(required_field(node, "node")?)?;
                 Self::UpdateNode { node, spec: required(spec, "spec")?, expected_version }
             }
-            Wire::RemoveNode(wire::RemoveNode { node, force }) => Self::RemoveNode { node: parse(node)?, force },
+            Wire::RemoveNode(wire::RemoveNode { node, force, accept_data_loss, keep_volumes }) => Self::RemoveNode {
+                node: parse(node)?,
+                force,
+                volumes: NodeVolumes::from_flags(keep_volumes, accept_data_loss),
+            },
+            Wire::AbandonVolume(wire::AbandonVolume { name, node }) => Self::AbandonVolume { name, node: parse(node)? },
             Wire::SetManager(wire::SetManager { node, manager }) => {
                 Self::SetManager { node: parse(node)?, manager: manager.map(TryInto::try_into).transpose()? }
             }
@@ -329,6 +336,7 @@ impl TryFrom<wire::State> for State {
             releases,
             requests,
             import_approvals,
+            volumes,
         } = state;
         check_format(format)?;
         let cluster = cluster.map(model::Cluster::try_from).transpose()?.map(Into::into);
@@ -351,6 +359,9 @@ impl TryFrom<wire::State> for State {
         }
         for config in configs {
             state.put_config(config.try_into()?);
+        }
+        for volume in volumes {
+            state.volumes.insert(volume.try_into()?);
         }
         for note in audit_log {
             state.audit_log.add(note.try_into()?);

@@ -6,7 +6,9 @@ use api::{control, log as wire, types};
 use model::{FirewallAction, FirewallRule, Task};
 
 use super::FORMAT;
-use crate::state::{ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, Recreate, State};
+use crate::state::{
+    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, State,
+};
 
 fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
     items.into_iter().map(|item| item.to_string()).collect()
@@ -103,7 +105,15 @@ impl From<Command> for wire::Command {
                 node: Some(object(node, expected_version)),
                 spec: Some(spec.into()),
             }),
-            Command::RemoveNode { node, force } => Wire::RemoveNode(wire::RemoveNode { node: node.to_string(), force }),
+            Command::RemoveNode { node, force, volumes } => Wire::RemoveNode(wire::RemoveNode {
+                node: node.to_string(),
+                force,
+                accept_data_loss: volumes == NodeVolumes::Abandon,
+                keep_volumes: volumes == NodeVolumes::Keep,
+            }),
+            Command::AbandonVolume { name, node } => {
+                Wire::AbandonVolume(wire::AbandonVolume { name, node: node.to_string() })
+            }
             Command::SetManager { node, manager } => {
                 Wire::SetManager(wire::SetManager { node: node.to_string(), manager: manager.map(Into::into) })
             }
@@ -262,6 +272,7 @@ impl From<State> for wire::State {
             releases,
             requests,
             import_approvals,
+            volumes,
             index: _,
         } = state;
         let approval = |(id, approval): (String, crate::state::ImportApproval)| wire::ImportApproval {
@@ -281,6 +292,7 @@ impl From<State> for wire::State {
             networks: networks.into_iter().map(|(_, network)| network.into()).collect(),
             secrets: secrets.into_iter().map(|(_, secret)| Arc::unwrap_or_clone(secret).into()).collect(),
             configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),
+            volumes: volumes.values().cloned().map(Into::into).collect(),
             audit_log: audit_log.events().cloned().map(Into::into).collect(),
             releases: releases.map(|release| (*release).clone().into()).collect(),
             requests: requests.ids().collect(),

@@ -238,6 +238,7 @@ pub mod tests {
             failed_attempts: 0,
             pinned_node: None,
             fencing_token: None,
+            volumes: Default::default(),
             status: TaskStatus { state, container: Some(container), ..TaskStatus::default() },
         }
     }

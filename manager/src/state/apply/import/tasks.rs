@@ -85,6 +85,7 @@ impl Draft<'_> {
                     .predecessor
                     .filter(|id| self.state.tasks.get(id).is_none_or(|it| it.node == Some(node))),
                 fencing_token: None,
+                volumes: Default::default(),
                 status: self.imported_status(&task.status, &networks),
                 ..task.clone()
             };
@@ -102,6 +103,7 @@ impl Draft<'_> {
     fn imported_status(&self, status: &TaskStatus, imported: &BTreeSet<NetworkId>) -> TaskStatus {
         let (message, error) = (sanitize_text(&status.message), status.error.as_deref().map(sanitize_text));
         let mut status = TaskStatus { message, error, at: self.imported_time(status.at), ..status.clone() };
+        status.volumes.clear();
         // Leave room for the higher revision that managers need to orphan the task.
         status.revision = status.revision.min(u64::MAX / 2);
         let Some(container) = &mut status.container else { return status };

@@ -76,7 +76,7 @@ fn static_ip_stays_with_first_claimant_until_released_or_node_removed() {
     report_claims(&mut world, 1, Vec::new());
     assert!(!is_routed(&world, at(200)));
     assert_eq!(claim_address(&mut world, 2, at(200), 2), Some(Granted));
-    world.apply([Command::RemoveNode { node: node(2), force: true }]);
+    world.apply([Command::RemoveNode { node: node(2), force: true, volumes: Default::default() }]);
     assert_eq!(front(&world).claims, []);
 }
 

@@ -121,6 +121,7 @@ fn status() -> TaskStatus {
     TaskStatus {
         state: TaskState::Preparing,
         revision: 12,
+        volumes: Default::default(),
         at: Timestamp(13),
         message: "unpacking".into(),
         error: Some("slow disk".into()),
@@ -145,6 +146,7 @@ fn task() -> Task {
         failed_attempts: 17,
         pinned_node: None,
         fencing_token: None,
+        volumes: Default::default(),
         status: status(),
     }
 }
@@ -276,7 +278,7 @@ pub fn cluster_commands() -> Vec<Command> {
         Command::RotateToken { role, secret: SecretData::new(vec![1, 2]) },
         Command::AdmitNode { node: NODE, key: vec![4, 5], role, address: "10.0.0.2".into(), availability },
         Command::UpdateNode { node: NODE, spec: node_spec(), expected_version: 20 },
-        Command::RemoveNode { node: NODE, force: true },
+        Command::RemoveNode { node: NODE, force: true, volumes: Default::default() },
         Command::SetManager { node: NODE, manager: Some(member()) },
         Command::NodeLeft { node: NODE },
     ]

@@ -1,0 +1,39 @@
+//! Simulates the data in the nodes' volumes. An ID stands for the contents of one copy.
+
+use model::{ContainerId, VolumeId};
+
+use super::World;
+use crate::mutant::Mutant;
+use crate::stacks::named_volumes;
+
+impl World {
+    /// Mounts a container's volumes, and creates those that are missing. Returns `false` if the node lacks data that
+    /// the task claims.
+    pub(super) fn mount_volumes(&mut self, node: usize, id: ContainerId) -> bool {
+        let agent = &mut self.nodes[node];
+        let Some(record) = agent.containers.get(&id).filter(|record| !record.spec.mounts.is_empty()) else {
+            return true;
+        };
+        let task = agent.saved_assignments.as_ref().and_then(|assigned| assigned.tasks.get(&record.task));
+        let mut claims = task.into_iter().flat_map(|task| &task.volumes);
+        let is_lost = claims.any(|(name, id)| id.is_some() && agent.volume_ids.get(name) != id.as_ref());
+        for name in named_volumes(&record.spec, record.slot) {
+            agent.volume_ids.entry(name).or_insert_with(|| VolumeId::from_random(self.random.next_u128()));
+        }
+        self.schedule_description(node);
+        !is_lost || self.mutant == Some(Mutant::IgnoresVolumeIds)
+    }
+
+    /// Deletes the files of a volume whose ID the managers have recorded and sent to the node.
+    pub(super) fn wipe_volume(&mut self, node: usize) {
+        let (agent, state) = (&mut self.nodes[node], &self.manager.state);
+        let Some(volume) = state.volumes.on(agent.id).find(|volume| volume.id.is_some()) else { return };
+        let tasks = agent.saved_assignments.iter().flat_map(|assigned| assigned.tasks.values());
+        let claims: Vec<_> = tasks.filter_map(|task| task.volumes.get(&volume.name)).collect();
+        if !claims.is_empty() && claims.iter().all(|id| **id == volume.id) {
+            self.trace.record(self.queue.now(), format!("volume {} on node {node} is wiped", volume.name));
+            agent.volume_ids.insert(volume.name.clone(), VolumeId::from_random(self.random.next_u128()));
+            self.schedule_description(node);
+        }
+    }
+}

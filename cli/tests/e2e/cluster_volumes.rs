@@ -1,0 +1,67 @@
+//! Tests that the tasks of a cluster never start without their data.
+
+use crate::cluster::{start, with_busybox};
+use crate::hosts::{Cluster, Host};
+
+/// Creates the service `db`, which appends a line to a file in `volume` at every start.
+fn create_database(manager: &Host, volume: &str, flags: &[&str]) {
+    let mount = format!("src={volume},dst=/d");
+    let create = "service create -q --name db --network none --stop-grace-period 0s --update-monitor 1ms --mount";
+    let command = ["busybox", "sh", "-c", "echo started >>/d/log; exec sleep 600"];
+    manager.ok(&[&Vec::from_iter(create.split(' '))[..], &[&mount], flags, &command].concat());
+}
+
+/// Waits until the running task of `slot` sees that many starts in its volume.
+fn wait_for_starts(cluster: &Cluster, slot: &str, starts: usize) {
+    cluster.wait_for(&format!("{slot} has started {starts} times on its volume"), || {
+        cluster.host(1).orca(&["exec", slot, "cat", "/d/log"]).stdout == "started\n".repeat(starts).as_bytes()
+    });
+}
+
+fn volumes(manager: &Host) -> String {
+    manager.ok(&["volume", "ls", "--cluster", "--format", "{{.Name}} {{.Node}} {{.Status}} {{.Users}}"])
+}
+
+#[test]
+fn replicas_keep_their_templated_volumes_in_an_update() {
+    let mut cluster = start(3);
+    with_busybox(&cluster);
+    cluster.form(1, 2);
+    let first = cluster.host(1);
+    create_database(first, "kv-{{.Task.Slot}}", &["--replicas", "2", "--replicas-max-per-node", "1"]);
+    ["db.1", "db.2"].iter().for_each(|slot| wait_for_starts(&cluster, slot, 1));
+    first.ok(&["service", "update", "-q", "--force", "db"]);
+    ["db.1", "db.2"].iter().for_each(|slot| wait_for_starts(&cluster, slot, 2));
+    let listed = first.ok(&["volume", "ls", "--cluster", "--format", "{{.Name}} {{.Size}} {{.Users}}"]);
+    assert_eq!(listed, "kv-1 16B db.1\nkv-2 16B db.2\n");
+}
+
+#[test]
+fn task_waits_for_its_data_until_the_loss_is_accepted() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    let (first, second) = (cluster.host(1), cluster.host(2));
+    second.ok(&["volume", "create", "data"]);
+    cluster.wait_for("the volume is reported", || volumes(first).contains("data host2 available"));
+    create_database(first, "data", &[]);
+    wait_for_starts(&cluster, "db.1", 1);
+    first.ok(&["volume", "create", "data"]);
+
+    // The machine leaves, and returns as a new node.
+    second.ok(&["swarm", "leave"]);
+    cluster.wait_for("the task is pending", || first.ok(&["why", "db"]).contains("volume data is on host2, which"));
+    assert!(first.fails(&["node", "rm", "host2"]).contains("volumes: data. "));
+    let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
+    second.ok(&["swarm", "join", "--token", token.trim(), &first.address()]);
+    wait_for_starts(&cluster, "db.1", 2);
+
+    // The data disappears while the daemon runs.
+    std::fs::remove_dir_all(second.data_dir().join("volumes/data/_data")).unwrap();
+    first.ok(&["service", "update", "-d", "--force", "--update-failure-action", "continue", "db"]);
+    cluster.wait_for("the task is pending", || first.ok(&["why", "db"]).contains("volume data is missing on host2"));
+    assert!(volumes(first).contains("data host2 missing db.1"));
+    assert!(first.fails(&["volume", "rm", "--cluster", "data"]).contains("--accept-data-loss"));
+    first.ok(&["volume", "rm", "--cluster", "--accept-data-loss", "data"]);
+    wait_for_starts(&cluster, "db.1", 1);
+}

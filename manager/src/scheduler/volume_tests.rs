@@ -1,0 +1,192 @@
+//! Tests that each slot stays with its data.
+
+use model::{
+    Attribute, CACHE_VOLUME_LABEL, Constraint, Mount, MountSource, NodeDescription, NodeId, NodeState, ServiceSpec,
+    TaskState,
+};
+
+use super::schedule;
+use crate::state::codec::{decode_state, encode_state};
+use crate::state::{ApplyError, Command, NodeVolumes};
+use crate::test_fixture::{STACK, TestCluster, description, node, replicas, rolling, stack};
+
+fn cluster() -> TestCluster {
+    let mut world = TestCluster::new(0);
+    (1..=3).for_each(|number| report_volumes(&mut world, number, &[]));
+    world
+}
+
+fn report_volumes(world: &mut TestCluster, number: u128, names: &[&str]) {
+    let volumes = names.iter().map(|name| (*name).to_owned()).collect();
+    let description = NodeDescription { hostname: format!("n{number}"), volumes, ..description() };
+    world.apply([Command::RegisterNode { node: node(number), description }]);
+}
+
+fn with_volumes(key: &str, count: u32, names: &[&str]) -> ServiceSpec {
+    let mut spec = ServiceSpec { mode: replicas(count), ..rolling(key, |_| ()) };
+    for name in names {
+        let source =
+            MountSource::Volume { name: Some((*name).into()), no_copy: false, subpath: None, spec: Default::default() };
+        spec.container.mounts.push(Mount { target: format!("/{name}"), read_only: false, source });
+    }
+    spec
+}
+
+fn deploy(world: &mut TestCluster, services: impl IntoIterator<Item = ServiceSpec>) {
+    world.up(stack(services)).unwrap();
+    world.finish();
+}
+
+/// Returns a cluster in which `db` has written to the volume `data` on the first node.
+fn with_database() -> TestCluster {
+    let mut world = cluster();
+    deploy(&mut world, [with_volumes("db", 1, &["data"])]);
+    assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+    world
+}
+
+fn run(world: &mut TestCluster, command: Command) {
+    world.apply([command]);
+    world.finish();
+}
+
+fn set_state(world: &mut TestCluster, number: u128, state: NodeState) {
+    run(world, Command::SetNodeState { node: node(number), state });
+}
+
+fn redeploy(world: &mut TestCluster) {
+    world.update("db", |spec| spec.force_update += 1);
+    world.finish();
+}
+
+/// Returns the node of each slot.
+fn nodes(world: &TestCluster, key: &str) -> Vec<Option<NodeId>> {
+    world.live(key).iter().map(|task| task.node).collect()
+}
+
+fn reason(world: &TestCluster) -> String {
+    schedule(&world.state).unschedulable.into_values().next().unwrap()
+}
+
+#[test]
+fn slots_keep_their_nodes_through_updates_scaling_and_node_loss() {
+    for name in ["data", "data-{{.Task.Slot}}", "data-{{.Node.Hostname}}", "{{.Service.Name}}"] {
+        let (mut world, mut db) = (cluster(), with_volumes("db", 2, &[name]));
+        db.placement.max_replicas = 1;
+        deploy(&mut world, [db]);
+        let before = [Some(node(1)), Some(node(2))];
+        redeploy(&mut world);
+        assert_eq!(nodes(&world, "db"), before, "{name}");
+        set_state(&mut world, 1, NodeState::Down);
+        for count in [0, 2] {
+            world.update("db", |spec| spec.mode = replicas(count));
+            world.finish();
+        }
+        assert_eq!(nodes(&world, "db"), [None, before[1]], "{name}");
+        assert!(reason(&world).contains(" is on n1 (down); "), "{}", reason(&world));
+        set_state(&mut world, 1, NodeState::Ready);
+        assert_eq!(nodes(&world, "db"), before, "{name}");
+        assert_eq!(decode_state(&encode_state(&world.state)).unwrap().volumes, world.state.volumes);
+    }
+}
+
+#[test]
+fn services_that_share_volumes_run_on_one_node() {
+    let (mut world, mut backup) = (cluster(), with_volumes("z", 1, &["aa", "bb"]));
+    backup.placement.constraints =
+        vec![Constraint { attribute: Attribute::Hostname, equal: false, value: "n1".into() }];
+    deploy(&mut world, [with_volumes("a", 2, &["aa"]), with_volumes("b", 1, &["bb"]), backup]);
+    assert_eq!(["a", "b", "z"].map(|key| nodes(&world, key)).concat(), [Some(node(2)); 4]);
+}
+
+#[test]
+fn first_task_uses_a_volume_that_an_operator_created() {
+    let mut world = cluster();
+    report_volumes(&mut world, 3, &["data"]);
+    deploy(&mut world, [with_volumes("db", 1, &["data"])]);
+    assert_eq!(nodes(&world, "db"), [Some(node(3))]);
+}
+
+#[test]
+fn another_copy_is_used_only_after_the_data_is_abandoned() {
+    let mut world = with_database();
+    let abandon = Command::AbandonVolume { name: "data".into(), node: node(1) };
+    assert!(matches!(world.try_apply([abandon.clone()]), Err(ApplyError::VolumeInUse { .. })));
+    report_volumes(&mut world, 3, &["data"]);
+    set_state(&mut world, 1, NodeState::Down);
+    let pending = world.live("db").remove(0);
+    let assign = Command::AssignTask { task: pending.id, node: node(3), expected_version: pending.meta.version };
+    assert!(matches!(world.try_apply([assign]), Err(ApplyError::Stale { kind: "volume", .. })));
+    run(&mut world, abandon);
+    assert!(world.state.audit_log.events().any(|event| event.action == "abandon" && event.name == "data"));
+    report_volumes(&mut world, 1, &["data"]);
+    redeploy(&mut world);
+    assert_eq!(nodes(&world, "db"), [Some(node(3))]);
+}
+
+#[test]
+fn node_with_data_is_removed_only_if_the_loss_is_accepted() {
+    let mut world = with_database();
+    let remove = |volumes| Command::RemoveNode { node: node(1), force: true, volumes };
+    let expected = ApplyError::NodeHasVolumes { node: "n1".into(), volumes: vec!["data".into()] };
+    assert_eq!(world.try_apply([remove(NodeVolumes::Protect)]), Err(expected));
+    let mut kept = world.clone();
+    run(&mut kept, remove(NodeVolumes::Keep));
+    assert_eq!(nodes(&kept, "db"), [None]);
+    run(&mut world, remove(NodeVolumes::Abandon));
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+}
+
+#[test]
+fn task_waits_for_replaced_data_and_follows_it_to_another_node() {
+    let mut world = with_database();
+    let description = world.state.nodes[&node(1)].description.clone();
+    report_volumes(&mut world, 1, &["data"]);
+    redeploy(&mut world);
+    assert!(reason(&world).starts_with("volume data is missing on n1"), "{}", reason(&world));
+    run(&mut world, Command::RegisterNode { node: node(4), description });
+    assert_eq!(nodes(&world, "db"), [Some(node(4))]);
+}
+
+#[test]
+fn removed_stack_finds_its_volume_again_but_does_not_require_it() {
+    let mut world = with_database();
+    run(&mut world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() });
+    let mut wiped = world.clone();
+    report_volumes(&mut wiped, 1, &[]);
+    assert_eq!(wiped.state.volumes.values().count(), 0);
+    report_volumes(&mut world, 2, &["data"]);
+    set_state(&mut world, 1, NodeState::Down);
+    deploy(&mut world, [with_volumes("db", 1, &["data"])]);
+    assert_eq!(nodes(&world, "db"), [None]);
+}
+
+#[test]
+fn volume_is_not_recorded_if_no_task_started_or_it_is_not_local() {
+    for state in [TaskState::Rejected, TaskState::Running] {
+        let mut world = cluster();
+        world.up(stack([with_volumes("db", 1, &["data"])])).unwrap();
+        world.reconcile();
+        assert_eq!(world.state.volumes.values().count(), 1);
+        world.report(&world.task("db"), state, |_| ());
+        assert_eq!(world.state.volumes.values().count(), 0);
+    }
+}
+
+#[test]
+fn cache_volume_does_not_affect_placement() {
+    let mut world = with_database();
+    world.update("db", |spec| spec.labels = [(CACHE_VOLUME_LABEL.into(), "true".into())].into());
+    set_state(&mut world, 1, NodeState::Down);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+}
+
+#[test]
+fn renamed_node_does_not_give_a_slot_a_new_volume() {
+    let mut world = cluster();
+    deploy(&mut world, [with_volumes("db", 1, &["data-{{.Node.Hostname}}"])]);
+    let description = NodeDescription { hostname: "new".into(), ..world.state.nodes[&node(1)].description.clone() };
+    run(&mut world, Command::RegisterNode { node: node(1), description });
+    redeploy(&mut world);
+    assert!(reason(&world).starts_with("volume data-n1 is named after n1"), "{}", reason(&world));
+}

@@ -1,0 +1,175 @@
+//! Maintains the cluster's volume records as tasks are assigned and nodes report (ADR 60).
+
+use std::collections::BTreeSet;
+
+use model::{ClusterVolume, Node, NodeId, NodeState, SlotVolume, Task, TaskState, VolumeClaims, VolumeId};
+
+use super::{ApplyError, Draft};
+use crate::state::{Event, NodeVolumes};
+
+/// The feature level from which volumes are recorded.
+const FEATURE_LEVEL: u32 = 2;
+
+impl Draft<'_> {
+    /// Binds the task's slot to its volumes on `node`, and returns the task's claims.
+    pub(super) fn bind_volumes(&mut self, task: &Task, node: NodeId) -> Result<VolumeClaims, ApplyError> {
+        let mut claims = VolumeClaims::new();
+        let service = self.state.services.get(&task.service).filter(|_| self.state.has_feature_level(FEATURE_LEVEL));
+        let (Some(service), Some(node)) = (service, self.state.nodes.get(&node)) else { return Ok(claims) };
+        for wanted in SlotVolume::all(service, &task.spec.container, task.slot) {
+            // The volume may have changed nodes since the scheduler decided.
+            if let Some(moved) = self.state.volumes.bound(&wanted).filter(|volume| volume.node != node.id) {
+                let (expected_version, current_version) = (task.meta.version, self.state.version);
+                return Err(ApplyError::Stale {
+                    kind: "volume",
+                    id: moved.name.clone(),
+                    expected_version,
+                    current_version,
+                });
+            }
+            let volume = self.state.volumes.bind(&wanted, node);
+            claims.insert(volume.name.clone(), volume.id);
+        }
+        Ok(claims)
+    }
+
+    /// Updates the records of a task's volumes from its new status, which must already be stored.
+    pub(super) fn observe_task_volumes(&mut self, task: &Task) {
+        let (Some(node), status) = (task.node, &task.status) else { return };
+        for name in task.volumes.keys() {
+            let Some(volume) = self.state.volumes.get(name, node).filter(|it| it.id.is_none()).cloned() else {
+                continue;
+            };
+            let has_started = status.container.as_ref().is_some_and(|container| container.started_at.is_set());
+            if let Some(id) = status.volumes.get(name) {
+                self.confirm_volume(volume, *id);
+            } else if status.state == TaskState::Running {
+                // A node identifies every local volume before a task starts, so this volume is on shared storage.
+                self.drop_volume(name, node);
+            } else if has_started || status.state == TaskState::Orphaned {
+                self.state.volumes.insert(ClusterVolume { may_have_data: true, ..volume });
+            } else if !volume.may_have_data && self.active_users(name, node).is_empty() {
+                // No task ever started on the volume, so the next one may try another node.
+                self.drop_volume(name, node);
+            }
+        }
+    }
+
+    /// Records the identity of a volume. From now on, tasks start only on data with that identity.
+    fn confirm_volume(&mut self, volume: ClusterVolume, id: VolumeId) {
+        for mut task in self.active_users(&volume.name, volume.node) {
+            task.volumes.insert(volume.name.clone(), Some(id));
+            self.put_task(task);
+        }
+        self.state.volumes.insert(ClusterVolume { id: Some(id), may_have_data: true, ..volume });
+    }
+
+    fn drop_volume(&mut self, name: &str, node: NodeId) {
+        for mut task in self.active_users(name, node) {
+            task.volumes.remove(name);
+            self.put_task(task);
+        }
+        self.state.volumes.remove(name, node);
+    }
+
+    /// Returns the tasks that use a volume and have not terminated.
+    fn active_users(&self, name: &str, node: NodeId) -> Vec<Task> {
+        let active = self.state.tasks_on(node).filter(|task| !task.status.state.is_terminal());
+        active.filter(|task| task.volumes.contains_key(name)).map(|task| Task::clone(task)).collect()
+    }
+
+    /// Returns the current claims of a terminated task, or `None` if one of its volumes is no longer on its node.
+    pub(super) fn renewed_claims(&self, task: &Task) -> Option<VolumeClaims> {
+        let wanted = SlotVolume::all(self.state.services.get(&task.service)?, &task.spec.container, task.slot);
+        let renew = |wanted: SlotVolume<'_>| {
+            let volume = self.state.volumes.bound(&wanted).filter(|volume| Some(volume.node) == task.node)?;
+            Some((volume.name.clone(), volume.id))
+        };
+        wanted.filter(|_| !task.volumes.is_empty()).map(renew).collect()
+    }
+
+    /// Updates the volume records from a node's new description, which must already be stored.
+    pub(super) fn observe_node_volumes(&mut self, node: NodeId) {
+        let before = self.state.clone();
+        let Some(node) = before.nodes.get(&node) else { return };
+        let reported = &node.description;
+        for volume in before.volumes.on(node.id).filter(|volume| volume.id.is_none()) {
+            if !volume.may_have_data && reported.volume_ids.contains_key(&volume.name) {
+                self.state.volumes.insert(ClusterVolume { may_have_data: true, ..volume.clone() });
+            } else if !reported.volumes.contains(&volume.name) && !before.is_volume_in_use(volume) {
+                self.drop_volume(&volume.name, node.id);
+            }
+        }
+        let unrecorded = reported.volume_ids.keys().filter(|name| before.volumes.get(name, node.id).is_none());
+        let elsewhere = unrecorded.flat_map(|name| before.volumes.named(name));
+        before.volumes.on(node.id).chain(elsewhere).for_each(|volume| self.follow_data(volume));
+    }
+
+    /// Moves a record to the node that now has its data, such as a removed machine that has joined again. A worker
+    /// cannot abuse this, because it learns no IDs of other nodes' volumes.
+    fn follow_data(&mut self, volume: &ClusterVolume) {
+        let state = &self.state;
+        if volume.id.is_none() || state.nodes.get(&volume.node).is_some_and(|node| state.holds_volume(node, volume)) {
+            return;
+        }
+        let is_new_home =
+            |node: &&Node| state.holds_volume(node, volume) && state.volumes.get(&volume.name, node.id).is_none();
+        let Some(home) = state.nodes.values().find(is_new_home) else { return };
+        // If the volume is named after its node, tasks on the new node would mount a volume with another name.
+        let is_renamed = home.description.hostname != volume.hostname && volume.name.contains(&volume.hostname);
+        if is_renamed || volume.name.contains(&volume.node.to_string()) {
+            return;
+        }
+        let moved = ClusterVolume { node: home.id, hostname: home.description.hostname.clone(), ..volume.clone() };
+        self.state.volumes.remove(&volume.name, volume.node);
+        self.state.volumes.insert(moved);
+    }
+
+    /// Stops requiring the data of a deleted service, so that its volumes can be removed and created again.
+    pub(super) fn release_volumes(&mut self, service: &str) {
+        let before = self.state.clone();
+        let mut seen = BTreeSet::new();
+        let own = before.volumes.of_service(service).filter(|volume| seen.insert((&volume.name, volume.node)));
+        for volume in own.filter(|volume| !before.is_volume_in_use(volume)) {
+            self.state.volumes.insert(ClusterVolume { id: None, ..volume.clone() });
+        }
+    }
+
+    /// Unbinds all slots from a copy of a volume, so that they may start on another copy or on an empty volume.
+    pub(super) fn abandon_volume(&mut self, name: &str, id: NodeId) -> Result<(), ApplyError> {
+        let node = self.state.nodes.get(&id).cloned();
+        let is_reported = node.as_ref().is_some_and(|node| node.description.volumes.contains(name));
+        if self.state.volumes.get(name, id).is_none() && !is_reported {
+            return Err(ApplyError::NotFound { kind: "volume", name: name.to_owned() });
+        }
+        if let Some(mut node) = node {
+            if let Some(task) = self.active_users(name, id).pop().filter(|_| node.state != NodeState::Down) {
+                return Err(ApplyError::VolumeInUse { volume: name.to_owned(), task: task.name });
+            }
+            // Otherwise the scheduler would choose the same copy again.
+            node.description.volumes.remove(name);
+            node.description.volume_ids.remove(name);
+            self.put_node(node);
+        }
+        self.events.insert(Event::VolumesAbandoned(id));
+        self.drop_volume(name, id);
+        Ok(())
+    }
+
+    /// Removes a node at a user's request, and applies `policy` to the records of its volumes.
+    pub(super) fn remove_node_and_volumes(
+        &mut self,
+        id: NodeId,
+        force: bool,
+        policy: NodeVolumes,
+    ) -> Result<(), ApplyError> {
+        let node = self.state.nodes.get(&id).map(Node::name).unwrap_or_default();
+        self.remove_node(id, force)?;
+        let volumes: Vec<String> = self.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
+        match policy {
+            NodeVolumes::Protect if !volumes.is_empty() => Err(ApplyError::NodeHasVolumes { node, volumes }),
+            NodeVolumes::Protect | NodeVolumes::Keep => Ok(()),
+            NodeVolumes::Abandon => volumes.iter().try_for_each(|name| self.abandon_volume(name, id)),
+        }
+    }
+}
