@@ -62,6 +62,8 @@ pub enum Mutant {
     ForgetsVolumes,
     /// The agent starts a task on a volume whose data was replaced.
     IgnoresVolumeIds,
+    /// A task that fails to start is never replaced.
+    NeverRetriesStarts,
     /// The agent treats a successful exit as a failure.
     TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
@@ -97,7 +99,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -123,6 +125,7 @@ impl Mutant {
         Self::SharesPorts,
         Self::ForgetsVolumes,
         Self::IgnoresVolumeIds,
+        Self::NeverRetriesStarts,
         Self::TreatsSuccessAsFailure,
         Self::LosesEntries,
         Self::RestartsAll,
@@ -159,6 +162,7 @@ impl Mutant {
             Self::NeverStartsReadyTasks => {
                 commands.retain(|c| !matches!(c, Command::SetDesired { desired: TaskState::Running, .. }))
             }
+            Self::NeverRetriesStarts => drop_retries(state, commands),
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
             Self::ForgetsNode => drop_global_task(commands),
             Self::LeaksNetworks => commands.retain(|c| !matches!(c, Command::RemoveNetwork { .. })),
@@ -349,6 +353,16 @@ fn drop_global_task(commands: &mut Vec<Command>) {
         _ => false,
     };
     commands.retain(|command| first.is_none() || !concerns(command));
+}
+
+/// Drops a plan that replaces a task whose container failed to start.
+fn drop_retries(state: &State, commands: &mut Vec<Command>) {
+    let failed = |task: &Arc<Task>| task.status.state == TaskState::Failed && task.status.failed_to_start();
+    let is_retry =
+        |it: &Command| matches!(it, Command::SetDesired { task, .. } if state.tasks.get(task).is_some_and(failed));
+    if commands.iter().any(is_retry) {
+        commands.clear();
+    }
 }
 
 fn add_surplus_task(commands: &mut Vec<Command>) {

@@ -124,8 +124,7 @@ pub struct Task {
     /// created for that `spec_version` or a later one, and its own volumes stay on the node for the next container.
     /// With `None`, the volumes are removed with the container.
     pub volumes_since: Option<u64>,
-    /// The number of consecutive earlier tasks in this slot that failed because a node rejected them or their health
-    /// check failed.
+    /// The number of consecutive earlier tasks in this slot that failed to start or failed their health check.
     pub failed_attempts: u32,
     /// For a task of a global service, the only node on which it may run. Such a task has no slot number.
     pub pinned_node: Option<NodeId>,
@@ -296,6 +295,12 @@ impl TaskStatus {
             && self.container.as_ref().is_some_and(|container| {
                 container.phase == ContainerPhase::Running && matches!(container.health, Health::None | Health::Healthy)
             })
+    }
+
+    /// Returns whether the task ended because its node could not prepare or start the container.
+    pub fn failed_to_start(&self) -> bool {
+        let never_ran = self.container.as_ref().is_none_or(|container| !container.started_at.is_set());
+        self.state == TaskState::Rejected || self.state == TaskState::Failed && never_ran
     }
 
     /// Returns whether the container is running although one of its hooks has failed.

@@ -131,7 +131,10 @@ fn evaluate_task(service: &Service, task: &Task, condition: DependencyCondition)
     }
     let ended = task.status.state.is_terminal();
     // The task did start, and it is about to be replaced.
-    if task.status.state == TaskState::Failed && replacement_delay(service, task).is_some() {
+    if task.status.state == TaskState::Failed
+        && !task.status.failed_to_start()
+        && replacement_delay(service, task).is_some()
+    {
         return match condition {
             DependencyCondition::ServiceStarted => DependencyStatus::Met,
             _ => waiting("be replaced after failing its health check"),

@@ -102,6 +102,10 @@ pub fn replacement_delay(service: &Service, task: &Task) -> Option<Duration> {
         // An orphaned task is replaced immediately. A rejected task is retried with backoff.
         TaskState::Orphaned if is_wanted || service.spec.uses_rolling_updates() => Some(Duration::ZERO),
         TaskState::Rejected if may_retry => Some(retry_delay(task.failed_attempts)),
+        // As in Docker, a container of a Compose project is not retried.
+        TaskState::Failed if may_retry && task.status.failed_to_start() && service.spec.uses_rolling_updates() => {
+            Some(retry_delay(task.failed_attempts).max(policy.delay.unwrap_or_default()))
+        }
         TaskState::Failed if may_retry && was_unhealthy(task) => {
             Some(policy.delay.unwrap_or(INITIAL_RETRY_DELAY).max(MIN_FAILURE_VISIBILITY))
         }

@@ -8,7 +8,7 @@ mod volume_affinity;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Attribute, NodeId, Service, ServiceId, SlotKey, SlotVolume, Task, TaskId};
+use model::{Attribute, NodeId, Service, ServiceId, SlotKey, SlotVolume, Task, TaskId, TaskState, Timestamp};
 
 use crate::allocator::{exhausted_pools, network_missing_vip};
 use crate::state::{Command, State, Volumes};
@@ -122,6 +122,8 @@ struct ServiceScheduler<'a, 'b> {
     live_counts: BTreeMap<NodeId, usize>,
     /// The node of each slot's live task, which a new task for the slot will replace.
     slot_nodes: BTreeMap<SlotKey, NodeId>,
+    /// The time at which a task of the service last failed on each node, as far as the task history shows.
+    last_failures: BTreeMap<NodeId, Timestamp>,
     /// The nodes that have the service's image.
     image_nodes: BTreeSet<NodeId>,
     /// The nodes that have the image or a live task of the service, in rank order.
@@ -138,8 +140,16 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         let state = nodes.state;
         let (mut task_counts, mut slot_nodes) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::new());
         let mut live_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for task in state.tasks_of(service).filter(|task| !task.status.state.is_terminal()) {
+        let mut last_failures: BTreeMap<NodeId, Timestamp> = BTreeMap::new();
+        for task in state.tasks_of(service) {
             let Some(node) = task.node else { continue };
+            if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
+                let last = last_failures.entry(node).or_default();
+                *last = task.status.at.max(*last);
+            }
+            if task.status.state.is_terminal() {
+                continue;
+            }
             *task_counts.entry(node).or_default() += 1;
             if task.is_live() {
                 *live_counts.entry(node).or_default() += 1;
@@ -151,8 +161,18 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         let (order, rejected, reasons) = Default::default();
         let image_nodes = nodes.images.nodes_with_image(state, image);
         let special: BTreeSet<NodeId> = live_counts.keys().chain(&image_nodes).copied().collect();
-        let mut group =
-            Self { nodes, task_counts, live_counts, slot_nodes, image_nodes, order, rejected, reasons, preferences };
+        let mut group = Self {
+            nodes,
+            task_counts,
+            live_counts,
+            slot_nodes,
+            last_failures,
+            image_nodes,
+            order,
+            rejected,
+            reasons,
+            preferences,
+        };
         for node in special.into_iter().filter(|node| state.nodes.contains_key(node)) {
             group.nodes.order.remove(&(group.nodes.tasks(node), node));
             group.add_candidate(node);
@@ -213,7 +233,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
                 Some(reason) => return Err(format!("the task's node is not suitable: {reason}")),
                 None => Some(node),
             },
-            (None, []) => {
+            (None, []) if task.failed_attempts == 0 => {
                 // The task being replaced will stop, so its node counts as having one task fewer.
                 let current = self.slot_nodes.get(&task.slot_key()).copied();
                 let current = current
@@ -251,7 +271,9 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             (self.branch_counts(self.preferences), self.slot_nodes.get(&task.slot_key()).copied());
         candidates.into_iter().filter(|node| self.rejection_reason(task, *node).is_none()).min_by_key(|node| {
             let loads = self.branch_loads(*node, current, self.preferences, &branches);
-            (loads, self.rank_after_replacement(task, self.rank(*node)))
+            // A retry tries the nodes without a failure first, and then the node that failed longest ago.
+            let failure = self.last_failures.get(node).filter(|_| task.failed_attempts > 0);
+            (failure, loads, self.rank_after_replacement(task, self.rank(*node)))
         })
     }
 

@@ -4,6 +4,7 @@ mod compose;
 mod depends;
 mod global;
 mod jobs;
+mod placement;
 mod rolling;
 mod unhealthy;
 

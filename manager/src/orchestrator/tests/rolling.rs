@@ -70,7 +70,12 @@ fn run_stepwise(world: &mut TestCluster, mut check: impl FnMut(&TestCluster)) {
 fn fail(world: &mut TestCluster, state: TaskState) -> Task {
     let new = |task: &Task| task.spec_version == world.service("web").spec_version && task.node.is_some();
     let task = world.live("web").into_iter().find(new).unwrap();
-    world.report(&task, state, |status| status.error = Some("no such image".into()));
+    // A failed task has used up its restarts. It would be retried if its container had never run.
+    let exited = crate::test_fixture::container(model::ContainerPhase::Exited, Health::None);
+    world.report(&task, state, |status| {
+        status.error = Some("no such image".into());
+        status.container = (state == TaskState::Failed).then_some(exited);
+    });
     task
 }
 
