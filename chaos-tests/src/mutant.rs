@@ -64,6 +64,8 @@ pub enum Mutant {
     IgnoresVolumeIds,
     /// A task that fails to start is never replaced.
     NeverRetriesStarts,
+    /// A task that moves to another node starts before its predecessor has stopped.
+    MovesStartFirst,
     /// The agent treats a successful exit as a failure.
     TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
@@ -99,7 +101,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 37] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -126,6 +128,7 @@ impl Mutant {
         Self::ForgetsVolumes,
         Self::IgnoresVolumeIds,
         Self::NeverRetriesStarts,
+        Self::MovesStartFirst,
         Self::TreatsSuccessAsFailure,
         Self::LosesEntries,
         Self::RestartsAll,
@@ -163,6 +166,7 @@ impl Mutant {
                 commands.retain(|c| !matches!(c, Command::SetDesired { desired: TaskState::Running, .. }))
             }
             Self::NeverRetriesStarts => drop_retries(state, commands),
+            Self::MovesStartFirst => start_moved_tasks(state, commands),
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
             Self::ForgetsNode => drop_global_task(commands),
             Self::LeaksNetworks => commands.retain(|c| !matches!(c, Command::RemoveNetwork { .. })),
@@ -362,6 +366,16 @@ fn drop_retries(state: &State, commands: &mut Vec<Command>) {
         |it: &Command| matches!(it, Command::SetDesired { task, .. } if state.tasks.get(task).is_some_and(failed));
     if commands.iter().any(is_retry) {
         commands.clear();
+    }
+}
+
+fn start_moved_tasks(state: &State, commands: &mut [Command]) {
+    for command in commands {
+        let Command::CreateTask { task, .. } = command else { continue };
+        let is_same = |old: &Task| old.spec_version == task.spec_version && old.status.is_serving();
+        if state.tasks_in_slot(task.service, task.slot_key()).any(is_same) {
+            task.desired = TaskState::Running;
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{Service, SlotKey, Task, TaskState, Timestamp, UpdateOrder};
+use model::{Availability, Service, SlotKey, Task, TaskState, Timestamp, UpdateOrder};
 
 use super::slots::DesiredSlots;
 use super::task::{create, is_terminated, must_evict, new_task, reconcile_task, remove, set_desired, shut_down};
@@ -105,6 +105,9 @@ struct SlotReconciler<'a, 'b> {
 
 impl SlotReconciler<'_, '_> {
     fn reconcile_slot(&mut self, slot: &Slot<'_>, budget: &mut UpdateBudget) {
+        if self.relocate_while_paused(slot) {
+            return;
+        }
         match (slot.current, slot.old.as_slice()) {
             (None, []) => self.fill(slot),
             // An interrupted update left several old tasks. Keep one, preferably one that is serving.
@@ -149,10 +152,34 @@ impl SlotReconciler<'_, '_> {
         }
     }
 
-    /// Returns whether the replacement must be serving before `old` stops. A task that only moves to another node
-    /// always uses start-first.
+    /// Returns whether the replacement must be serving before `old` stops. Rebalancing always uses start-first.
     fn starts_first(&self, old: &Task) -> bool {
-        old.spec_version == self.service.spec_version || order(self.service) == UpdateOrder::StartFirst
+        let is_rebalanced = old.spec_version == self.service.spec_version && !must_evict(self.state, self.service, old);
+        is_rebalanced && self.service.rebalances || order(self.service) == UpdateOrder::StartFirst
+    }
+
+    /// While an update is paused, replaces an old task that lost its node with a task of the same spec, because the new
+    /// spec is known to fail. Returns whether it planned a step.
+    fn relocate_while_paused(&mut self, slot: &Slot<'_>) -> bool {
+        let is_paused = self.service.update.as_ref().is_some_and(|update| update.state.is_paused());
+        let [old] = slot.old[..] else { return false };
+        if !is_paused || old.spec_version == self.service.spec_version {
+            return false;
+        }
+        let node = old.node.and_then(|node| self.state.nodes.get(&node));
+        let is_drained = node.is_some_and(|node| self.service.spec.placement.availability(node) == Availability::Drain);
+        if is_drained && !is_terminated(old) || old.status.state == TaskState::Orphaned {
+            let task = new_task(self.state, self.service, slot.key, self.ids, self.now, TaskState::Ready);
+            let task = Task { spec: old.spec.clone(), spec_version: old.spec_version, ..task };
+            self.plan.commands.extend([shut_down(old), create(self.service, task)]);
+            return true;
+        }
+        let may_run = |current: &Task| current.desired == TaskState::Running && !is_terminated(current);
+        let is_alone = !slot.has_stopping_task && !slot.current.is_some_and(may_run);
+        let may_overlap = order(self.service) == UpdateOrder::StartFirst && !is_exclusive(self.service);
+        let starts = old.desired == TaskState::Ready && self.may_start && (is_alone || may_overlap);
+        self.plan.commands.extend(starts.then(|| set_desired(old, TaskState::Running)));
+        starts
     }
 
     fn create(&mut self, key: SlotKey, max_state: TaskState) {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use model::{
     Availability, Health, Meta, RestartCondition, RunRequest, Service, SlotKey, Task, TaskId, TaskSpec, TaskState,
-    TaskStatus, Timestamp, UpdateStatus,
+    TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
 };
 
+use super::update::active_config;
 use super::{INITIAL_RETRY_DELAY, Plan, dependencies, retry_delay, time_after};
 use crate::state::{Command, IdSource, IntentAction, State};
 
@@ -43,13 +44,18 @@ pub fn reconcile_task(
     ids: &mut IdSource,
     plan: &mut Plan,
 ) {
+    let is_alone =
+        || state.tasks_in_slot(service.id, task.slot_key()).all(|other| other.id == task.id || is_terminated(other));
     let is_fresh_attempt = is_retried_by_update(service, task);
     if let Some(wait) = if is_fresh_attempt { Some(Duration::ZERO) } else { replacement_delay(service, task) } {
         let at = time_after(task.meta.updated_at, wait, now, Timestamp::NEVER);
         // A task that is bound to a node waits until that node is ready.
         let has_node = task.pinned_node.is_none_or(|node| is_ready(state, node));
         if at <= now && has_node {
-            let next = new_task(state, service, task.slot_key(), ids, now, TaskState::Running);
+            let stops_first =
+                service.spec.uses_rolling_updates() && active_config(service).order == UpdateOrder::StopFirst;
+            let limit = if stops_first && !is_alone() { TaskState::Ready } else { TaskState::Running };
+            let next = new_task(state, service, task.slot_key(), ids, now, limit);
             let intent = stopped(task.intent.stopped);
             // Losing the node does not count as a failed attempt.
             let failed = u32::from(task.status.state != TaskState::Orphaned);
@@ -74,10 +80,8 @@ pub fn reconcile_task(
         return;
     }
     // The slot's previous task must have stopped first, as in Docker's stop-first order.
-    let alone =
-        || state.tasks_in_slot(service.id, task.slot_key()).all(|other| other.id == task.id || is_terminated(other));
     if task.desired == TaskState::Ready && dependencies::check_start(state, service).is_met() {
-        let waits = service.spec.uses_rolling_updates() && !alone();
+        let waits = service.spec.uses_rolling_updates() && !is_alone();
         plan.commands.extend((!waits).then(|| set_desired(task, TaskState::Running)));
     }
 }

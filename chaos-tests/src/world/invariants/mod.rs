@@ -17,6 +17,7 @@ pub mod reservations;
 mod restarts;
 mod singletons;
 mod stale_replicas;
+mod stop_first;
 pub mod volumes;
 
 use std::fmt::Debug;
@@ -45,6 +46,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(restarts::Restarts),
         Box::new(singletons::Singletons::default()),
         Box::new(stale_replicas::StaleReplicas),
+        Box::new(stop_first::StopFirst),
         Box::new(volumes::Volumes::default()),
     ]
 }

@@ -36,3 +36,34 @@ fn failed_start_is_retried_on_each_node_up_to_the_restart_limit() {
     world.finish();
     assert_eq!(world.live("web")[0].status.state, TaskState::Failed);
 }
+
+#[test]
+fn stop_first_drain_never_runs_two_tasks() {
+    let mut world = running(2, web(1, UpdateOrder::StopFirst));
+    set_availability(&mut world, node(1), Availability::Drain);
+    for _ in 0..5 {
+        world.reconcile();
+        let may_run = |task: &&model::Task| task.desired >= TaskState::Running && !task.status.state.is_terminal();
+        assert!(world.tasks("web").iter().filter(may_run).count() <= 1);
+        world.run_agents();
+    }
+    assert!(world.live("web").iter().all(|task| task.node == Some(node(2)) && task.status.is_serving()));
+}
+
+#[test]
+fn paused_update_moves_old_tasks_with_their_old_spec() {
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+        let mut world = running(3, web(3, order));
+        world.update("web", |spec| spec.container.image = "broken".into());
+        world.reconcile();
+        let new = world.live("web").into_iter().find(|task| task.spec_version == 2).unwrap();
+        world.report(&new, TaskState::Rejected, |_| ());
+        world.converge();
+        assert_eq!(world.service("web").update.as_ref().unwrap().state, UpdateState::Paused);
+        set_availability(&mut world, node(1), Availability::Drain);
+        world.apply([Command::SetNodeState { node: node(2), state: NodeState::Down }]);
+        world.converge();
+        let serving = world.live("web").into_iter().filter(|task| task.status.is_serving());
+        assert_eq!(serving.map(|task| (task.node, task.spec_version)).collect::<Vec<_>>(), [(Some(node(3)), 1); 3]);
+    }
+}

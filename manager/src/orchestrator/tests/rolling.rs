@@ -378,8 +378,8 @@ fn task_history_is_limited_per_slot() {
 }
 
 #[test]
-fn drain_starts_replacements_before_stopping_tasks() {
-    let mut world = web(3, |_| ());
+fn start_first_drain_starts_replacements_before_stopping_tasks() {
+    let mut world = web(3, |update| update.order = UpdateOrder::StartFirst);
     let drained = world.state.nodes[&node(1)].clone();
     let spec = NodeSpec { availability: Availability::Drain, ..drained.spec };
     world.apply([Command::UpdateNode { node: node(1), spec, expected_version: drained.meta.version }]);
