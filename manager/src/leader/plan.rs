@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{ServiceId, Timestamp};
+use model::{ServiceId, Task, Timestamp};
 
 use crate::dirty_set::DirtySet;
 use crate::orchestrator::{self, Plan, ReconcileLimits};
@@ -90,6 +90,11 @@ impl WorkQueue {
         self.last_state = state.clone();
         let woken = self.wakes.iter().filter(|(_, at)| **at <= now);
         woken.for_each(|(service, _)| self.dirty.add(*service));
+        // Whether a pending task is blocked only by its predecessor depends on the tasks of other services.
+        let has_predecessor = |task: &&Task| {
+            state.tasks_in_slot(task.service, task.slot_key()).any(|it| it.is_live() && it.id != task.id)
+        };
+        state.unassigned_tasks().filter(has_predecessor).for_each(|task| self.dirty.add(task.service));
         let limits =
             ReconcileLimits { max_commands: Some(self.max_commands), clock_stable_since: self.clock_stable_since };
         let mut outcome = run_reconcilers(state, &self.dirty, limits, now, ids);

@@ -8,6 +8,7 @@ use super::slots::DesiredSlots;
 use super::task::{create, is_terminated, must_evict, new_task, reconcile_task, remove, set_desired, shut_down};
 use super::update::{self, UpdateBudget};
 use super::{Plan, dependencies};
+use crate::scheduler;
 use crate::state::{Command, IdSource, State};
 
 /// A service slot and the tasks that currently occupy it.
@@ -222,7 +223,13 @@ impl SlotReconciler<'_, '_> {
         // With stop-first, do not stop an old task until its replacement can start.
         let stops_first = waits && !starts_first && may_start && prepared && !failed;
         let stops_old = stops_despite_failure || stops_first || !waits && serves;
-        let over = old.iter().filter(|task| stops_old || is_terminated(task)).map(|task| shut_down(task));
+        // Start-first falls back to stop-first if only the old task is in the way.
+        let is_pending = current.node.is_none() && !waits && may_start && !slot.has_stopping_task;
+        let is_in_the_way = |old: &Task| is_pending && scheduler::is_blocked_by(self.state, current, old);
+        let over = old
+            .iter()
+            .filter(|task| stops_old || is_in_the_way(task) || is_terminated(task))
+            .map(|task| shut_down(task));
         self.plan.commands.extend(over);
         reconcile_task(self.state, self.service, current, self.now, self.ids, self.plan);
     }

@@ -75,6 +75,18 @@ pub fn schedule(state: &State) -> Schedule {
     schedule
 }
 
+/// Returns whether no node can run `task` now, but one could if `predecessor` released its host ports, reservations and
+/// share of the per-node limit.
+pub fn is_blocked_by(state: &State, task: &Task, predecessor: &Task) -> bool {
+    let fits = |state: &State| {
+        ServiceScheduler::new(&mut Nodes::new(state), task.service, &task.spec.container.image).find(task).is_ok()
+    };
+    let (mut without, mut stopped) = (state.clone(), predecessor.clone());
+    stopped.status.state = TaskState::Shutdown;
+    without.put_task(stopped);
+    fits(&without) && !fits(state)
+}
+
 /// Returns the unassigned tasks grouped by spec, ordered by service name and then by slot. The order avoids the random
 /// IDs, so that planning the same change twice picks the same nodes.
 fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {

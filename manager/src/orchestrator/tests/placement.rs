@@ -67,3 +67,16 @@ fn paused_update_moves_old_tasks_with_their_old_spec() {
         assert_eq!(serving.map(|task| (task.node, task.spec_version)).collect::<Vec<_>>(), [(Some(node(3)), 1); 3]);
     }
 }
+
+#[test]
+fn start_first_stops_a_predecessor_only_if_that_makes_room() {
+    let mut spec = web(2, UpdateOrder::StartFirst);
+    spec.placement.max_replicas = 1;
+    let mut world = running(2, spec);
+    world.update("web", |spec| spec.force_update += 1);
+    world.finish();
+    assert_eq!(world.service("web").update.as_ref().unwrap().state, UpdateState::Completed);
+    world.update("web", |spec| spec.container.resources.reservations.memory = u64::MAX / 2);
+    world.finish();
+    assert_eq!(world.live("web").iter().filter(|task| task.status.is_serving()).count(), 2);
+}
