@@ -282,7 +282,8 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
         version = version.max(task.meta.version);
         Some(backend)
     };
-    let backends = state.tasks_of(service.id).filter_map(backend).collect();
+    let mut backends: Vec<Backend> = state.tasks_of(service.id).filter_map(backend).collect();
+    avoid_down_nodes(state, &mut backends);
     ServiceEndpoint {
         networks: networks.collect(),
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
@@ -290,6 +291,18 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,
         ..metadata_only_endpoint(service)
+    }
+}
+
+/// Stops routing to the tasks that wait for their down node to return, provided that the service has other backends.
+/// Otherwise they keep their traffic, because only the node's daemon may be down.
+fn avoid_down_nodes(state: &State, backends: &mut [Backend]) {
+    let is_waiting = |backend: &Backend| {
+        state.nodes.get(&backend.node).is_some_and(|node| node.state == NodeState::Down)
+            && state.tasks.get(&backend.task).is_some_and(|task| task.is_tied_to_node() && !task.spec.has_own_endpoint)
+    };
+    if backends.iter().any(|backend| backend.is_serving && !is_waiting(backend)) {
+        backends.iter_mut().filter(|backend| is_waiting(backend)).for_each(|backend| backend.is_serving = false);
     }
 }
 

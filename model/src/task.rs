@@ -159,6 +159,12 @@ impl Task {
         (!self.is_compose_container()).then_some(&self.spec.container.resources.reservations)
     }
 
+    /// Returns whether the task's replacement must run on the same node, because it has local volumes or its service is
+    /// global.
+    pub fn is_tied_to_node(&self) -> bool {
+        self.pinned_node.is_some() || !self.volumes.is_empty()
+    }
+
     /// Returns the slot or node that the task fills in its service.
     pub fn slot_key(&self) -> SlotKey {
         self.pinned_node.map_or(SlotKey::Slot(self.slot), SlotKey::Node)

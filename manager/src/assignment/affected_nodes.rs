@@ -134,12 +134,13 @@ impl AffectedNodes {
                 let networks = before.iter().chain(now).filter_map(|attached| after.networks.get(&attached.network));
                 affected.nodes.extend(networks.flat_map(|network| network.leases.keys()));
             }
-            // Orphaned tasks' addresses are distributed only while their node is down.
+            // Orphaned tasks' addresses are distributed only while their node is down. Tasks that are tied to the node
+            // lose their traffic meanwhile.
             let is_down = |node: Option<&Node>| node.is_some_and(|node| node.state == NodeState::Down);
             let changed = old.or(new).filter(|_| is_down(old) != is_down(new));
             let tasks = changed.into_iter().flat_map(|node| after.tasks_on(node.id));
-            let orphaned = tasks.filter(|task| task.status.state == TaskState::Orphaned);
-            for service in orphaned.filter_map(|task| after.services.get(&task.service)) {
+            let tasks = tasks.filter(|task| task.status.state == TaskState::Orphaned || task.is_tied_to_node());
+            for service in tasks.filter_map(|task| after.services.get(&task.service)) {
                 affected.changes.services.insert(service.id);
                 affected.add_service(after, service);
             }
@@ -171,6 +172,7 @@ impl AffectedNodes {
             task.into_iter().flat_map(move |task| orphaned_addresses(state, task))
         };
         if serves_as_before
+            && old.zip(new).is_none_or(|(old, new)| old.is_tied_to_node() == new.is_tied_to_node())
             && orphaned_ips(before, old).eq(orphaned_ips(after, new))
             && !old.into_iter().chain(new).any(addressed)
         {

@@ -1,16 +1,17 @@
 //! Orphans the tasks of down nodes, so that they can be replaced. This normally happens immediately, but is delayed in
-//! three cases:
+//! four cases:
 //!
 //! - A singleton task may still be running.
 //! - Most nodes were lost together, which suggests a network failure.
 //! - Only the node's daemon is hung.
+//! - No other node can run the task.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use model::{Node, NodeState, Task, TaskId, TaskState};
+use model::{Availability, Node, NodeState, Task, TaskId, TaskState};
 
 use crate::liveness::{Liveness, fencing_delay};
 use crate::state::{Command, State};
@@ -19,6 +20,8 @@ use crate::state::{Command, State};
 const MASS_FAILURE_TIMEOUTS: u32 = 6;
 /// How long orphaning is delayed for the running tasks of a node whose daemon is hung.
 const HUNG_DAEMON_GRACE: Duration = Duration::from_secs(60);
+/// How long orphaning is delayed for a running task that no other node can run.
+const IMMOVABLE_GRACE: Duration = Duration::from_secs(60);
 
 /// The decisions for the tasks on down nodes.
 #[derive(Debug, Default, PartialEq)]
@@ -44,6 +47,8 @@ pub enum DelayReason {
     /// The machine responds, so the task is probably still running. The daemon is suspended, or blocked on disk or
     /// memory.
     HungDaemon,
+    /// No other node can run the task, so replacing it would only restart it when its node returns.
+    Immovable,
     /// Most nodes were lost at the same time.
     MassFailure {
         /// The number of lost nodes.
@@ -59,6 +64,13 @@ impl fmt::Display for OrphanDelay {
             DelayReason::Leased => write!(f, "a singleton task may still be running on the node")?,
             DelayReason::HungDaemon => {
                 write!(f, "the daemon is unresponsive but its machine is reachable, which may be temporary")?
+            }
+            DelayReason::Immovable => {
+                let seconds = self.remaining.as_secs() + 1;
+                return write!(
+                    f,
+                    "no other node can run the task, so it is kept if its node reconnects within {seconds} s"
+                );
             }
             DelayReason::MassFailure { lost, total } => {
                 write!(f, "{lost} of {total} nodes were lost at the same time, which may be temporary")?
@@ -88,6 +100,8 @@ pub fn orphan_tasks(state: &State, liveness: &Liveness, now: Duration) -> Orphan
                 mass_failure.map(|mass_failure| (MASS_FAILURE_TIMEOUTS * liveness.timeout(), mass_failure)),
                 (liveness.is_hung(node.id) && needs_no_daemon(task))
                     .then_some((HUNG_DAEMON_GRACE, DelayReason::HungDaemon)),
+                (needs_no_daemon(task) && is_immovable(state, node, task))
+                    .then_some((IMMOVABLE_GRACE, DelayReason::Immovable)),
             ];
             let longest =
                 reasons.into_iter().flatten().filter(|(wait, _)| *wait > silence).max_by_key(|(wait, _)| *wait);
@@ -125,6 +139,17 @@ fn detect_mass_failure(state: &State, liveness: &Liveness, now: Duration) -> Opt
 /// shim stops the container when the lease expires.
 fn needs_no_daemon(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired == TaskState::Running && task.fencing_token.is_none()
+}
+
+/// Returns whether a replacement of the task would have to wait for `node` to return.
+fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
+    let Some(placement) = state.services.get(&task.service).map(|service| &service.spec.placement) else {
+        return false;
+    };
+    let is_alternative = |other: &Node| {
+        other.id != node.id && placement.availability(other) == Availability::Active && placement.unmet(other).is_none()
+    };
+    !state.has_left(node) && (task.is_tied_to_node() || !state.nodes.values().any(is_alternative))
 }
 
 /// Returns whether the node has a task whose orphaning would be delayed if the node's daemon were only hung.
@@ -197,6 +222,23 @@ mod tests {
             world.reconcile();
             assert_eq!(world.task("web"), before);
         }
+    }
+
+    #[test]
+    fn short_outage_keeps_a_task_that_cannot_move_but_stops_its_traffic() {
+        let mut world = TestCluster::new(2);
+        let web = ServiceSpec { mode: model::ServiceMode::Global, ..crate::test_fixture::rolling("web", |_| ()) };
+        world.up(stack([web])).unwrap();
+        world.finish();
+        world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+        let mut liveness = Liveness::default();
+        step(&mut liveness, Event::Heartbeat(node(1)), Duration::ZERO);
+        step(&mut liveness, Event::Heartbeat(node(2)), IMMOVABLE_GRACE);
+        let orphaned = |now| orphan_tasks(&world.state, &liveness, now).commands.len();
+        assert_eq!((orphaned(IMMOVABLE_GRACE / 2), orphaned(IMMOVABLE_GRACE)), (0, 1));
+        let endpoints = crate::assignment::assignments(&world.state, node(2)).endpoints;
+        let serving = endpoints[&world.service("web").id].backends.iter().filter(|backend| backend.is_serving);
+        assert_eq!(serving.map(|backend| backend.node).collect::<Vec<_>>(), [node(2)]);
     }
 
     #[test]

@@ -187,6 +187,11 @@ impl ClusterView {
         }
         if node.is_some_and(|node| node.state == NodeState::Down) {
             add("its node is down");
+            for name in task.volumes.keys().filter(|_| task.is_live()) {
+                add(&format!(
+                    "volume {name} is on that node: bring the node back, or start without the data: `orca volume rm --cluster --accept-data-loss {name}`"
+                ));
+            }
         }
         if let Some(container) = &status.container {
             if container.restart_count > 0 {
