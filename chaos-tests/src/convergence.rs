@@ -74,7 +74,7 @@ impl World {
         let mut actual: Vec<SlotKey> = current.map(|task| task.slot_key()).collect();
         actual.sort_unstable();
         let desired: Vec<SlotKey> = match service.spec.mode.slots() {
-            Some(slots) => (1..=slots).map(SlotKey::Slot).collect(),
+            Some(slots) => service.slots.numbers(slots).map(SlotKey::Slot).collect(),
             None => self
                 .state()
                 .nodes

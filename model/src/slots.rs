@@ -1,13 +1,13 @@
-//! The replica numbers of a Compose service. They can have gaps, because a user can remove any of its containers.
+//! The replica numbers of a service. They can have gaps, because a user or a scale-down can remove any replica.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// Slot numbering that does not follow from the replica count. Always empty for a service with rolling updates.
+/// Slot numbering that does not follow from the replica count.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotHistory {
-    /// The numbers below the highest slot whose container a user has removed. As in Compose, they stay unused.
+    /// The numbers below the highest slot that are not in use. A Compose service does not reuse them.
     pub skipped: BTreeSet<u32>,
     /// The slots that scaling has added at the current spec version. Their containers replace no container, so they get
     /// new anonymous volumes.

@@ -56,7 +56,7 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
     let Some(node) = task.node.and_then(|node| state.nodes.get(&node)) else { return false };
     let key = task.slot_key();
     let is_desired = match key {
-        SlotKey::Slot(slot) => service.spec.mode.slots().is_some_and(|slots| slot <= slots),
+        SlotKey::Slot(slot) => service.spec.mode.slots().is_some_and(|slots| service.slots.contains(slots, slot)),
         SlotKey::Node(_) => service.spec.mode.slots().is_none(),
     };
     let may_stay = node.spec.availability != Availability::Drain && service.spec.placement.unmet(node).is_none();

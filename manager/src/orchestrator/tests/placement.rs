@@ -80,3 +80,26 @@ fn start_first_stops_a_predecessor_only_if_that_makes_room() {
     world.finish();
     assert_eq!(world.live("web").iter().filter(|task| task.status.is_serving()).count(), 2);
 }
+
+/// Scales `web` and returns its slots.
+fn scale(world: &mut TestCluster, count: u32) -> Vec<u32> {
+    world.update("web", |spec| spec.mode = replicas(count));
+    world.converge();
+    world.live("web").iter().map(|task| task.slot).collect()
+}
+
+#[test]
+fn scaling_down_keeps_serving_tasks_and_their_spread() {
+    let mut world = running(3, web(0, UpdateOrder::StopFirst));
+    for (availability, count) in [(Availability::Pause, 3), (Availability::Active, 9)] {
+        [2, 3].into_iter().for_each(|number| set_availability(&mut world, node(number), availability));
+        scale(&mut world, count);
+    }
+    let mut named = world.clone();
+    named.update("web", |spec| spec.container.hostname = Some("web-{{.Task.Slot}}".into()));
+    assert_eq!(scale(&mut named, 3), [1, 2, 3]);
+    assert_eq!(scale(&mut world, 3), [1, 4, 5]);
+    assert_eq!(scale(&mut world, 4), [1, 2, 4, 5]);
+    world.exit(&world.live("web")[0], TaskState::Failed, 1);
+    assert_eq!(scale(&mut world, 1), [2]);
+}

@@ -10,6 +10,7 @@ mod networks;
 mod objects;
 mod releases;
 mod replicas;
+mod scale_down;
 mod secrets;
 mod services;
 mod stack;

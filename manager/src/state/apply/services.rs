@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::{PreviousSpec, Service, ServiceId, ServiceSpec, UpdateState, UpdateStatus};
 
+use super::scale_down::slots_after;
 use super::{ApplyError, Draft};
 use crate::state::IdSource;
 
@@ -68,6 +69,7 @@ impl Draft<'_> {
             slots.scale(before.spec.mode.slots().unwrap_or(0), spec.mode.slots().unwrap_or(0));
             return Service { spec, spec_version, previous: None, update: None, slots, ..before };
         }
+        let slots = slots_after(&self.state, &before, &spec);
         // Any change to the service resumes a paused update.
         let begins = recreate || before.update.as_ref().is_some_and(|update| update.state.is_paused());
         let update =
@@ -85,7 +87,7 @@ impl Draft<'_> {
         if let Some(previous) = previous.as_mut().filter(|_| is_scaled) {
             previous.spec.mode = spec.mode;
         }
-        Service { spec, spec_version, previous, update, slots: Default::default(), ..before }
+        Service { spec, spec_version, previous, update, slots, ..before }
     }
 
     /// Returns the status of an update that starts now. The start time is later than the creation time of every task of
@@ -116,8 +118,10 @@ impl Draft<'_> {
         }
         let PreviousSpec { spec, spec_version } = *previous;
         let checked = self.check_service(&spec);
+        let slots = slots_after(&self.state, &before, &spec);
         self.put_service(Service {
             spec,
+            slots,
             spec_version,
             previous: Some(Box::new(left)),
             update: Some(update).filter(|_| !before.spec.mode.is_job()),

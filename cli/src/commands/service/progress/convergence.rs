@@ -155,9 +155,8 @@ impl ConvergenceTracker {
     }
 
     fn check_tasks(&mut self, view: &ProjectState, service: &Service, tasks: &[&Task], now: Duration) -> Convergence {
-        let slots = service.spec.mode.slots();
         let live = || tasks.iter().filter(|task| task.is_live());
-        let is_surplus = |task: &&Task| slots.is_some_and(|slots| task.slot > slots);
+        let is_surplus = |task: &&Task| !service.has_slot(task.slot);
         let count_matches = live().count() >= self.min_tasks(service) && !live().any(is_surplus);
         let initial = if count_matches { Convergence::Converged } else { Convergence::Pending(None) };
         live().fold(initial, |convergence, task| convergence.and(self.check_task(view, service, task, now)))

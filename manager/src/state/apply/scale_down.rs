@@ -1,0 +1,60 @@
+//! Chooses the slots that a replicated service keeps when its replica count changes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{
+    ContainerSpec, MountSource, NodeId, NodeState, Service, ServiceMode, ServiceSpec, SlotHistory, SlotKey, Task,
+};
+
+use crate::state::State;
+
+/// Returns the slot numbering of `service` once it has the spec `after`.
+///
+/// As in SwarmKit's replicated orchestrator, scaling down removes the slots that are not serving first, and then those
+/// on the nodes with the most replicas. Scaling up reuses the lowest free numbers.
+pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec) -> SlotHistory {
+    let (ServiceMode::Replicated { replicas: old }, ServiceMode::Replicated { replicas: new }) =
+        (service.spec.mode, after.mode)
+    else {
+        return SlotHistory::default();
+    };
+    if new >= old {
+        let skipped = service.slots.skipped.iter().skip((new - old) as usize).copied().collect();
+        return SlotHistory { skipped, ..SlotHistory::default() };
+    }
+    let mut slots: Vec<u32> = service.slots.numbers(old).collect();
+    if state.has_feature_level(2) && !has_slot_identity(&after.container) {
+        slots = by_priority(state, service, slots);
+    }
+    let kept: BTreeSet<u32> = slots.into_iter().take(new as usize).collect();
+    let skipped = (1..kept.last().copied().unwrap_or(0)).filter(|slot| !kept.contains(slot)).collect();
+    SlotHistory { skipped, ..SlotHistory::default() }
+}
+
+/// Returns whether replicas differ in their data or name. Such a service loses its highest slots, so that the user can
+/// predict which members remain.
+fn has_slot_identity(container: &ContainerSpec) -> bool {
+    let has_number = |text: &String| text.contains(".Task.Slot");
+    container.env.values().chain(&container.hostname).any(has_number)
+        || container.mounts.iter().any(|mount| match &mount.source {
+            MountSource::Volume { name: Some(name), spec, .. } => spec.driver_opts.is_empty() || has_number(name),
+            MountSource::Bind { path, .. } => has_number(path),
+            _ => false,
+        })
+}
+
+/// Sorts slots so that those to keep come first.
+fn by_priority(state: &State, service: &Service, slots: Vec<u32>) -> Vec<u32> {
+    let is_up = |node: NodeId| state.nodes.get(&node).is_some_and(|node| node.state != NodeState::Down);
+    let standing = |task: &Task| (!(task.status.is_serving() && task.node.is_some_and(is_up)), task.node);
+    let mut counts: BTreeMap<(bool, Option<NodeId>), usize> = BTreeMap::new();
+    let mut ranked = BTreeSet::new();
+    for slot in slots {
+        let live = state.tasks_in_slot(service.id, SlotKey::Slot(slot)).filter(|task| task.is_live());
+        let (is_idle, node) = live.map(standing).min().unwrap_or((true, None));
+        let on_node = counts.entry((is_idle, node)).or_default();
+        *on_node += 1;
+        ranked.insert((is_idle, node.is_none(), *on_node, slot));
+    }
+    ranked.into_iter().map(|(.., slot)| slot).collect()
+}
