@@ -32,7 +32,7 @@ pub enum Error {
     )]
     ListenMetrics { address: SocketAddr, source: io::Error },
     #[error(
-        "the daemon cannot load its cluster membership: {} is damaged ({source}); restore it from a backup",
+        "the daemon cannot load its cluster membership: {} is damaged ({source})",
         path.display()
     )]
     MembershipDamaged { path: PathBuf, source: serde_json::Error },
@@ -41,6 +41,11 @@ pub enum Error {
         path.display()
     )]
     MembershipVersion { path: PathBuf, found: u32 },
+    #[error("the daemon cannot load its private key: {} is damaged ({source})", path.display())]
+    KeyDamaged { path: PathBuf, source: api::Error },
+    /// A state file is missing or cannot be read.
+    #[error("{problem}. If you cannot repair the file or restore it from a backup, {recovery}")]
+    Damaged { problem: String, recovery: String },
     /// A key or certificate is invalid or cannot be generated.
     #[error(transparent)]
     Identity(#[from] api::Error),

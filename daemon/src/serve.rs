@@ -17,6 +17,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 
 use crate::config::Config;
+use crate::damage;
 use crate::error::{Error, Result, failed};
 use crate::grpc::{Servers, server};
 use crate::metrics::Metrics;
@@ -47,7 +48,9 @@ pub fn run(config: Config) -> Result<()> {
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(failed("run"))?;
-    match runtime.block_on(serve(config))? {
+    let data_dir = config.data_dir.clone();
+    damage::check(&data_dir)?;
+    match runtime.block_on(serve(config)).map_err(|error| damage::explain(&data_dir, error))? {
         None => Ok(()),
         Some(PendingUpgrade { next, program }) => Err(upgrade::trampoline::exec(&next, &program)),
     }

@@ -145,11 +145,7 @@ impl Manager {
 
     /// Deletes the manager state from `data_dir`. No manager may be running on that directory.
     pub fn wipe(data_dir: &Path) -> Result<(), Error> {
-        let dir = data_dir.join(RAFT_DIR);
-        match std::fs::remove_dir_all(&dir) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", &dir, error)),
-            _ => Ok(()),
-        }
+        crate::recovery::remove_raft_dir(data_dir)
     }
 
     async fn wait_for_cluster(&self) -> Result<(), Error> {

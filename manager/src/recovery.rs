@@ -95,9 +95,16 @@ pub fn finish_restore(data_dir: &Path, cluster: Option<ClusterId>) -> Result<(),
     if ready.is_none() || ready != cluster {
         return remove(&next);
     }
-    let raft = data_dir.join(RAFT_DIR);
-    remove(&raft)?;
-    rename(&next, &raft)
+    remove_raft_dir(data_dir)?;
+    rename(&next, &data_dir.join(RAFT_DIR))
+}
+
+/// Deletes the Raft directory. It is renamed first, because a partly deleted one would count as damaged.
+pub(crate) fn remove_raft_dir(data_dir: &Path) -> Result<(), Error> {
+    let (raft, partial) = (data_dir.join(RAFT_DIR), data_dir.join(PARTIAL));
+    remove(&partial)?;
+    // A mount point cannot be renamed.
+    remove(if fs::rename(&raft, &partial).is_ok() { &partial } else { &raft })
 }
 
 /// Makes this node the only manager of its cluster, keeping every entry in its log. The manager must not be running.

@@ -30,6 +30,7 @@ mod compose_watch;
 mod container_commands;
 mod containers;
 mod crash_points;
+mod damaged_files;
 mod docs;
 mod doctor;
 mod dry_run;

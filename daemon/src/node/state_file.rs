@@ -17,6 +17,8 @@ use crate::error::{Error, Result};
 
 const DIR: &str = "swarm";
 const FILE: &str = "node.json";
+/// The name of an empty file that tells a lost membership file apart from a node that is in no cluster.
+const MARKER: &str = "member";
 const KEY: &str = "key.pem";
 /// The name of the file that holds the node key while autolock is enabled. The node key is encrypted with the same key
 /// as the manager's state.
@@ -229,7 +231,7 @@ impl StateFiles {
 
     fn load_or_generate_key(&self, name: &str) -> Result<NodeKey> {
         if let Some(text) = read(&self.dir.join(name))? {
-            return Ok(NodeKey::from_pem(&text)?);
+            return NodeKey::from_pem(&text).map_err(|source| Error::KeyDamaged { path: self.dir.join(name), source });
         }
         let key = NodeKey::generate()?;
         self.write(name, key.pem.as_bytes())?;
@@ -263,12 +265,13 @@ impl StateFiles {
     pub fn save(&self, membership: &MembershipState) -> Result<()> {
         let text = serde_json::to_string_pretty(membership)
             .map_err(|error| Error::Failed { action: "save its cluster membership", source: error.into() })?;
-        self.write(FILE, text.as_bytes())
+        self.write(FILE, text.as_bytes())?;
+        if self.dir.join(MARKER).exists() { Ok(()) } else { self.write(MARKER, b"") }
     }
 
     /// Deletes the membership file, then the keys.
     pub fn delete_all(&self) -> Result<()> {
-        [FILE, KEY, ENCRYPTED_KEY, AGENT_KEY].into_iter().try_for_each(|name| remove(&self.dir.join(name)))
+        [MARKER, FILE, KEY, ENCRYPTED_KEY, AGENT_KEY].into_iter().try_for_each(|name| remove(&self.dir.join(name)))
     }
 
     fn write(&self, name: &str, content: &[u8]) -> Result<()> {

@@ -412,6 +412,10 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
     snapshots.current()?;
     let log = Log::open(&dir, cipher)?;
     let id = member_id(&log, &log_path, node).await?;
+    // The marker only helps the daemon to detect a lost log, so a full disk must not prevent the start.
+    if let Err(error) = std::fs::File::create(log_path.with_extension("created")) {
+        tracing::warn!(%error, "failed to mark the Raft log as created");
+    }
     let address_book = Arc::new(AddressBook::new(peers.level()));
     let network = Network { id, peers, address_book: address_book.clone() };
     let raft = match start_openraft(network, &log, StateMachine::new(replica, snapshots.clone()), joins.is_some()).await
