@@ -32,6 +32,8 @@ pub struct ManagerEndpoints {
     pub image_addr: Option<SocketAddr>,
     /// SHA-256 digest of the CA certificate that issued this node's certificate. Empty on a standalone node.
     pub issuer_digest: Vec<u8>,
+    /// Whether this node was removed from its cluster. It then opens no session and runs none of the cluster's tasks.
+    pub is_removed: bool,
 }
 
 impl ManagerEndpoints {
@@ -46,6 +48,7 @@ impl ManagerEndpoints {
             identity: None,
             image_addr: None,
             issuer_digest: Vec::new(),
+            is_removed: false,
         }
     }
 

@@ -56,6 +56,8 @@ pub struct SessionStatus {
     pub error: Option<String>,
     /// The reason no session is possible: this node's certificate has expired and no manager will renew it.
     pub certificate_error: Option<String>,
+    /// The node that a manager has reported as removed from the cluster since the last session opened.
+    pub removed: Option<NodeId>,
 }
 
 /// Information about the cluster, as reported by the managers.
@@ -138,6 +140,11 @@ impl Session {
         self.networks.wait_attempted(NETWORK_TIMEOUT).await;
         for session in 1.. {
             let managers = changes.borrow_and_update().clone();
+            if managers.is_removed {
+                self.drop_cluster_tasks(managers.node.unwrap_or(self.local_id));
+                wait_for_manager_change(&mut changes, &managers).await;
+                continue;
+            }
             let ended = tokio::select! {
                 ended = self.connect_and_serve(session, &managers, &mut attempts) => ended,
                 () = wait_for_manager_change(&mut changes, &managers) => {
@@ -156,6 +163,21 @@ impl Session {
             }
             tokio::time::sleep(attempts.failed(managers.count())).await;
         }
+    }
+
+    /// Unassigns everything but the node's Compose projects, which run nowhere else.
+    fn drop_cluster_tasks(&self, node: NodeId) {
+        let reason = format!("node {node} was removed from the cluster: run `orca swarm leave --force` on it");
+        self.status.send_modify(|status| status.error = Some(reason));
+        let mut kept = self.assigned.borrow().as_ref().map(|last| (*last.assignments).clone()).unwrap_or_default();
+        kept.tasks.retain(|_, task| task.is_compose_container());
+        let specs = || kept.tasks.values().map(|task| &task.spec.container);
+        kept.secrets.retain(|id, _| specs().flat_map(|spec| &spec.secrets).any(|file| file.id == Some(*id)));
+        kept.configs.retain(|id, _| specs().flat_map(|spec| &spec.configs).any(|file| file.id == Some(*id)));
+        kept.endpoints.retain(|id, _| kept.tasks.values().any(|task| task.service == *id));
+        kept.networks.values_mut().for_each(|network| network.remote_prefixes.clear());
+        (kept.peers, kept.peer_endpoints) = Default::default();
+        self.assigned.send_replace(Some(ManagerUpdates::restored(node, kept)));
     }
 
     async fn connect_and_serve(&self, session: u64, managers: &ManagerEndpoints, attempts: &mut Backoff) -> Result<()> {
@@ -180,7 +202,7 @@ impl Session {
         };
         let period = await_handshake(&mut incoming).await?;
         attempts.succeeded();
-        self.status.send_modify(|status| status.error = None);
+        self.status.send_modify(|status| (status.error, status.removed) = (None, None));
         tracing::info!(%node, "session with the manager opened");
         let call = |call: DialRequest| self.tunnel.open(managers.clone(), failures, call);
         tokio::select! {
@@ -311,6 +333,9 @@ impl Session {
     /// Converts a session failure to an error. If the manager rejected this node because another node has its WireGuard
     /// key, generates a new key for the next attempt.
     async fn handle_rejection(&self, status: tonic::Status) -> Error {
+        if let Some(node) = api::removal::removed_node(&status) {
+            self.status.send_modify(|status| status.removed = Some(node));
+        }
         if status.code() == tonic::Code::AlreadyExists {
             self.networks.renew_key().await;
         }
@@ -363,10 +388,12 @@ async fn coalesced(changes: &mut watch::Receiver<u64>) -> std::result::Result<()
     Ok(())
 }
 
-/// Resolves when the local manager socket or this node's ID changes. Changes to the address list only affect the next
-/// session.
+/// Resolves when the local manager socket or this node's membership changes. Changes to the address list only affect
+/// the next session.
 async fn wait_for_manager_change(changes: &mut watch::Receiver<ManagerEndpoints>, before: &ManagerEndpoints) {
-    let differs = |now: &ManagerEndpoints| now.socket != before.socket || now.node != before.node;
+    let differs = |now: &ManagerEndpoints| {
+        now.socket != before.socket || now.node != before.node || now.is_removed != before.is_removed
+    };
     if changes.wait_for(differs).await.is_err() {
         std::future::pending::<()>().await;
     }

@@ -25,6 +25,7 @@ pub mod identity;
 pub mod listener;
 mod network_requests;
 pub mod remote;
+pub mod removal;
 pub mod tls;
 pub mod tunnel;
 pub mod version;

@@ -311,7 +311,15 @@ impl AuthProxyLayer {
                 if authz::requires_leader(path) && store.snapshot().cluster.is_none() {
                     return Err(Status::unavailable("this manager is not up to date yet: try another one"));
                 }
-                leader_contact.identify(store, &peer, path).map_err(Status::from)
+                leader_contact.identify(store, &peer, path).map_err(|denial| {
+                    let state = store.snapshot();
+                    match denial {
+                        Denial::Removed { node } if state.cluster.iter().any(|it| it.removed.contains_key(&node)) => {
+                            api::removal::with_notice(denial.into(), node)
+                        }
+                        denial => denial.into(),
+                    }
+                })
             }
         }
     }

@@ -95,6 +95,7 @@ fn workers_join_run_tasks_and_leave() {
     first.ok(&["node", "rm", "--force", "host2"]);
     cluster
         .wait_for("host2 reports its removal", || cluster.host(2).ok(&["info"]).contains("removed from the cluster"));
+    cluster.wait_for("host2 has stopped its tasks", || cluster.host(2).ok(&["ps", "-q"]).is_empty());
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let error = cluster.host(2).fails(&["swarm", "join", "--token", token.trim(), &first.address()]);
     assert!(error.contains("`orca swarm leave --force`") && !error.contains("no manager"), "{error}");

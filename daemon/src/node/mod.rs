@@ -8,6 +8,7 @@
 //! - `cfssl`: the client for an external CA
 //! - `role`: transitions between standalone node, worker and manager
 //! - `recover`: recovery from a backup or from one manager's state
+//! - `removal`: stops a node that was removed from its cluster
 //! - `service`: the gRPC service that the CLI calls
 //! - `reconcile`: applies the state that the managers request
 
@@ -18,6 +19,7 @@ mod key;
 mod port;
 mod reconcile;
 mod recover;
+mod removal;
 mod role;
 mod service;
 mod state_file;
@@ -172,6 +174,7 @@ impl ClusterNode {
         }
         drop(running);
         tokio::spawn(reconcile::run(cluster.clone()));
+        tokio::spawn(removal::watch(cluster.clone()));
         Ok(cluster)
     }
 
@@ -194,7 +197,7 @@ impl ClusterNode {
         }
         self.decrypt_key(None).map_err(failed("load its private key"))?;
         self.activate(&membership)?;
-        if membership.role == NodeRole::Worker {
+        if membership.role == NodeRole::Worker || membership.removed {
             return Ok(());
         }
         self.run_manager(running, Some(&membership)).await?;
@@ -238,6 +241,7 @@ impl ClusterNode {
         let issuer_digest = membership.issuer_digest()?;
         self.managers.send_replace(ManagerEndpoints {
             node: membership.node,
+            is_removed: membership.removed,
             socket,
             addresses,
             tls: Some(tls),

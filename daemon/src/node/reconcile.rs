@@ -91,6 +91,15 @@ impl RenewalBackoff {
 
 /// Runs one reconciliation pass. Returns `true` if nothing is left to do.
 async fn reconcile(cluster: &ClusterNode, membership: &MembershipState, backoff: &mut RenewalBackoff) -> bool {
+    if membership.removed {
+        return true;
+    }
+    if cluster.status.borrow().removed == Some(cluster.node_id()) {
+        if let Err(error) = cluster.retire(membership).await {
+            tracing::warn!(%error, "failed to record that this node was removed");
+        }
+        return false;
+    }
     if let Some(moved) = cluster.detect_address_change(membership) {
         tracing::info!(from = %membership.address, to = %moved.address, "this node's address has changed");
         if let Err(error) = cluster.update_membership(&moved).await {

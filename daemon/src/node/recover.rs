@@ -233,6 +233,9 @@ impl ClusterNode {
             addresses = address_flags.resolve(&[], None)?;
         }
         let mut membership = before.with_addresses(address_flags, addresses);
+        // The log of a removed manager may be the only one left.
+        membership.removed = false;
+        self.status.send_modify(|status| status.removed = None);
         membership.managers = vec![membership.address.to_string()];
         let key = self.key().map_err(internal)?;
         let seed = self.seed_manager(&key, membership.address)?;

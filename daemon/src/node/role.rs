@@ -276,7 +276,7 @@ impl ClusterNode {
             .parse()
             .map_err(|error: model::UnlockKeyError| Status::invalid_argument(format!("invalid unlock key: {error}")))?;
         let mut running = self.running.lock().await;
-        let membership = self.membership().filter(|_| *self.locked.borrow());
+        let membership = self.membership().filter(|membership| *self.locked.borrow() && !membership.removed);
         let membership = membership.ok_or_else(|| Status::failed_precondition("swarm is not locked"))?;
         self.decrypt_key(Some(&key)).map_err(|error| control::to_status(&error))?;
         let membership = self.renew_after_unlock((*membership).clone()).await;

@@ -45,7 +45,7 @@ impl Swarm for SwarmApi {
         let Some(membership) = self.cluster.membership() else {
             return Ok(Response::new(GetSwarmResponse { node, ..GetSwarmResponse::default() }));
         };
-        let SessionStatus { error, certificate_error, view: _ } = self.cluster.status.borrow().clone();
+        let SessionStatus { error, certificate_error, .. } = self.cluster.status.borrow().clone();
         Ok(Response::new(GetSwarmResponse {
             node,
             cluster: membership.cluster.to_string(),

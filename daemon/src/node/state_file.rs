@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 
 const DIR: &str = "swarm";
 const FILE: &str = "node.json";
-/// The name of an empty file that tells a lost membership file apart from a node that is in no cluster.
+/// The name of an empty file that distinguishes a lost membership file from a node that is in no cluster.
 const MARKER: &str = "member";
 const KEY: &str = "key.pem";
 /// The name of the file that holds the node key while autolock is enabled. The node key is encrypted with the same key
@@ -79,6 +79,9 @@ pub struct MembershipState {
     /// A worker certificate that the agent uses while the manager is locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_agent: Option<AgentCertificate>,
+    /// Whether the managers have reported that this node was removed from the cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
 }
 
 impl MembershipState {
@@ -104,6 +107,7 @@ impl MembershipState {
             address_flags: Some(flags),
             registered_address: None,
             for_agent: None,
+            removed: false,
         }
     }
 

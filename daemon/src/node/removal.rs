@@ -1,0 +1,59 @@
+//! Takes a node out of service once it learns that it was removed from its cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::control::GetClusterRequest;
+use api::control::control_client::ControlClient;
+
+use super::ClusterNode;
+use super::state_file::MembershipState;
+use crate::error::Result;
+
+/// The interval at which a manager without contact to other managers asks them whether it was removed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Detects the removal of this node's manager, for the lifetime of the daemon.
+///
+/// A worker finds out when its session is rejected. The managers that `--force-new-cluster` has removed may not,
+/// because they can elect a leader among themselves.
+pub async fn watch(cluster: Arc<ClusterNode>) {
+    loop {
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        let is_cut_off =
+            cluster.manager().await.is_some_and(|it| !cluster.has_session() || !it.store().unreachable().is_empty());
+        let tls = cluster.tls.borrow().clone();
+        let Some((membership, tls)) = cluster.membership().zip(tls).filter(|_| is_cut_off) else { continue };
+        let probe = |address| {
+            let tls = tls.clone();
+            async move {
+                let mut client =
+                    ControlClient::new(api::remote::connect_manager(address, tls, PROBE_TIMEOUT).await.ok()?);
+                tokio::time::timeout(PROBE_TIMEOUT, client.get_cluster(GetClusterRequest {})).await.ok()?.err()
+            }
+        };
+        let others = membership.manager_addresses().into_iter().filter(|address| *address != membership.address);
+        let errors = futures::future::join_all(others.map(probe)).await;
+        if let Some(removed) = errors.iter().flatten().find_map(api::removal::removed_node) {
+            cluster.status.send_modify(|status| status.removed = Some(removed));
+        }
+    }
+}
+
+impl ClusterNode {
+    /// Stops the manager and the cluster's tasks, and records the removal so that they stay stopped. The Raft log is
+    /// kept until `orca swarm leave`.
+    pub(super) async fn retire(&self, removed: &MembershipState) -> Result<()> {
+        let mut running = self.running.lock().await;
+        if self.membership().is_none_or(|current| *current != *removed) {
+            return Ok(());
+        }
+        tracing::warn!("this node was removed from the cluster; stopping its manager and the cluster's tasks");
+        let mut membership = removed.clone();
+        membership.removed = true;
+        self.stop_manager(&mut running).await;
+        self.activate(&membership)?;
+        self.files.save(&membership)
+    }
+}
