@@ -232,7 +232,6 @@ fn connect_error(path: &Path, source: std::io::Error) -> Error {
 /// client is connected to.
 pub fn status_message(status: &Status) -> String {
     let message = match status.code() {
-        Code::Unavailable => format!("the daemon went away: {}", status.message()),
         Code::Unimplemented => format!("the daemon's version does not support this request: {}", status.message()),
         // A status with a source was created by this client, and its message is only "transport error".
         _ if let Some(source) = std::error::Error::source(status) => {

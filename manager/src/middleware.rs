@@ -3,6 +3,7 @@
 
 mod in_flight;
 mod leader_contact;
+mod quorum;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -182,7 +183,13 @@ impl AuthProxyLayer {
                 None => response,
             });
         }
-        let reply = self.serve_via_leader(request, &origin, authz::request_max(&path, caller)).await?;
+        let reply = match self.serve_via_leader(request, &origin, authz::request_max(&path, caller)).await {
+            Err(status) if status.code() == Code::Unavailable && caller == Caller::Local => {
+                let Some(tls) = self.shared.tls.borrow().clone() else { return Err(status) };
+                return Err(quorum::diagnose(&self.shared.store, tls).await.unwrap_or(status));
+            }
+            reply => reply?,
+        };
         Ok(if authz::is_long_lived(&path) {
             self.close_when_unauthorized(reply, &origin, &path, authz::check)
         } else {

@@ -224,3 +224,33 @@ fn force_new_cluster_recovers_quorum_and_changes_address() {
         nodes.len() == 3 && nodes.iter().all(|line| line.contains(" Ready "))
     });
 }
+
+#[test]
+fn removed_managers_stop_serving_although_they_have_a_quorum() {
+    let mut cluster = start(3);
+    with_busybox(&cluster);
+    cluster.form(3, 0);
+    deploy(cluster.host(1), 3);
+    [2, 3].into_iter().for_each(|number| cluster.kill_daemon(number));
+    cluster.wait_for("host1 names the missing managers", || {
+        let error = String::from_utf8(cluster.host(1).orca(&["node", "ls"]).stderr).unwrap();
+        ["no leader: 1 of 3", "host2 (", "host3 ("].iter().all(|part| error.contains(part))
+    });
+    cluster.host(1).ok(&["swarm", "init", "--force-new-cluster"]);
+    cluster.unplug(1);
+    [2, 3].into_iter().for_each(|number| cluster.start_daemon(number));
+    cluster.wait_for("the removed managers have a leader", || node_ls(cluster.host(2)).len() == 3);
+    cluster.plug(1);
+    let is_retired = |cluster: &Cluster, number| {
+        let host = cluster.host(number);
+        host.ok(&["info"]).contains("was removed from the cluster") && host.ok(&["ps", "-q"]).is_empty()
+    };
+    cluster.wait_for("both have stopped", || is_retired(&cluster, 2) && is_retired(&cluster, 3));
+    // They remember it when the cluster is unreachable.
+    cluster.unplug(1);
+    cluster.stop_daemon(2);
+    cluster.start_daemon(2);
+    assert!(cluster.host(2).fails(&["node", "ls"]).contains("not a manager"));
+    cluster.wait_for("host2 reports its removal", || is_retired(&cluster, 2));
+    cluster.plug(1);
+}

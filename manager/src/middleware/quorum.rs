@@ -1,0 +1,37 @@
+//! Explains the loss of the quorum to a user.
+
+use std::sync::Arc;
+
+use api::remote::ClientConfig;
+use model::{Node, RaftMember};
+use tonic::Status;
+
+use super::CONNECT_TIMEOUT;
+use crate::store::Store;
+
+/// Connects to every other manager. Returns an error that names the missing ones if no majority responds.
+pub async fn diagnose(store: &Store, tls: Arc<ClientConfig>) -> Option<Status> {
+    let state = store.snapshot();
+    let mut probes = Vec::new();
+    for node in state.nodes.values().filter(|node| node.id != store.node()) {
+        if let Some(member) = &node.manager {
+            probes.push(name_if_unreachable(node, member, tls.clone()));
+        }
+    }
+    let total = probes.len() + 1;
+    let mut missing: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
+    missing.sort();
+    let (reachable, needed) = (total - missing.len(), total / 2 + 1);
+    (reachable < needed).then(|| {
+        Status::unavailable(format!(
+            "the cluster has no leader: {reachable} of {total} managers can be reached, and {needed} are needed. \
+             Start, unlock or reconnect {}, or see `orca swarm init --force-new-cluster --help`",
+            missing.join(" or ")
+        ))
+    })
+}
+
+async fn name_if_unreachable(node: &Node, member: &RaftMember, tls: Arc<ClientConfig>) -> Option<String> {
+    let connected = api::remote::connect_manager(member.address.parse().ok()?, tls, CONNECT_TIMEOUT).await;
+    connected.is_err().then(|| format!("{} ({})", node.name(), member.address))
+}
