@@ -72,9 +72,12 @@ fn state_metrics(state: &State) -> Vec<Metric> {
         per_service_gauge("orca_service_wanted_tasks", "Tasks that should be running, by service.", state, should_run),
         per_service_gauge(
             "orca_service_running_tasks",
-            "Tasks that should be running and are, by service.",
+            "Tasks that are running, healthy and not in a crash loop, by service.",
             state,
-            |task| should_run(task) && task.status.state == TaskState::Running,
+            |task| {
+                should_run(task)
+                    && task.counts_as_running(task.node.and_then(|id| state.nodes.get(&id)), crate::store::now())
+            },
         ),
     ]
 }
@@ -138,6 +141,22 @@ mod tests {
         ] {
             assert!(text.contains(&format!("{line}\n")), "{line}: {text}");
         }
+    }
+
+    #[test]
+    fn only_healthy_and_stable_tasks_count_as_running() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([model::ServiceSpec { mode: replicas(5), ..rolling("web", |_| ()) }])).unwrap();
+        world.converge();
+        let tasks = world.tasks("web");
+        world.run(&tasks[0], model::Health::Starting);
+        world.run(&tasks[1], model::Health::Unhealthy);
+        world.exit(&tasks[2], TaskState::Running, 1);
+        world.report(&tasks[3], TaskState::Running, |status| {
+            (status.at, status.container.as_mut().unwrap().restart_count) = (model::Timestamp(i64::MAX), 2);
+        });
+        let text = model::exposition(&state_metrics(&world.state));
+        assert!(text.contains("orca_service_running_tasks{service=\"shop-web\"} 1\n"), "{text}");
     }
 
     #[test]

@@ -165,6 +165,13 @@ impl Task {
         self.pinned_node.is_some() || !self.volumes.is_empty()
     }
 
+    /// Returns whether the task counts as a running replica: it is serving, is not in a crash loop, and its `node` is
+    /// not down.
+    pub fn counts_as_running(&self, node: Option<&crate::Node>, now: Timestamp) -> bool {
+        let is_reachable = node.is_some_and(|node| node.state != crate::NodeState::Down);
+        self.is_live() && self.status.is_serving() && !self.status.is_crash_looping(now) && is_reachable
+    }
+
     /// Returns the slot or node that the task fills in its service.
     pub fn slot_key(&self) -> SlotKey {
         self.pinned_node.map_or(SlotKey::Slot(self.slot), SlotKey::Node)
@@ -301,6 +308,13 @@ impl TaskStatus {
             && self.container.as_ref().is_some_and(|container| {
                 container.phase == ContainerPhase::Running && matches!(container.health, Health::None | Health::Healthy)
             })
+    }
+
+    /// Returns whether the container has been restarted repeatedly, and its last run is less than ten seconds old.
+    /// After that time, Docker also resets its restart backoff.
+    pub fn is_crash_looping(&self, now: Timestamp) -> bool {
+        let is_recent = now.since(self.at) < std::time::Duration::from_secs(10);
+        is_recent && self.container.as_ref().is_some_and(|container| container.restart_count > 1)
     }
 
     /// Returns whether the task ended because its node could not prepare or start the container.

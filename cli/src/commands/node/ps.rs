@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::control::ListTasksRequest;
-use model::{Task, TaskState, Timestamp};
+use model::{ContainerPhase, Health, Task, TaskState, Timestamp};
 use serde_json::{Value as Json, json};
 use template::Value;
 
@@ -94,10 +94,10 @@ fn desired_state(task: &Task) -> &'static str {
 pub fn row(task: &Task, node: &str, no_trunc: bool, now: Timestamp) -> Json {
     let image = &task.spec.container.image;
     let length = if no_trunc { usize::MAX } else { 12 };
-    let error = task.status.error.clone().unwrap_or_default();
+    let error = task.status.error.clone().or_else(|| last_crash(task)).unwrap_or_default();
     let error =
         if no_trunc || error.chars().count() <= 30 { error } else { error.chars().take(29).chain(['…']).collect() };
-    let state = capitalize(&task.status.state.to_string().to_lowercase());
+    let state = capitalize(&current_state(task, now));
     let since: Duration = now.since(task.status.at);
     json!({
         "CurrentState": format!("{state} {} ago", human::duration(since)),
@@ -109,4 +109,24 @@ pub fn row(task: &Task, node: &str, no_trunc: bool, now: Timestamp) -> Json {
         "Node": node,
         "Ports": "",
     })
+}
+
+/// Returns the state to show. A task stays in the running state while its node restarts the container or waits for its
+/// health check, so the container's state is shown instead.
+fn current_state(task: &Task, now: Timestamp) -> String {
+    let container = task.status.container.as_ref().filter(|_| task.status.state == TaskState::Running);
+    match container.map(|container| (container.phase, container.health)) {
+        None => task.status.state.to_string(),
+        Some((ContainerPhase::Running, Health::Unhealthy)) => "unhealthy".into(),
+        Some((ContainerPhase::Running, health)) if health == Health::Starting || task.status.is_crash_looping(now) => {
+            "starting".into()
+        }
+        Some((phase, _)) => phase.to_string(),
+    }
+}
+
+/// Describes the last exit of a container that its restart policy has restarted.
+fn last_crash(task: &Task) -> Option<String> {
+    let container = task.status.container.as_ref().filter(|it| it.restart_count > 0 && task.is_live())?;
+    Some(format!("exit code {}, restarts: {}", container.exit_code?, container.restart_count))
 }

@@ -1,7 +1,9 @@
 //! `orca service ls`.
 
-use api::control::ListTasksRequest;
-use model::{PortSpec, PublishMode, Service, ServiceMode, Task, TaskState};
+use std::collections::BTreeMap;
+
+use api::control::{GetClusterRequest, ListTasksRequest};
+use model::{Node, PortSpec, PublishMode, Service, ServiceMode, Task, TaskState};
 use serde_json::{Value as Json, json};
 use template::Value;
 
@@ -55,6 +57,11 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let tasks = client.control.list_tasks(ListTasksRequest { stack, services: Vec::new() }).await?.into_inner().tasks;
     let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
     let tasks = tasks?;
+    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let nodes = nodes.into_iter().map(|node| Node::try_from(node).map(|node| (node.id, node)));
+    let (nodes, now) = (nodes.collect::<Result<BTreeMap<_, _>, api::Error>>()?, crate::clock::now());
+    let is_running = |task: &&Task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now);
+    let running = |service: &Service| tasks.iter().filter(|task| task.service == service.id).filter(is_running).count();
     let matches = |service: &&Service| {
         let spec = &service.spec;
         filters.any("id", |wanted| service.id.to_string().starts_with(wanted))
@@ -65,7 +72,7 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let rows: Vec<Value> = services
         .iter()
         .filter(matches)
-        .map(|service| Value::row(&row(service, &tasks, flags.quiet), service.spec.labels.clone()))
+        .map(|service| Value::row(&row(service, &tasks, running(service), flags.quiet), service.spec.labels.clone()))
         .collect();
     if flags.quiet && format == Format::Table {
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
@@ -73,7 +80,7 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     LISTING.print(&format, &rows)
 }
 
-fn row(service: &Service, tasks: &[Task], no_trunc: bool) -> Json {
+fn row(service: &Service, tasks: &[Task], running: usize, no_trunc: bool) -> Json {
     let length = if no_trunc { usize::MAX } else { 12 };
     json!({
         "ID": service.id.to_string().chars().take(length).collect::<String>(),
@@ -81,14 +88,13 @@ fn row(service: &Service, tasks: &[Task], no_trunc: bool) -> Json {
         "Mode": service.spec.mode.as_str().replace("-job", " job"),
         "Name": service.spec.name,
         "Ports": ports(service),
-        "Replicas": replicas(service, tasks),
+        "Replicas": replicas(service, tasks, running),
     })
 }
 
 /// Formats the REPLICAS column, such as `2/3`, with the per-node limit or the completions of a job.
-fn replicas(service: &Service, tasks: &[Task]) -> String {
+fn replicas(service: &Service, tasks: &[Task], running: usize) -> String {
     let live = || tasks.iter().filter(|task| task.service == service.id && task.is_live());
-    let running = live().filter(|task| task.status.state == TaskState::Running).count();
     let current = |task: &&Task| task.spec_version == service.spec_version;
     let done = live().filter(current).filter(|task| task.status.state == TaskState::Complete).count();
     let max = service.spec.placement.max_replicas;
