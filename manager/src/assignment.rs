@@ -276,9 +276,14 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
         let aliases = attachment.aliases.iter().chain(hostname).cloned().collect();
         Some(EndpointNetwork { network, vips, aliases, internal, bypasses_host })
     });
+    let metadata = metadata_only_endpoint(service);
     let mut version = service.meta.version;
     let backend = |task: &Task| {
-        let backend = Backend::from_task(task)?;
+        let mut backend = Backend::from_task(task)?;
+        if let Some(template) = backend.hostname.as_mut().filter(|hostname| hostname.contains("{{")) {
+            let node = state.nodes.get(&backend.node).map_or("", |node| &node.description.hostname);
+            *template = model::TemplateContext::new(task, Some(&metadata), node).expand(template);
+        }
         version = version.max(task.meta.version);
         Some(backend)
     };
@@ -290,7 +295,7 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
         backends,
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,
-        ..metadata_only_endpoint(service)
+        ..metadata
     }
 }
 

@@ -142,6 +142,9 @@ pub struct Backend {
     pub task: TaskId,
     /// The name of the task's container.
     pub name: String,
+    /// The container's hostname, if its service sets one. The managers expand its templates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
     pub node: NodeId,
     /// The container's networks and addresses.
     pub attachments: Vec<Attachment>,
@@ -161,6 +164,7 @@ impl Backend {
         Some(Self {
             task: task.id,
             name: task.name.clone(),
+            hostname: task.spec.container.hostname.clone(),
             node: task.node?,
             attachments: container.attachments.clone(),
             is_serving: task.spec.has_own_endpoint || task.status.is_serving() && !stopping,

@@ -8,7 +8,7 @@ use net::plan::{Family, NetworkPlan};
 use net::resolve::{DnsClient, Tables, Zone};
 
 use super::plan::{Inputs, Sandbox, SandboxAttachment, addresses_on};
-use super::remote_names::remote_containers;
+use super::remote_names::{remote_containers, unreserved_names};
 
 impl Sandbox {
     /// Returns the container's aliases on a network and its hostname.
@@ -43,6 +43,7 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
             others.iter().for_each(|name| zone.add(name, address));
         }
     }
+    add_task_hostnames(&mut tables, inputs.assigned);
     add_containers(&mut tables, inputs);
     tables
 }
@@ -154,5 +155,19 @@ fn add_service(
     for address in vips() {
         names.iter().for_each(|name| zone.add(name, *address));
         zone.set_reverse(*address, &format!("{key}.{}", zone.network));
+    }
+}
+
+/// Adds the hostnames of swarm tasks. They resolve before a task is healthy, so that the members of a clustered service
+/// can find each other. A worker can choose a templated hostname, so it must not shadow a service.
+fn add_task_hostnames(tables: &mut Tables, assigned: &model::Assignments) {
+    let is_free = std::cell::LazyCell::new(|| unreserved_names(assigned));
+    let services = assigned.endpoints.values().filter(|endpoint| endpoint.mode != EndpointMode::Container);
+    for (endpoint, on) in services.flat_map(|endpoint| endpoint.networks.iter().map(move |on| (endpoint, on))) {
+        let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
+        for backend in &endpoint.backends {
+            let Some(hostname) = backend.hostname.as_deref().filter(|name| is_free(name)) else { continue };
+            addresses_on(backend, on.network).for_each(|address| zone.add(hostname, address));
+        }
     }
 }

@@ -12,6 +12,16 @@ pub fn remote_containers(assigned: &Assignments) -> Vec<StandaloneEndpoint> {
     if assigned.peer_endpoints.is_empty() {
         return Vec::new();
     }
+    let is_free = unreserved_names(assigned);
+    let filtered = |it: &StandaloneEndpoint| StandaloneEndpoint {
+        names: it.names.iter().filter(|name| is_free(name)).cloned().collect(),
+        ..it.clone()
+    };
+    assigned.peer_endpoints.values().flatten().map(filtered).collect()
+}
+
+/// Returns a test for whether a name would shadow no service or task.
+pub fn unreserved_names(assigned: &Assignments) -> impl Fn(&str) -> bool {
     let mut reserved = BTreeSet::new();
     for service in assigned.endpoints.values().filter(|service| !service.networks.is_empty()) {
         let key = service.stack.as_ref().map(|member| &member.key);
@@ -21,16 +31,11 @@ pub fn remote_containers(assigned: &Assignments) -> Vec<StandaloneEndpoint> {
     }
     // A container can be on several networks, so a name is reserved on all of them, also as `NAME.NETWORK`.
     let suffixes: Vec<String> = assigned.networks.values().map(|it| format!(".{}", canonical(&it.name))).collect();
-    let is_free = |name: &&String| {
+    move |name: &str| {
         let name = canonical(name);
         let mut bare = suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix.as_str()));
         !name.starts_with("tasks.") && !reserved.contains(&name) && !bare.any(|bare| reserved.contains(bare))
-    };
-    let filtered = |it: &StandaloneEndpoint| StandaloneEndpoint {
-        names: it.names.iter().filter(is_free).cloned().collect(),
-        ..it.clone()
-    };
-    assigned.peer_endpoints.values().flatten().map(filtered).collect()
+    }
 }
 
 /// Normalizes a DNS name the way the resolver does before comparing names (RFC 4343).

@@ -74,6 +74,7 @@ pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
 
 fn backend(n: u8, node: u8, last: u8, is_serving: bool) -> Backend {
     Backend {
+        hostname: None,
         task: TaskId::from_random(last.into()),
         name: format!("web-{last}"),
         node: NodeId::from_random(node.into()),

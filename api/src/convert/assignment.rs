@@ -167,10 +167,11 @@ impl TryFrom<types::EndpointNetwork> for model::EndpointNetwork {
 }
 
 impl From<model::Backend> for types::Backend {
-    fn from(model::Backend { task, name, node, attachments, is_serving }: model::Backend) -> Self {
+    fn from(model::Backend { task, name, hostname, node, attachments, is_serving }: model::Backend) -> Self {
         Self {
             task: task.to_string(),
             name,
+            hostname,
             node: node.to_string(),
             attachments: to_wire_list(attachments),
             is_serving,
@@ -182,9 +183,9 @@ impl TryFrom<types::Backend> for model::Backend {
     type Error = Error;
 
     fn try_from(backend: types::Backend) -> Result<Self, Error> {
-        let types::Backend { task, name, node, attachments, is_serving } = backend;
+        let types::Backend { task, name, hostname, node, attachments, is_serving } = backend;
         let (task, node) = (parse_field("backend.task", task)?, parse_field("backend.node", node)?);
-        Ok(Self { task, name, node, attachments: from_wire_list(attachments)?, is_serving })
+        Ok(Self { task, name, hostname, node, attachments: from_wire_list(attachments)?, is_serving })
     }
 }
 

@@ -271,6 +271,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         claims: Vec::new(),
     };
     let backend = Backend {
+        hostname: None,
         task: TaskId::from_random(24),
         name: text("shop-web-1"),
         node: NodeId::from_random(25),

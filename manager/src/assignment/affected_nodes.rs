@@ -134,6 +134,13 @@ impl AffectedNodes {
                 let networks = before.iter().chain(now).filter_map(|attached| after.networks.get(&attached.network));
                 affected.nodes.extend(networks.flat_map(|network| network.leases.keys()));
             }
+            // A task's hostname can contain that of its node.
+            let renamed = old.zip(new).filter(|(old, new)| old.description.hostname != new.description.hostname);
+            if renamed
+                .is_some_and(|(node, _)| after.tasks_on(node.id).any(|task| task.spec.container.hostname.is_some()))
+            {
+                (affected.all_nodes, affected.changes.everything) = (true, true);
+            }
             // Orphaned tasks' addresses are distributed only while their node is down. Tasks that are tied to the node
             // lose their traffic meanwhile.
             let is_down = |node: Option<&Node>| node.is_some_and(|node| node.state == NodeState::Down);

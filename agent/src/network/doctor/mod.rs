@@ -157,7 +157,14 @@ fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &plan::
             |on: &plan::SandboxAttachment| Attachment { network: on.network, addresses: on.addresses.clone() };
         let backend = |container: &Sandbox| {
             let attachments = container.attachments.iter().map(attachment).collect();
-            Some(Backend { task: container.task?, name: container.name.clone(), node, attachments, is_serving: true })
+            Some(Backend {
+                task: container.task?,
+                name: container.name.clone(),
+                hostname: None,
+                node,
+                attachments,
+                is_serving: true,
+            })
         };
         complete.backends.retain(|backend| backend.node != node);
         complete.backends.extend(containers_of(endpoint, active).filter_map(backend));

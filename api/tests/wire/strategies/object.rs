@@ -320,8 +320,9 @@ prop_compose! {
         node in id(NodeId::from_random),
         attachments in few(attachment()),
         is_serving in any::<bool>(),
+        hostname in maybe(text()),
     ) -> Backend {
-        Backend { task, name, node, attachments, is_serving }
+        Backend { task, name, hostname, node, attachments, is_serving }
     }
 }
 
