@@ -14,6 +14,8 @@ pub struct ResolveOptions<'a> {
     pub directory: &'a Path,
     /// Whether to read env files.
     pub env_files: bool,
+    /// Whether env files without a `format` are read literally, as `docker stack deploy` does.
+    pub is_stack: bool,
 }
 
 /// Merges a service's env files into its environment and its label files into its labels. Like Docker Compose, it then
@@ -77,6 +79,18 @@ fn env_file(
         return if required { Err(missing(file, path, "env file")) } else { Ok(()) };
     };
     match file.get("format").and_then(Node::as_str) {
+        None | Some("") if options.is_stack => {
+            let (literal, mut interpreted) = (literal_variables(&bytes, lookup), Variables::new());
+            if dotenv::parse(&bytes, path, lookup, &mut interpreted, &mut Vec::new()).is_err() || interpreted != literal
+            {
+                let message = format!(
+                    "{path} is read literally, as in Docker Swarm, but `up` would interpret its quotes, comments or variables; set `format: raw` if that is intended"
+                );
+                warnings.push(Warning::new(file.span, message));
+            }
+            into.extend(literal);
+            Ok(())
+        }
         None | Some("") => dotenv::parse(&bytes, path, lookup, into, warnings),
         Some("raw") => {
             dotenv::parse_raw(&bytes, into);
@@ -86,6 +100,16 @@ fn env_file(
             Err(Error::invalid(file.span, "env_file.format", format!("unsupported env_file format {other:?}")))
         }
     }
+}
+
+/// Reads `NAME=VALUE` lines without interpreting the values. A name alone takes its value from the environment.
+fn literal_variables(bytes: &[u8], lookup: &dyn Fn(&str) -> Option<String>) -> Variables {
+    let text = String::from_utf8_lossy(bytes);
+    let text = text.trim_start_matches('\u{feff}');
+    let names = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.contains(['=', '#']));
+    let mut variables: Variables = names.filter_map(|name| Some((name.to_owned(), lookup(name)?))).collect();
+    dotenv::parse_raw(text.as_bytes(), &mut variables);
+    variables
 }
 
 fn read(

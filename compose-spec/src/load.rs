@@ -1,6 +1,7 @@
 //! Entry points for loading a project.
 
 mod discover;
+mod stack;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -56,6 +57,8 @@ pub struct LoadOptions {
     pub keep_unused: bool,
     /// Generate names in the style of Compose V1 (`--compatibility` or `COMPOSE_COMPATIBILITY`).
     pub compatibility: bool,
+    /// Read the files as `docker stack deploy` does, where that differs from Docker Compose.
+    pub is_stack: bool,
 }
 
 /// A loaded project, with its warnings and the variables and files that it used.
@@ -166,6 +169,9 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     project.env_contents = std::mem::take(&mut loader.env_contents);
     project.named_by_directory = loader.named_by_directory;
     project.files = files.iter().map(|file| path_string(file)).collect();
+    if options.is_stack {
+        stack::ignore_inapplicable(&mut project, &mut loader.warnings);
+    }
     let profiles = active_profiles(options, &env);
     profiles::activate(&mut project, &profiles);
     if !options.no_consistency {
@@ -178,7 +184,11 @@ fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Resul
     }
     let mut errors = Vec::new();
     for service in project.services.values_mut().filter_map(Node::as_map_mut) {
-        let read = environment::ResolveOptions { directory: &project.directory, env_files: !options.no_env_resolution };
+        let read = environment::ResolveOptions {
+            directory: &project.directory,
+            env_files: !options.no_env_resolution,
+            is_stack: options.is_stack,
+        };
         let warnings = &mut loader.warnings;
         errors.extend(environment::resolve(service, &env, &read, loader.files, warnings).err());
         for resolved in ["environment", "labels"].into_iter().filter_map(|key| service.get(key)) {
@@ -211,7 +221,8 @@ fn project_name(
     if let Some(name) =
         options.project_name.clone().filter(|name| !name.is_empty()).or_else(from_env).filter(|name| !name.is_empty())
     {
-        return if normalized_name(&name) == name { Ok(name) } else { Err(Error::ProjectName { name }.into()) };
+        let is_valid = normalized_name(&name) == name || options.is_stack && model::check_project_name(&name).is_ok();
+        return if is_valid { Ok(name) } else { Err(Error::ProjectName { name }.into()) };
     }
     let mut declared = None;
     for file in files {

@@ -26,13 +26,13 @@ pub fn check_object_name(kind: &'static str, name: &str) -> Result<(), NameError
     if ok { Ok(()) } else { Err(NameError { kind, name: shorten(name), allowed }) }
 }
 
-/// Validates a project name by Compose's rule: `[a-z0-9][a-z0-9_-]*`.
+/// Validates the name of a stack or project: `[a-zA-Z0-9][a-zA-Z0-9_-]*`. The Compose loader rejects capitals in the
+/// name of a project.
 pub fn check_project_name(name: &str) -> Result<(), NameError> {
-    let allowed = "lower-case letters, digits, _ and -, beginning with a letter or digit";
-    let lower = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let allowed = "letters, digits, _ and -, beginning with a letter or digit";
     let ok = (1..=PROJECT_NAME_MAX).contains(&name.len())
-        && lower(name.as_bytes()[0])
-        && name.bytes().all(|b| lower(b) || matches!(b, b'_' | b'-'));
+        && name.as_bytes()[0].is_ascii_alphanumeric()
+        && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-'));
     if ok { Ok(()) } else { Err(NameError { kind: "project", name: shorten(name), allowed }) }
 }
 
@@ -54,8 +54,8 @@ mod tests {
         }
         assert!(check_object_name("network", "n").is_ok() && check_object_name("network", "").is_err());
         assert_eq!(check_object_name("service", "a"), Ok(()));
-        assert!(check_project_name("Foo").is_err());
+        assert!(check_project_name("a b").is_err());
         assert!(check_project_name("").is_err());
-        assert_eq!(check_project_name("foo-1_x"), Ok(()));
+        assert_eq!(check_project_name("Foo-1_x"), Ok(()));
     }
 }

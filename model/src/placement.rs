@@ -55,6 +55,8 @@ pub enum Attribute {
     Id,
     /// `node.hostname`
     Hostname,
+    /// `node.ip`: the node's advertise address. A constraint compares it with an address or a subnet.
+    Ip,
     /// `node.role`
     Role,
     /// `node.platform.os`
@@ -74,6 +76,7 @@ impl Attribute {
         match self {
             Self::Id => node.id.to_string().into(),
             Self::Hostname => description.hostname.as_str().into(),
+            Self::Ip => node.address.as_str().into(),
             // A standalone node has no key yet and acts as its own manager.
             Self::Role if node.key.is_empty() => "manager".into(),
             Self::Role => node.spec.role.as_str().into(),
@@ -99,6 +102,7 @@ impl fmt::Display for Attribute {
         match self {
             Self::Id => f.write_str("node.id"),
             Self::Hostname => f.write_str("node.hostname"),
+            Self::Ip => f.write_str("node.ip"),
             Self::Role => f.write_str("node.role"),
             Self::Os => f.write_str("node.platform.os"),
             Self::Arch => f.write_str("node.platform.arch"),
@@ -113,7 +117,7 @@ impl fmt::Display for Attribute {
 pub enum PlacementError {
     /// The node attribute is unknown.
     #[error(
-        "unknown node attribute {0:?}: expected node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.labels.KEY or engine.labels.KEY"
+        "unknown node attribute {0:?}: expected node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch, node.labels.KEY or engine.labels.KEY"
     )]
     Attribute(String),
     /// The constraint has no comparison operator.
@@ -133,10 +137,15 @@ impl FromStr for Attribute {
     type Err = PlacementError;
 
     fn from_str(text: &str) -> Result<Self, PlacementError> {
-        let label = |prefix: &str| text.strip_prefix(prefix).filter(|key| !key.is_empty()).map(str::to_owned);
-        match text {
+        // As in Swarm, only the key of a label is case-sensitive.
+        let lower = text.to_ascii_lowercase();
+        let label = |prefix: &str| {
+            lower.strip_prefix(prefix).filter(|key| !key.is_empty()).map(|_| text[prefix.len()..].to_owned())
+        };
+        match lower.as_str() {
             "node.id" => Ok(Self::Id),
             "node.hostname" => Ok(Self::Hostname),
+            "node.ip" => Ok(Self::Ip),
             "node.role" => Ok(Self::Role),
             "node.platform.os" => Ok(Self::Os),
             "node.platform.arch" => Ok(Self::Arch),
@@ -176,6 +185,12 @@ pub struct Constraint {
 impl Constraint {
     /// Returns whether `node` satisfies the constraint.
     pub fn is_met(&self, node: &Node) -> bool {
+        if self.attribute == Attribute::Ip
+            && let Ok(address) = node.address.parse::<std::net::IpAddr>()
+        {
+            let is_inside = self.value.parse().is_ok_and(|subnet: crate::IpSubnet| subnet.contains(address));
+            return (is_inside || self.value.parse() == Ok(address)) == self.equal;
+        }
         let value = if self.attribute == Attribute::Arch { normalize_arch(&self.value) } else { &self.value };
         self.attribute.value(node).eq_ignore_ascii_case(value) == self.equal
     }

@@ -44,6 +44,19 @@ impl TemplateContext {
         }
     }
 
+    /// Returns the labels with which Docker identifies the container of a swarm task.
+    pub fn swarm_labels(&self) -> [(String, String); 6] {
+        let labels = [
+            ("node.id", self.node_id.as_str()),
+            ("service.id", &self.service_id),
+            ("service.name", &self.service_name),
+            ("task", ""),
+            ("task.id", &self.task_id),
+            ("task.name", &self.task_name),
+        ];
+        labels.map(|(key, value)| (format!("com.docker.swarm.{key}"), value.to_owned()))
+    }
+
     /// Expands templates in the fields that support them: environment variables, the hostname and mounts.
     pub fn expand_spec(&self, container: &mut ContainerSpec) {
         let fill = |text: &mut String| {

@@ -168,6 +168,7 @@ impl ContainerManagerInner {
         let container = &mut Arc::make_mut(&mut task.spec).container;
         if has_templates {
             names.expand_spec(container);
+            container.labels.extend(names.swarm_labels());
         }
         container.env.extend(task.fencing_token.map(|fence| (FENCING_TOKEN.to_owned(), fence.to_string())));
         task

@@ -75,6 +75,7 @@ mod services;
 mod stats_events;
 mod storage;
 mod support;
+mod swarm_stacks;
 mod syslog;
 mod system_containers;
 mod tls;

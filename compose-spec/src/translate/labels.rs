@@ -50,6 +50,24 @@ pub fn add_to_resources(project: &Project, stack: &mut Stack) {
     }
 }
 
+/// Labels the objects of a stack with its name, as `docker stack deploy` does.
+pub fn add_stack_namespace(stack: &mut Stack) {
+    let mut all = Vec::new();
+    for service in &mut stack.services {
+        all.extend([&mut service.labels, &mut service.container.labels]);
+        all.extend(service.container.mounts.iter_mut().filter_map(|mount| match &mut mount.source {
+            MountSource::Volume { name: Some(_), spec, .. } if !spec.external => Some(&mut spec.labels),
+            _ => None,
+        }));
+    }
+    all.extend(stack.networks.iter_mut().map(|network| &mut network.labels));
+    all.extend(stack.secrets.iter_mut().map(|secret| &mut secret.labels));
+    all.extend(stack.configs.iter_mut().map(|config| &mut config.labels));
+    for labels in all {
+        labels.insert("com.docker.stack.namespace".into(), stack.name.clone());
+    }
+}
+
 /// Returns the labels of a network or volume whose definition has this hash.
 pub fn of_resource(hash: String) -> [(String, String); 2] {
     [(label::VERSION.into(), label::IMPLEMENTED_VERSION.into()), (label::CONFIG_HASH.into(), hash)]

@@ -152,7 +152,10 @@ fn build_stack(
             stack.services.push(spec);
         }
     }
-    if !options.is_stack {
+    if options.is_stack {
+        stack.external_networks.retain(|name| name != "host");
+        labels::add_stack_namespace(&mut stack);
+    } else {
         labels::add_to_resources(project, &mut stack);
     }
     Ok(stack)
@@ -185,6 +188,9 @@ fn service_spec(
         ..ServiceSpec::default()
     };
     spec.container.env.extend(options.variables.get(service.name).cloned().unwrap_or_default());
+    if options.is_stack {
+        networks::use_external_host(&fields, stack, &mut spec.network, diagnostics);
+    }
     networks::check_addresses(project, &fields, stack, &mut spec.network, diagnostics);
     file_objects::mount(project, &fields, stack, &mut spec.container, diagnostics);
     spec.ports = ports::published(&fields, &spec.network, stack, options.is_stack, diagnostics);

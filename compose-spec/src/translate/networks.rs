@@ -299,6 +299,16 @@ fn explicit_mode(
     mode
 }
 
+/// Turns an attachment to the external network `host` into host networking. Swarm stacks have no `network_mode`.
+pub fn use_external_host(fields: &Fields, stack: &Stack, mode: &mut NetworkMode, diagnostics: &mut Diagnostics) {
+    if mode.attachments().iter().any(|on| on.network == "host" && stack.external_networks.contains(&on.network)) {
+        if mode.attachments().len() > 1 {
+            fields.invalid("networks", "the host network cannot be combined with other networks", diagnostics);
+        }
+        *mode = NetworkMode::Host;
+    }
+}
+
 /// Adds the network that `network_mode` names to the external networks, unless the stack already has it.
 pub fn declare_external(mode: &NetworkMode, stack: &mut Stack) {
     for AttachmentSpec { network, .. } in mode.attachments().iter().filter(|attachment| !attachment.local) {

@@ -148,7 +148,7 @@ pub async fn config(host: &DaemonTarget, project: &ProjectArgs, args: ConfigArgs
 
 /// Returns the canonical YAML of a stack's Compose files, with variables interpolated unless `no_interpolate` is set.
 pub fn canonical_yaml(files: Vec<std::path::PathBuf>, no_interpolate: bool) -> Result<String> {
-    let project = ProjectArgs::from_files(files);
+    let project = ProjectArgs::from_files(files).as_stack();
     match no_interpolate {
         true => Ok(project.load_uninterpolated(LoadMode::default())?.config_yaml()),
         false => Ok(project.load_with(LoadMode { inspect_only: true, ..LoadMode::default() })?.project.config_yaml()),

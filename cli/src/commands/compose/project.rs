@@ -54,6 +54,9 @@ pub struct ProjectArgs {
     /// Whether the command neither changes nor enters containers, and so may use an unconfirmed project name.
     #[arg(skip)]
     pub(super) read_only: bool,
+    /// Whether the files are read as a stack.
+    #[arg(skip)]
+    is_stack: bool,
     /// Whether the daemon runs on another machine.
     #[arg(skip)]
     is_daemon_remote: bool,
@@ -140,6 +143,11 @@ pub struct LoadMode {
 }
 
 impl ProjectArgs {
+    /// Returns arguments that read the same files as `docker stack deploy` would.
+    pub fn as_stack(&self) -> Self {
+        Self { is_stack: true, ..self.clone() }
+    }
+
     /// Returns `host` with this command's `--dry-run` flag applied.
     pub fn host(&self, host: &DaemonTarget) -> DaemonTarget {
         DaemonTarget { dry_run: host.dry_run || self.dry_run, ..host.clone() }
@@ -205,6 +213,7 @@ impl ProjectArgs {
             compatibility,
             manner,
             read_only: false,
+            is_stack: false,
             is_daemon_remote: false,
             proxies: Vec::new(),
         }
@@ -286,6 +295,7 @@ impl ProjectArgs {
             working_dir,
             services: mode.services,
             no_deps: mode.no_deps,
+            is_stack: self.is_stack,
             no_consistency: mode.no_consistency,
             no_normalize: mode.no_normalize,
             no_path_resolution: mode.no_path_resolution,
@@ -580,17 +590,4 @@ fn translate_options(services: &[String], no_deps: bool, scale: &[(String, u32)]
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn dot_env_is_read_without_loading_the_project() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("compose.yml");
-        std::fs::write(&file, "no: project").unwrap();
-        std::fs::write(dir.path().join(".env"), "COMPOSE_PARALLEL_LIMIT=2").unwrap();
-        let environment = ProjectArgs::from_files(vec![file]).environment();
-        assert_eq!(environment["COMPOSE_PARALLEL_LIMIT"], "2");
-        assert_eq!(ProjectArgs::from_files(vec!["oci://nobody.example/app".into()]).environment(), BTreeMap::new());
-    }
-}
+mod tests;

@@ -53,7 +53,7 @@ pub async fn build_request(
     prune: bool,
     resolve_image: ResolveImage,
 ) -> Result<ApplyStackRequest> {
-    let loaded = files.load(&[])?;
+    let loaded = files.as_stack().load(&[])?;
     let (mut stack, keep_replicas) = (loaded.cluster_stack()?, loaded.kept_replicas()?);
     let complete = DependencyCondition::ServiceCompletedSuccessfully;
     let dependencies = stack.services.iter().flat_map(|service| service.depends_on.clone());

@@ -36,8 +36,8 @@ fn in_subnet(subnet: &str, services: impl IntoIterator<Item = ServiceSpec>) -> S
 #[test]
 fn invalid_names_are_rejected() {
     let mut world = TestCluster::new(1);
-    let project = Stack { name: "Shop".into(), ..stack([]) };
-    assert!(deploy_error(&mut world, project).contains("\"Shop\" is not a valid project name"));
+    let project = Stack { name: "my shop".into(), ..stack([]) };
+    assert!(deploy_error(&mut world, project).contains("\"my shop\" is not a valid project name"));
     let bad = ServiceSpec { name: "a b".into(), ..service("web") };
     assert!(deploy_error(&mut world, stack([bad])).contains("\"a b\" is not a valid service name"));
     let container = ServiceSpec { container_name: Some("-x".into()), ..service("web") };

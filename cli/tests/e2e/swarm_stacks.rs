@@ -1,0 +1,48 @@
+//! Tests that a stack file written for Docker Swarm behaves as it does there.
+
+use crate::support::Node;
+
+const STACK: &str = r#"
+x-sleep: &sleep {image: busybox, command: sleep 600, stop_grace_period: 0s}
+services:
+  member:
+    <<: *sleep
+    container_name: member
+    depends_on: [elsewhere]
+    hostname: "member-{{.Task.Slot}}"
+    env_file: app.env
+    environment: {STACK: '{{index .Service.Labels "com.docker.stack.namespace"}}'}
+    deploy:
+      replicas: 2
+      placement: {constraints: [Node.Labels.a != b, node.ip == 127.0.0.0/8]}
+  edge:
+    <<: *sleep
+    networks: [outside]
+networks:
+  outside: {external: true, name: host}
+"#;
+
+#[test]
+fn swarm_stack_file_runs_unchanged() {
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
+    node.file("app.env", "A=pa$word\nB=x #y\nC=\"q\n");
+    let output = node.orca(&["stack", "deploy", "-c", node.file("stack.yml", STACK).to_str().unwrap(), "MyShop"]);
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{warnings}");
+    for part in ["container_name has no effect", "elsewhere has no effect", "app.env is read literally"] {
+        assert!(warnings.contains(part) && !warnings.contains("word"), "{part}: {warnings}");
+    }
+    let script = r#"echo "$STACK $A $B $C""#;
+    assert_eq!(node.ok(&["exec", "MyShop_member.1", "sh", "-c", script]), "MyShop pa$word x #y \"q\n");
+    node.wait_for("the other member's hostname resolves", || {
+        node.orca(&["exec", "MyShop_member.1", "ping", "-c1", "member-2"]).status.success()
+    });
+    let labelled = |label: &str| node.ok(&["ps", "-q", "-f", &format!("label=com.docker.{label}")]);
+    for label in ["stack.namespace=MyShop", "swarm.node.id", "swarm.service.id", "swarm.task.id", "swarm.task.name"] {
+        assert_eq!(labelled(label).lines().count(), 3, "{label}");
+    }
+    let edge = labelled("swarm.service.name=MyShop_edge");
+    assert_eq!(node.ok(&["inspect", "-f", "{{.HostConfig.NetworkMode}}", edge.trim()]), "host\n");
+    node.ok(&["stack", "rm", "MyShop"]);
+}
