@@ -42,6 +42,7 @@ pub mod fs_archive;
 mod fuzz_tests;
 pub mod gc;
 pub mod layout;
+pub mod lookup;
 pub mod manifest;
 #[cfg(test)]
 mod mutator;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use image::fs_archive::{IdMap, Owner, Root};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
-use rustix::fs::{FileType, FlockOperation, Mode, OFlags, ResolveFlags, openat, openat2};
+use rustix::fs::{FileType, FlockOperation, Mode, OFlags, ResolveFlags, openat};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
@@ -260,7 +260,7 @@ fn attach(rootfs: &Path, point: &StoppedMount) -> Result<(), HelperError> {
 
 fn open_in_root(root: &OwnedFd, path: &str) -> Result<OwnedFd, Errno> {
     let rules = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-    openat2(root, if path.is_empty() { "." } else { path }, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules)
+    image::lookup::resolve_at(root, path.as_bytes(), OFlags::PATH, rules)
 }
 
 /// Opens the mount point for `target`. If the container has never run, creates the mount point as the runtime would,

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use model::{Mount, MountSource, Propagation, Recursive, Setting};
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
+use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::prepare::{MountContext, bind, relabel_shared};
 use super::refcount::{bind_fd, mount_layers};
@@ -182,7 +182,7 @@ fn mount_subpath(
 pub(super) fn open_subpath(base: &Path, subpath: &str) -> rustix::io::Result<OwnedFd> {
     let base = rustix::fs::open(base, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     let rules = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    openat2(&base, subpath, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), rules)
+    image::lookup::resolve_at(&base, subpath.as_bytes(), OFlags::PATH, rules)
 }
 
 #[cfg(test)]

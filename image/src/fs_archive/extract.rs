@@ -9,10 +9,11 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Times
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
 
-use super::root::{resolve_at, stat_at};
+use super::root::stat_at;
 use super::{IdMap, Root};
 use crate::archive::{CountingReader, Decoder, Entry, Kind, Limits, RatioLimited, TarReader};
 use crate::error::{Error, Result};
+use crate::lookup::resolve_at;
 use crate::snapshot::{c_string, components, remove_at};
 
 /// Maximum number of entries in one archive. A copy may have more entries than an image layer.

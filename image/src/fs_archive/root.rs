@@ -1,18 +1,15 @@
 //! Path lookups confined to a root directory that they cannot escape.
 
 use std::convert::Infallible;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 use crate::error::{Error, Result};
+use crate::lookup::resolve_at;
 use crate::symlink;
-
-/// Maximum number of attempts for one path lookup. openat2(2) fails with `EAGAIN` if a rename anywhere on the host
-/// races with the lookup.
-const ATTEMPTS: usize = 1000;
 
 /// An open directory that serves as the root for path lookups.
 #[derive(Debug)]
@@ -90,18 +87,6 @@ impl Root {
         let resolved = resolved.unwrap_or_else(|_| path.strip_prefix(b"/").unwrap_or(path).to_vec());
         [b"/".to_vec(), resolved].concat()
     }
-}
-
-/// Opens `path` under `root` with the given resolve flags, retrying on `EAGAIN` and `EINTR`.
-pub(super) fn resolve_at(root: impl AsFd, path: &[u8], flags: OFlags, rules: ResolveFlags) -> Result<OwnedFd, Errno> {
-    let path = if path.is_empty() { b"." } else { path };
-    for _ in 0..ATTEMPTS {
-        match rustix::fs::openat2(&root, path, flags | OFlags::CLOEXEC, Mode::empty(), rules) {
-            Err(Errno::AGAIN | Errno::INTR) => {}
-            done => return done,
-        }
-    }
-    Err(Errno::AGAIN)
 }
 
 /// Returns the target of a symlink opened with `O_PATH`, or `None` if the file is not a symlink.

@@ -92,11 +92,10 @@ impl DirOpener {
     }
 
     fn open(&self, path: &[u8]) -> Result<OwnedFd, Errno> {
-        rustix::fs::openat2(
+        crate::lookup::resolve_at(
             &self.root,
-            if path.is_empty() { &b"."[..] } else { path },
-            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
-            Mode::empty(),
+            path,
+            OFlags::RDONLY | OFlags::DIRECTORY,
             ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
         )
     }
