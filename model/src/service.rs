@@ -84,6 +84,20 @@ impl ServiceSpec {
         self.update.is_some()
     }
 
+    /// Returns whether the service is a replicated job whose tasks must not be repeated, even on another node.
+    pub fn runs_at_most_once(&self) -> bool {
+        matches!(self.mode, ServiceMode::ReplicatedJob { .. })
+            && self.container.restart.condition == crate::RestartCondition::No
+    }
+
+    /// Turns a job's restart condition `any` into `on-failure`. As in Swarm, a completed job is never restarted.
+    pub fn normalize_job_restart(&mut self) {
+        let condition = &mut self.container.restart.condition;
+        if self.mode.is_job() && *condition != crate::RestartCondition::No {
+            *condition = crate::RestartCondition::OnFailure;
+        }
+    }
+
     /// Returns the name that other services in the stack use for this service. That is its key under `services:`, or
     /// its full name if it has no stack.
     pub fn key(&self) -> &str {

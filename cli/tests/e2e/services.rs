@@ -125,8 +125,7 @@ fn job_exits_with_code_of_failed_task() {
     // `--force` runs the job again.
     host.ok(&["service", "update", "-q", "--force", "good"]);
     assert_eq!(host.ok(&["service", "ps", "good", "-q"]).lines().count(), 6);
-    let error = host.fails(&[&CREATE, &["--mode", "global-job", "--restart-condition", "any", "busybox"][..]].concat());
-    assert!(error.contains("is a job"), "{error}");
+    host.ok(&[&CREATE, &["--mode", "global-job", "--restart-condition", "any", "-q", "busybox", "true"][..]].concat());
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! Translates the service-level settings of `deploy`. Only the replica count applies under `up`.
 
-use model::{
-    EndpointMode, FailureAction, LoadBalancingPolicy, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig,
-};
+use model::{EndpointMode, FailureAction, LoadBalancingPolicy, ServiceMode, ServiceSpec, UpdateConfig};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
@@ -48,10 +46,7 @@ fn mode(deploy: &Fields, replicas: u32, spec: &mut ServiceSpec, diagnostics: &mu
             return deploy.invalid("mode", reason, diagnostics);
         }
     };
-    let can_complete = matches!(spec.container.restart.condition, RestartCondition::No | RestartCondition::OnFailure);
-    if spec.mode.is_job() && !can_complete {
-        deploy.invalid("mode", "the restart condition of a job must be on-failure or none", diagnostics);
-    }
+    spec.normalize_job_restart();
 }
 
 fn load_balancing(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {

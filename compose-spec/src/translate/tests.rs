@@ -211,8 +211,11 @@ services:
     let bad = "services: {a: {image: x, deploy: {rollback_config: {failure_action: rollback}}}}";
     let error = stack_of(bad, &TranslateOptions { is_stack: true, ..TranslateOptions::default() }).unwrap_err();
     assert!(error.to_string().contains("must be pause or continue"), "{error}");
-    let bad = "services: {a: {image: x, deploy: {mode: global-job, restart_policy: {condition: any}}}}";
-    assert!(stack_errors(bad)[0].contains("the restart condition of a job must be on-failure or none"));
+    let job = "services: {a: {image: x, deploy: {mode: global-job, restart_policy: {condition: any}}}}";
+    assert_eq!(
+        stack_of(job, &as_stack()).unwrap().services[0].container.restart.condition,
+        RestartCondition::OnFailure
+    );
     let bad = "services: {a: {image: x, deploy: {placement: {constraints: [node.colour==red]}}}}";
     assert!(stack_errors(bad)[0].contains("node.colour"));
 }

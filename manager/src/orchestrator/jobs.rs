@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use model::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp};
 
 use super::slots::DesiredSlots;
-use super::task::{create, must_evict, new_task, reconcile_task, remove, shut_down};
+use super::task::{
+    create, is_on_drained_node, must_evict, new_task, reconcile_task, remove, replacement_delay, shut_down,
+};
 use super::{Plan, dependencies};
 use crate::state::{IdSource, State};
 
@@ -21,7 +23,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         if !(stays || desired.keeps(task.slot_key())) {
             let should_remove = task.desired < TaskState::Remove && may_stop;
             plan.commands.extend(should_remove.then(|| remove(task)));
-        } else if task.is_live() && (task.spec_version != service.spec_version || must_evict(state, service, task)) {
+        } else if task.is_live() && (task.spec_version != service.spec_version || must_move(state, service, task)) {
             plan.commands.push(shut_down(task));
         } else if task.is_live() {
             current.insert(task.slot_key(), task);
@@ -30,7 +32,9 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     for task in current.values() {
         reconcile_task(state, service, task, now, ids, plan);
     }
-    let active = current.values().filter(|task| !task.status.state.is_terminal()).count();
+    // A task that will be retried keeps its share of the concurrency limit.
+    let is_active = |task: &Task| !task.status.state.is_terminal() || replacement_delay(service, task).is_some();
+    let active = current.values().filter(|task| is_active(task)).count();
     let limit = match service.spec.mode {
         ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent as usize,
         _ => usize::MAX,
@@ -42,6 +46,14 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         }
         plan.commands.push(create(service, new_task(state, service, slot, ids, now, TaskState::Running)));
     }
+}
+
+/// Returns whether the task must be stopped and run again on another node. As in Swarm, a drain lets the first attempt
+/// of a replicated job finish.
+fn must_move(state: &State, service: &Service, task: &Task) -> bool {
+    let is_first_attempt = task.status.container.as_ref().is_none_or(|container| container.restart_count == 0);
+    let may_finish = service.spec.runs_at_most_once() || is_first_attempt && is_on_drained_node(state, service, task);
+    must_evict(state, service, task) && !(may_finish && task.desired == TaskState::Running)
 }
 
 /// Returns how many tasks of the job's current iteration have succeeded.

@@ -141,15 +141,15 @@ fn needs_no_daemon(task: &Task) -> bool {
     task.status.state == TaskState::Running && task.desired == TaskState::Running && task.fencing_token.is_none()
 }
 
-/// Returns whether a replacement of the task would have to wait for `node` to return.
+/// Returns whether no node other than `node` may run a replacement of the task.
 fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
-    let Some(placement) = state.services.get(&task.service).map(|service| &service.spec.placement) else {
-        return false;
-    };
+    let Some(spec) = state.services.get(&task.service).map(|service| &service.spec) else { return false };
+    let placement = &spec.placement;
     let is_alternative = |other: &Node| {
         other.id != node.id && placement.availability(other) == Availability::Active && placement.unmet(other).is_none()
     };
-    !state.has_left(node) && (task.is_tied_to_node() || !state.nodes.values().any(is_alternative))
+    !state.has_left(node)
+        && (task.is_tied_to_node() || spec.runs_at_most_once() || !state.nodes.values().any(is_alternative))
 }
 
 /// Returns whether the node has a task whose orphaning would be delayed if the node's daemon were only hung.

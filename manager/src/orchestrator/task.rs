@@ -103,6 +103,8 @@ pub fn replacement_delay(service: &Service, task: &Task) -> Option<Duration> {
     let is_wanted = policy.condition != RestartCondition::No;
     let may_retry = is_wanted && limit.is_none_or(|limit| u64::from(consecutive_failures(task)) < limit);
     match task.status.state {
+        // The job may have run on the lost node.
+        TaskState::Orphaned if service.spec.runs_at_most_once() && task.desired == TaskState::Running => None,
         // An orphaned task is replaced immediately. A rejected task is retried with backoff.
         TaskState::Orphaned if is_wanted || service.spec.uses_rolling_updates() => Some(Duration::ZERO),
         TaskState::Rejected if may_retry => Some(retry_delay(task.failed_attempts)),
@@ -149,6 +151,12 @@ pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
         placement.availability(node) == Availability::Drain || placement.unmet(node).is_some()
     };
     runs && node.is_some_and(is_ineligible)
+}
+
+/// Returns whether the task is still active on a drained node.
+pub fn is_on_drained_node(state: &State, service: &Service, task: &Task) -> bool {
+    let node = task.node.and_then(|node| state.nodes.get(&node));
+    !is_terminated(task) && node.is_some_and(|node| service.spec.placement.availability(node) == Availability::Drain)
 }
 
 /// Returns whether a restart request was missed because the container exited at the same time. The agent does not

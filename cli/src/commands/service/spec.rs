@@ -1,6 +1,6 @@
 //! Builds a `ServiceSpec` from command-line flags.
 
-use model::{ContainerSpec, HealthTest, Healthcheck, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig};
+use model::{ContainerSpec, HealthTest, Healthcheck, RestartCondition, ServiceSpec, UpdateConfig};
 
 use super::args::{CommonFlags, CreateArgs, RollbackFlags, UpdateFlags};
 use crate::error::{Error, Result};
@@ -79,6 +79,7 @@ impl CommonFlags {
         restart.delay = self.restart_delay.or(restart.delay);
         restart.window = self.restart_window.or(restart.window);
         restart.max_attempts = self.restart_max_attempts.or(restart.max_attempts).filter(|max| *max > 0);
+        spec.normalize_job_restart();
         Ok(())
     }
 
@@ -133,11 +134,6 @@ impl RollbackFlags {
     }
 }
 
-/// Returns the default restart condition for a service mode.
-fn default_restart_condition(mode: ServiceMode) -> RestartCondition {
-    if mode.is_job() { RestartCondition::OnFailure } else { RestartCondition::Always }
-}
-
 impl CreateArgs {
     /// Builds the spec of the service that these flags describe.
     pub fn spec(self, name: String) -> Result<ServiceSpec> {
@@ -186,7 +182,7 @@ impl CreateArgs {
             ..ContainerSpec::default()
         };
         spec.container.resources.reservations.generic = self.generic_resource.into_iter().collect();
-        spec.container.restart.condition = default_restart_condition(mode);
+        spec.container.restart.condition = RestartCondition::Always;
         common.apply(&mut spec)?;
         Ok(spec)
     }

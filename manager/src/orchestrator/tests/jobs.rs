@@ -1,8 +1,9 @@
 //! Tests for jobs.
 
-use model::{NodeState, RestartCondition, ServiceMode, ServiceSpec, Task, TaskState};
+use model::{Availability, NodeState, RestartCondition, ServiceMode, ServiceSpec, Task, TaskState};
 use proptest::prelude::*;
 
+use super::placement::set_availability;
 use crate::orchestrator::jobs::completed;
 use crate::state::Command;
 use crate::test_fixture::{TestCluster, description, node, rolling, stack};
@@ -88,6 +89,78 @@ fn job_with_restart_always_is_rejected() {
     spec.container.restart.condition = RestartCondition::Always;
     let error = TestCluster::new(1).up(stack([spec])).unwrap_err().to_string();
     assert!(error.contains("is a job"), "{error}");
+}
+
+const ONCE: ServiceMode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+
+fn running_nodes(world: &TestCluster) -> Vec<model::NodeId> {
+    running(world).iter().filter_map(|task| task.node).collect()
+}
+
+#[test]
+fn drain_moves_a_job_only_after_it_has_failed() {
+    let mut world = start(2, ONCE);
+    set_availability(&mut world, node(1), Availability::Drain);
+    world.finish();
+    assert_eq!(running_nodes(&world), [node(1)]);
+    world.report(&world.task("job"), TaskState::Running, |status| status.container.as_mut().unwrap().restart_count = 1);
+    world.finish();
+    assert_eq!(running_nodes(&world), [node(2)]);
+}
+
+#[test]
+fn job_without_restarts_is_repeated_only_on_request() {
+    let (mut world, mut spec) = (TestCluster::new(2), job(ONCE));
+    spec.container.restart.condition = RestartCondition::No;
+    world.up(stack([spec.clone()])).unwrap();
+    world.finish();
+    let task = world.task("job");
+    set_availability(&mut world, node(1), Availability::Drain);
+    world.finish();
+    assert_eq!(world.task("job"), task);
+    world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+    world.finish();
+    assert_eq!(world.task("job").status.state, TaskState::Orphaned);
+    world.up_with(stack([spec]), |apply| apply.start_stopped = true).unwrap();
+    world.finish();
+    assert_eq!(running_nodes(&world), [node(2)]);
+}
+
+#[test]
+fn retries_count_against_max_concurrent_and_max_attempts() {
+    let mut spec = job(ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 2 });
+    spec.container.restart.max_attempts = Some(2);
+    let mut world = TestCluster::new(1);
+    world.up(stack([spec])).unwrap();
+    for slot in [1, 1, 1, 2] {
+        world.reconcile();
+        let mut active = world.live("job");
+        active.retain(|task| !task.status.state.is_terminal());
+        assert_eq!(active.iter().map(|task| task.slot).collect::<Vec<_>>(), [slot]);
+        world.report(&active[0], TaskState::Rejected, |_| ());
+        world.advance_to_deadline();
+    }
+}
+
+#[test]
+fn global_job_runs_only_on_active_matching_nodes() {
+    let (mut world, mut spec) = (TestCluster::new(5), job(ServiceMode::GlobalJob));
+    spec.placement.constraints = vec![format!("node.id!={}", node(2)).parse().unwrap()];
+    set_availability(&mut world, node(3), Availability::Pause);
+    set_availability(&mut world, node(4), Availability::Drain);
+    world.apply([Command::SetNodeState { node: node(5), state: NodeState::Down }]);
+    world.up(stack([spec])).unwrap();
+    world.finish();
+    let first = world.task("job");
+    world.update("job", |spec| spec.force_update += 1);
+    world.finish();
+    assert_eq!(
+        (running_nodes(&world), world.state.tasks[&first.id].status.state),
+        (vec![node(1)], TaskState::Shutdown)
+    );
+    set_availability(&mut world, node(1), Availability::Drain);
+    world.finish();
+    assert_eq!(world.live("job"), []);
 }
 
 proptest! {

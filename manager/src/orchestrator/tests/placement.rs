@@ -5,18 +5,18 @@ use model::{Availability, NodeId, NodeSpec, NodeState, ServiceSpec, TaskState, U
 use crate::state::Command;
 use crate::test_fixture::{TestCluster, node, replicas, rolling, stack};
 
-fn web(count: u32, order: UpdateOrder) -> ServiceSpec {
+pub(super) fn web(count: u32, order: UpdateOrder) -> ServiceSpec {
     ServiceSpec { mode: replicas(count), ..rolling("web", |update| update.order = order) }
 }
 
-fn running(nodes: u128, spec: ServiceSpec) -> TestCluster {
+pub(super) fn running(nodes: u128, spec: ServiceSpec) -> TestCluster {
     let mut world = TestCluster::new(nodes);
     world.up(stack([spec])).unwrap();
     world.finish();
     world
 }
 
-fn set_availability(world: &mut TestCluster, node: NodeId, availability: Availability) {
+pub(super) fn set_availability(world: &mut TestCluster, node: NodeId, availability: Availability) {
     let spec = NodeSpec { availability, ..NodeSpec::default() };
     world.apply([Command::UpdateNode { node, spec, expected_version: world.state.nodes[&node].meta.version }]);
 }

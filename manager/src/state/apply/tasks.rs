@@ -222,6 +222,13 @@ impl Draft<'_> {
         }
     }
 
+    /// Returns whether a terminated swarm task cannot start again on the same node.
+    fn must_reschedule(&self, ended: &Task) -> bool {
+        let Some(service) = self.state.services.get(&ended.service) else { return false };
+        let is_lost = service.spec.runs_at_most_once() && ended.status.state == TaskState::Orphaned;
+        self.state.has_feature_level(2) && is_lost
+    }
+
     /// Replaces a terminated task with a new task that reuses the same container. If the old task never had a
     /// container, the new task creates one.
     fn continue_task(&mut self, ended: Task, id: TaskId) {
@@ -239,9 +246,9 @@ impl Draft<'_> {
             status: TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() },
             ..ended.clone()
         };
-        let next = match self.renewed_claims(&ended) {
+        let next = match self.renewed_claims(&ended).filter(|_| !(rolls && self.must_reschedule(&ended))) {
             Some(volumes) => Task { volumes, ..next },
-            // The scheduler finds the node that now has the data.
+            // The scheduler finds a node, such as the one that now has the data.
             None => {
                 let status = TaskStatus { state: TaskState::Pending, ..next.status.clone() };
                 Task { node: None, predecessor: None, volumes: Default::default(), status, ..next }

@@ -165,6 +165,16 @@ impl ConvergenceTracker {
     fn check_job(&mut self, view: &ProjectState, service: &Service, tasks: &[&Task], now: Duration) -> Convergence {
         let mut next = Convergence::Pending(None);
         for task in tasks.iter().filter(|task| task.is_live()) {
+            if task.status.state == TaskState::Orphaned
+                && task.desired == TaskState::Running
+                && service.spec.runs_at_most_once()
+            {
+                let name = &service.spec.name;
+                let message = format!(
+                    "job {name} failed: its node was lost, so its result is unknown. To run it again, use `orca service update --force {name}`"
+                );
+                return Convergence::Failed(WaitError::JobFailed(message, 1));
+            }
             next = match self.check_task(view, service, task, now) {
                 Convergence::Failed(WaitError::Failed(reason)) => {
                     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
@@ -176,7 +186,8 @@ impl ConvergenceTracker {
             };
         }
         let done = tasks.iter().filter(|task| task.status.state == TaskState::Complete).count();
-        let wanted = service.spec.mode.slots().map_or(tasks.len(), |_| 0).max(self.min_tasks(service));
+        let live = tasks.iter().filter(|task| task.is_live()).count();
+        let wanted = service.spec.mode.slots().map_or(live, |_| 0).max(self.min_tasks(service));
         if done >= wanted { Convergence::Converged } else { next }
     }
 
@@ -272,6 +283,18 @@ pub mod tests {
             convergence_of(gone, vec![running(1)], false),
             Convergence::failed("the service was removed".into())
         );
+    }
+
+    #[test]
+    fn job_does_not_wait_for_lost_or_replaced_tasks() {
+        let lost = task(1, TaskState::Orphaned, None);
+        let once = service(ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
+        assert!(matches!(
+            convergence_of(once, vec![lost.clone()], false),
+            Convergence::Failed(WaitError::JobFailed(_, 1))
+        ));
+        let tasks = vec![Task { desired: TaskState::Shutdown, ..lost }, task(2, TaskState::Complete, Some(0))];
+        assert_eq!(convergence_of(service(ServiceMode::GlobalJob), tasks, false), Convergence::Converged);
     }
 
     #[test]
