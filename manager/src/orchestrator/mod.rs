@@ -3,6 +3,7 @@
 //! Reconciling never fails, and repeated calls converge. After the commands are applied, another call returns only
 //! follow-up steps, such as replacing a deleted task or deleting a removed service's networks.
 
+mod capacity;
 pub mod dependencies;
 pub mod jobs;
 pub mod orphaned;

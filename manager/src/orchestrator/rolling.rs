@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use model::{Availability, Service, SlotKey, Task, TaskState, Timestamp, UpdateOrder};
+use model::{Service, SlotKey, Task, TaskState, Timestamp, UpdateOrder};
 
 use super::slots::DesiredSlots;
-use super::task::{create, is_terminated, must_evict, new_task, reconcile_task, remove, set_desired, shut_down};
+use super::task::{
+    create, is_displaced_by_update, is_on_drained_node, is_terminated, must_evict, new_task, reconcile_task, remove,
+    set_desired, shut_down,
+};
 use super::update::{self, UpdateBudget};
 use super::{Plan, dependencies};
 use crate::scheduler;
@@ -22,12 +25,15 @@ pub struct Slot<'a> {
     pub old: Vec<&'a Task>,
     /// Whether a task in this slot is still shutting down.
     pub has_stopping_task: bool,
+    /// Whether an update of the constraints moves the slot to another node.
+    is_displaced: bool,
 }
 
 impl Slot<'_> {
-    /// Returns whether the slot still runs an old spec version and is waiting for its turn in an update.
+    /// Returns whether the slot still has an old spec version or placement, and is waiting for its turn in an update.
     pub fn is_outdated(&self, service: &Service) -> bool {
-        self.current.is_none() && self.old.iter().any(|task| task.spec_version != service.spec_version)
+        self.current.is_none()
+            && (self.is_displaced || self.old.iter().any(|task| task.spec_version != service.spec_version))
     }
 }
 
@@ -76,6 +82,8 @@ fn build_slot<'a>(state: &State, service: &Service, key: SlotKey, tasks: &[&'a T
         current,
         is_failing,
         old,
+        is_displaced: live()
+            .any(|task| is_displaced_by_update(state, service, task) && !is_on_drained_node(state, service, task)),
         has_stopping_task: tasks.iter().any(|task| !task.is_live() && !is_terminated(task)),
     }
 }
@@ -117,7 +125,11 @@ impl SlotReconciler<'_, '_> {
                 let others = slot.old.iter().enumerate().filter(|(index, _)| *index != best);
                 self.plan.commands.extend(others.map(|(_, task)| shut_down(task)));
             }
-            (None, [old]) if slot.is_outdated(self.service) && !budget.try_take() => {
+            (None, [old])
+                if slot.is_outdated(self.service)
+                    && !budget.try_take()
+                    && !is_on_drained_node(self.state, self.service, old) =>
+            {
                 // The slot waits for its turn in the update. Until then, only an orphaned task is shut down.
                 if old.status.state == TaskState::Orphaned {
                     self.plan.commands.push(shut_down(old));
@@ -167,9 +179,7 @@ impl SlotReconciler<'_, '_> {
         if !is_paused || old.spec_version == self.service.spec_version {
             return false;
         }
-        let node = old.node.and_then(|node| self.state.nodes.get(&node));
-        let is_drained = node.is_some_and(|node| self.service.spec.placement.availability(node) == Availability::Drain);
-        if is_drained && !is_terminated(old) || old.status.state == TaskState::Orphaned {
+        if is_on_drained_node(self.state, self.service, old) || old.status.state == TaskState::Orphaned {
             let task = new_task(self.state, self.service, slot.key, self.ids, self.now, TaskState::Ready);
             let task = Task { spec: old.spec.clone(), spec_version: old.spec_version, ..task };
             self.plan.commands.extend([shut_down(old), create(self.service, task)]);
@@ -215,7 +225,9 @@ impl SlotReconciler<'_, '_> {
         let prepared = current.status.state >= TaskState::Ready || current.node.is_none();
         let failed = slot.is_failing || current.status.state == TaskState::Orphaned;
         // A task that must leave its node is stopped even if its replacement cannot be scheduled.
-        let unschedulable = current.node.is_none() && old.iter().all(|old| old.spec_version == current.spec_version);
+        let unschedulable = current.node.is_none()
+            && !slot.is_displaced
+            && old.iter().all(|old| old.spec_version == current.spec_version);
         let is_stopped = current.intent.stopped && current.status.state >= TaskState::Ready;
         let serves = current.status.is_serving() || is_complete(current) || is_stopped || unschedulable;
         // With `failure_action: continue`, old tasks are stopped even if the new task has failed.

@@ -8,7 +8,7 @@ use model::{
 };
 
 use super::update::active_config;
-use super::{INITIAL_RETRY_DELAY, Plan, dependencies, retry_delay, time_after};
+use super::{INITIAL_RETRY_DELAY, Plan, capacity, dependencies, retry_delay, time_after};
 use crate::state::{Command, IdSource, IntentAction, State};
 
 /// Minimum time before a failed task is replaced, so that clients waiting for the service can observe the failure.
@@ -141,16 +141,29 @@ fn was_unhealthy(task: &Task) -> bool {
     task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy)
 }
 
-/// Returns whether the task must leave its node, because the node is drained or no longer satisfies the placement
-/// constraints.
+/// Returns whether the task must leave its node, because the node is drained, no longer satisfies the placement
+/// constraints, or has lost reserved resources. As in SwarmKit's constraint enforcer, changes to a paused node evict
+/// nothing.
 pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
-    let is_ineligible = |node: &model::Node| {
-        let placement = &service.spec.placement;
-        placement.availability(node) == Availability::Drain || placement.unmet(node).is_some()
+    let placement = &service.spec.placement;
+    let is_ineligible = |node: &model::Node| match placement.availability(node) {
+        Availability::Drain => true,
+        Availability::Pause => is_displaced_by_update(state, service, task),
+        Availability::Active => placement.unmet(node).is_some() || capacity::is_exceeded_by(state, node, task),
     };
     runs && node.is_some_and(is_ineligible)
+}
+
+/// Returns whether an unfinished update has changed the constraints so that they exclude the task's node.
+pub fn is_displaced_by_update(state: &State, service: &Service, task: &Task) -> bool {
+    let is_unfinished = service.update.as_ref().is_some_and(|it| it.state.is_in_progress() || it.state.is_paused());
+    let node = task.node.and_then(|node| state.nodes.get(&node)).filter(|_| is_unfinished);
+    node.zip(service.previous.as_ref()).is_some_and(|(node, previous)| {
+        let placement = &service.spec.placement;
+        placement.unmet(node).is_some() && previous.spec.placement.constraints != placement.constraints
+    })
 }
 
 /// Returns whether the task is still active on a drained node.

@@ -22,7 +22,7 @@ fn serving_nodes(world: &TestCluster) -> BTreeSet<NodeId> {
     places
 }
 
-fn update_node(world: &mut TestCluster, number: u128, change: impl FnOnce(&mut NodeSpec)) {
+pub(super) fn update_node(world: &mut TestCluster, number: u128, change: impl FnOnce(&mut NodeSpec)) {
     let known = world.state.nodes[&node(number)].clone();
     let mut spec = known.spec;
     change(&mut spec);

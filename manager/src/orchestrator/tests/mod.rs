@@ -2,6 +2,7 @@
 
 mod compose;
 mod depends;
+mod eviction;
 mod global;
 mod jobs;
 mod placement;

@@ -71,7 +71,9 @@ impl Draft<'_> {
         }
         let slots = slots_after(&self.state, &before, &spec);
         // Any change to the service resumes a paused update.
-        let begins = recreate || before.update.as_ref().is_some_and(|update| update.state.is_paused());
+        let begins = recreate
+            || self.displaces_tasks(&before, &spec)
+            || before.update.as_ref().is_some_and(|update| update.state.is_paused());
         let update =
             if begins { Some(self.start_update(before.id, UpdateState::Updating)) } else { before.update.clone() };
         let update = update.filter(|_| !spec.mode.is_job());
@@ -88,6 +90,16 @@ impl Draft<'_> {
             previous.spec.mode = spec.mode;
         }
         Service { spec, spec_version, previous, update, slots, ..before }
+    }
+
+    /// Returns whether the constraints of `spec` exclude a node that has a replica. As in Swarm, a rolling update then
+    /// moves those replicas and keeps the others.
+    fn displaces_tasks(&self, before: &Service, spec: &ServiceSpec) -> bool {
+        let live = self.state.tasks_of(before.id).filter(|task| task.is_live() && task.pinned_node.is_none());
+        let mut nodes = live.filter_map(|task| self.state.nodes.get(&task.node?));
+        self.state.has_feature_level(2)
+            && before.spec.placement.constraints != spec.placement.constraints
+            && nodes.any(|node| spec.placement.unmet(node).is_some())
     }
 
     /// Returns the status of an update that starts now. The start time is later than the creation time of every task of
