@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::{
-    EndpointMode, NetworkMode, Node, NodeDescription, NodeId, PortSpec, Protocol, RestartCondition, Service,
-    ServiceMode, ServiceSpec, Task, UpdateOrder,
+    EndpointMode, NetworkMode, Node, NodeDescription, NodeId, PortSpec, Protocol, PublishMode, RestartCondition,
+    Service, ServiceMode, ServiceSpec, Task, UpdateOrder,
 };
 
 use super::{ApplyError, Draft};
@@ -148,8 +148,29 @@ impl Draft<'_> {
         addresses.filter(move |(on, _)| !on.local || !self.is_stopped(service)).map(|(_, address)| address)
     }
 
+    /// Returns whether the scheduler places both services, and no node has an active task of both. A new port applies
+    /// to existing tasks, so tasks on the same node would receive each other's traffic.
+    fn are_scheduled_apart(&self, one: &Service, other: &Service) -> bool {
+        let nodes = |service: &Service| -> BTreeSet<NodeId> {
+            let active = self.state.tasks_of(service.id).filter(|task| !task.status.state.is_terminal());
+            active.filter_map(|task| task.node).collect()
+        };
+        one.spec.placement.node.or(other.spec.placement.node).is_none() && nodes(one).is_disjoint(&nodes(other))
+    }
+
+    /// Returns whether another service's task on `node` holds a host-mode port of `service`.
+    pub(super) fn is_host_port_taken(&self, service: &Service, node: NodeId) -> bool {
+        service.spec.ports.iter().filter(|port| port.mode == PublishMode::Host).any(|port| {
+            let tasks =
+                self.state.tasks_on(node).filter(|it| it.service != service.id && !it.status.state.is_terminal());
+            let others = tasks.filter_map(|task| self.state.services.get(&task.service));
+            others.flat_map(|other| &other.spec.ports).any(|held| ports_conflict(held, port, true))
+        })
+    }
+
     /// Checks that no other service publishes the same port. Two services may share a port if they bind different
-    /// addresses, are pinned to different nodes, or if either service does not currently need its ports.
+    /// addresses, are pinned to different nodes, or if either service does not currently need its ports. As in Swarm,
+    /// they may also share a host-mode port, because the scheduler keeps their tasks on different nodes.
     fn check_ports(&self, service: &Service) -> Result<(), ApplyError> {
         if !self.needs_ports(service) {
             return Ok(());
@@ -172,11 +193,14 @@ impl Draft<'_> {
         }
         let others = self.state.services.values().filter(|other| other.id != service.id && self.needs_ports(other));
         for other in others.filter(|other| !is_exact || may_share_node(&service.spec, &other.spec)) {
+            let are_apart = std::cell::LazyCell::new(|| is_exact && self.are_scheduled_apart(service, other));
             for (held, is_allocated) in held_ports(other) {
                 let Some(number) = held.published else { continue };
                 for index in wanted.get(&(held.protocol, number)).into_iter().flatten() {
                     let is_free = holders[*index].is_none();
+                    let is_per_node = !is_allocated && [held.mode, ports[*index].mode] == [PublishMode::Host; 2];
                     if is_free
+                        && !(is_per_node && *are_apart)
                         && ports_conflict(held, &ports[*index])
                         && (!is_allocated || requests_port(&other.spec, held))
                     {

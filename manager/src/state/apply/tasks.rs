@@ -226,7 +226,8 @@ impl Draft<'_> {
     fn must_reschedule(&self, ended: &Task) -> bool {
         let Some(service) = self.state.services.get(&ended.service) else { return false };
         let is_lost = service.spec.runs_at_most_once() && ended.status.state == TaskState::Orphaned;
-        self.state.has_feature_level(2) && is_lost
+        self.state.has_feature_level(2)
+            && (is_lost || ended.node.is_some_and(|node| self.is_host_port_taken(service, node)))
     }
 
     /// Replaces a terminated task with a new task that reuses the same container. If the old task never had a

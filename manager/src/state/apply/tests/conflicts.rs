@@ -206,3 +206,27 @@ fn macvlan_only_service_cannot_publish_ports() {
     assert!(deploy_error(&mut world, shop(&["shop_lan"])).contains("cannot be published: on network shop_lan"));
     world.up(shop(&["shop_lan", crate::test_fixture::NET])).unwrap();
 }
+
+#[test]
+fn services_share_a_host_mode_port_on_different_nodes() {
+    let host = PortSpec { mode: model::PublishMode::Host, ..port(Some(80)) };
+    let spec =
+        |key, port: &PortSpec| ServiceSpec { ports: vec![port.clone()], ..crate::test_fixture::rolling(key, |_| ()) };
+    let nodes = |world: &TestCluster| ["a", "b", "c"].map(|key| world.task(key).node);
+    let mut world = TestCluster::new(2);
+    world.up(stack(["a", "b", "c"].map(|key| spec(key, &host)))).unwrap();
+    world.finish();
+    assert_eq!(nodes(&world), [Some(node(1)), Some(node(2)), None]);
+    assert!(deploy_error(&mut world, stack([spec("d", &port(Some(80)))])).contains("already published"));
+    world.up(stack([spec("d", &PortSpec { protocol: Protocol::Udp, ..host.clone() })])).unwrap();
+    world.finish();
+    assert!(
+        deploy_error(&mut world, stack([spec("d", &host)])).contains("already published"),
+        "d runs next to a holder"
+    );
+    world.exit(&world.task("a"), model::TaskState::Failed, 1);
+    world.finish();
+    world.up_with(stack([spec("a", &host)]), |apply| apply.start_stopped = true).unwrap();
+    world.finish();
+    assert_eq!(nodes(&world), [None, Some(node(2)), Some(node(1))]);
+}
