@@ -75,10 +75,9 @@ pub fn reconcile_some(
     ids: &mut IdSource,
 ) -> Plan {
     let mut plan = Plan { limits, ..Plan::default() };
-    // Sort by name, so that task placement does not depend on random IDs. The order decides which work is deferred to a
-    // later log entry, which affects placement.
+    // The order decides which work is deferred to a later log entry, which affects placement.
     let mut services: Vec<&Service> = scope.services(state).collect();
-    services.sort_by_key(|service| &service.spec.name);
+    services.sort_by_key(|service| crate::scheduler::priority(service));
     for service in services {
         if !plan.is_full() {
             let before = plan.wake_at.take();

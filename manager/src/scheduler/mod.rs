@@ -87,8 +87,13 @@ pub fn is_blocked_by(state: &State, task: &Task, predecessor: &Task) -> bool {
     fits(&without) && !fits(state)
 }
 
-/// Returns the unassigned tasks grouped by spec, ordered by service name and then by slot. The order avoids the random
-/// IDs, so that planning the same change twice picks the same nodes.
+/// Returns the sort key for placing services. As in Swarm, global services come first, because their tasks cannot use
+/// another node. The key avoids the random IDs, so that planning the same change twice picks the same nodes.
+pub fn priority(service: &Service) -> (bool, &str) {
+    (!service.spec.mode.is_global(), &service.spec.name)
+}
+
+/// Returns the unassigned tasks grouped by spec, ordered by [`priority`] and then by slot.
 fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     let mut pending: BTreeMap<(ServiceId, u64), Vec<&Task>> = BTreeMap::new();
     for task in state.unassigned_tasks() {
@@ -96,7 +101,7 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     }
     pending.values_mut().for_each(|same_spec| same_spec.sort_by_key(|task| task.slot_key()));
     let mut pending: Vec<_> = pending.into_iter().collect();
-    pending.sort_by_cached_key(|((service, _), _)| state.services.get(service).map(|service| &service.spec.name));
+    pending.sort_by_cached_key(|((service, _), _)| state.services.get(service).map(priority));
     pending
 }
 

@@ -103,3 +103,68 @@ fn scaling_down_keeps_serving_tasks_and_their_spread() {
     world.exit(&world.live("web")[0], TaskState::Failed, 1);
     assert_eq!(scale(&mut world, 1), [2]);
 }
+
+#[test]
+fn global_tasks_get_resources_before_replicas() {
+    let mut specs =
+        [rolling("api", |_| ()), ServiceSpec { mode: model::ServiceMode::Global, ..rolling("web", |_| ()) }];
+    specs.iter_mut().for_each(|spec| spec.container.resources.reservations.nano_cpus = 3_000_000_000);
+    let mut world = TestCluster::new(1);
+    world.up(stack(specs)).unwrap();
+    world.finish();
+    assert_eq!(["api", "web"].map(|key| world.task(key).node), [None, Some(node(1))]);
+}
+
+#[test]
+fn nested_preferences_stay_balanced_when_scaling_up() {
+    let mut spec = web(0, UpdateOrder::StopFirst);
+    spec.placement.preferences = ["node.labels.zone", "node.labels.rack"].map(|it| it.parse().unwrap()).into();
+    spec.placement.max_replicas = 5;
+    let mut world = running(4, spec);
+    for (number, zone, rack) in [(1, "a", "1"), (2, "b", "1"), (3, "b", "2"), (4, "b", "2")] {
+        let labels = [("zone".into(), zone.into()), ("rack".into(), rack.into())];
+        super::global::update_node(&mut world, number, |spec| spec.labels = labels.into());
+    }
+    for (count, expected) in [(8, [4, 2, 1, 1]), (13, [5, 4, 2, 2])] {
+        scale(&mut world, count);
+        assert_eq!([1, 2, 3, 4].map(|number| world.state.tasks_on(node(number)).count()), expected);
+    }
+}
+
+#[test]
+fn unassigned_tasks_are_deleted_by_updates_scaling_and_removal() {
+    let mut spec = web(2, UpdateOrder::StopFirst);
+    spec.container.resources.reservations.memory = u64::MAX / 2;
+    let mut world = running(1, spec);
+    let mut removed = world.clone();
+    removed.apply([Command::RemoveStack { stack: crate::test_fixture::STACK.into(), services: Vec::new() }]);
+    removed.reconcile();
+    assert!(removed.state.tasks.is_empty() && removed.state.services.is_empty());
+    scale(&mut world, 1);
+    world.update("web", |spec| spec.container.resources.reservations.memory = 0);
+    world.finish();
+    assert!(world.task("web").status.is_serving());
+}
+
+#[test]
+fn retry_delay_and_limit_survive_elections_without_task_history() {
+    for mode in [replicas(1), model::ServiceMode::Global] {
+        let (mut world, mut spec) = (TestCluster::new(1), ServiceSpec { mode, ..web(0, UpdateOrder::StopFirst) });
+        world.state.cluster_mut().spec.task_history = 0;
+        spec.container.restart.max_attempts = Some(2);
+        world.up(stack([spec])).unwrap();
+        for is_retried in [true, true, false] {
+            world.reconcile();
+            world.report(&world.task("web"), TaskState::Rejected, |_| ());
+            world.elect(0);
+            world.reconcile();
+            assert_eq!(
+                (world.task("web").status.state, world.advance_to_deadline()),
+                (TaskState::Rejected, is_retried)
+            );
+        }
+        world.update("web", |spec| spec.force_update += 1);
+        world.finish();
+        assert!(world.task("web").status.is_serving() && world.task("web").failed_attempts == 0);
+    }
+}
