@@ -188,8 +188,10 @@ impl Constraint {
         if self.attribute == Attribute::Ip
             && let Ok(address) = node.address.parse::<std::net::IpAddr>()
         {
-            let is_inside = self.value.parse().is_ok_and(|subnet: crate::IpSubnet| subnet.contains(address));
-            return (is_inside || self.value.parse() == Ok(address)) == self.equal;
+            let is_inside = self.value.parse().ok().map(|subnet: crate::IpSubnet| subnet.contains(address));
+            let is_same = self.value.parse().ok().map(|other: std::net::IpAddr| other == address);
+            // As in Swarm, a malformed value matches no node, even with `!=`.
+            return is_inside.or(is_same) == Some(self.equal);
         }
         let value = if self.attribute == Attribute::Arch { normalize_arch(&self.value) } else { &self.value };
         self.attribute.value(node).eq_ignore_ascii_case(value) == self.equal
@@ -277,6 +279,22 @@ mod tests {
             let other = Constraint { equal: !constraint.equal, ..constraint.clone() };
             assert!(!other.is_met(&node()), "{other}");
             assert_eq!(constraint.to_string().parse::<Constraint>().unwrap(), constraint);
+        }
+    }
+
+    #[test]
+    fn ip_constraint_takes_an_address_or_subnet() {
+        for (address, value, expected) in [
+            ("10.1.2.3", "10.1.2.3", [true, false]),
+            ("10.1.2.3", "10.1.2.9/24", [true, false]),
+            ("10.1.2.3", "10.1.3.0/24", [false, true]),
+            ("fd00::5", "fd00:0::5", [true, false]),
+            ("fd00::5", "10.0.0.0/8", [false, true]),
+            ("10.1.2.3", "10.1.2.300", [false, false]),
+        ] {
+            let node = Node { address: address.into(), ..node() };
+            let is_met = |equal| Constraint { attribute: Attribute::Ip, equal, value: value.into() }.is_met(&node);
+            assert_eq!([true, false].map(is_met), expected, "{value}");
         }
     }
 

@@ -25,7 +25,7 @@ pub struct TemplateContext {
     pub task_id: String,
     /// The value of `{{.Task.Name}}`.
     pub task_name: String,
-    /// The value of `{{.Task.Slot}}`.
+    /// The value of `{{.Task.Slot}}`. As in Swarm, this is the node ID for a task of a global service.
     pub task_slot: String,
 }
 
@@ -40,7 +40,10 @@ impl TemplateContext {
             service_labels: service.map(|service| service.labels.clone()).unwrap_or_default(),
             task_id: task.id.to_string(),
             task_name: task.name.clone(),
-            task_slot: task.slot.to_string(),
+            task_slot: task
+                .pinned_node
+                .filter(|_| task.slot == 0)
+                .map_or_else(|| task.slot.to_string(), |node| node.to_string()),
         }
     }
 
@@ -95,7 +98,10 @@ impl TemplateContext {
     }
 
     fn value(&self, name: &str) -> Option<Cow<'_, str>> {
-        let text = match name {
+        let text: &str = match name {
+            // Orca runs on no other platform.
+            ".Node.Platform.OS" => "linux",
+            ".Node.Platform.Architecture" => "x86_64",
             ".Node.ID" => &self.node_id,
             ".Node.Hostname" => &self.node_hostname,
             ".Service.ID" => &self.service_id,
@@ -127,6 +133,7 @@ mod tests {
     fn known_templates_are_replaced() {
         let names = TemplateContext { task_name: "web-1".into(), task_slot: "1".into(), ..TemplateContext::default() };
         assert_eq!(names.expand("a {{.Task.Name}} b {{ .Task.Slot }}"), "a web-1 b 1");
+        assert_eq!(names.expand("{{.Node.Platform.OS}}/{{.Node.Platform.Architecture}}"), "linux/x86_64");
         assert_eq!(names.expand("{{ $labels.x }} {{{.Task.Slot}}} {{"), "{{ $labels.x }} {1} {{");
     }
 
