@@ -4,7 +4,7 @@ use api::control::{
     CreateServiceRequest, CreateServiceResponse, RemoveServiceRequest, RemoveServiceResponse, UpdateServiceRequest,
     UpdateServiceResponse,
 };
-use model::ServiceSpec;
+use model::{ContainerSpec, MountSource, ServiceSpec};
 use tonic::Status;
 
 use super::{ControlApi, parse, to_status};
@@ -20,7 +20,36 @@ fn parse_spec(state: &State, spec: Option<api::types::ServiceSpec>) -> Result<Bo
     if !state.has_feature_level(2) {
         spec.container.unset_env.clear();
     }
-    Ok(Box::new(spec))
+    match invalid_setting(&spec.container).filter(|_| spec.uses_rolling_updates()) {
+        Some(reason) => Err(Status::invalid_argument(format!("service {}: {reason}", spec.name))),
+        None => Ok(Box::new(spec)),
+    }
+}
+
+/// Describes a setting that no node could apply, so that an update fails before it stops a task.
+fn invalid_setting(container: &ContainerSpec) -> Option<String> {
+    let limits = &container.resources.limits;
+    if limits.memory.is_some_and(|bytes| (1..6 << 20).contains(&bytes)) {
+        return Some("the memory limit must be at least 6 MiB".into());
+    }
+    if limits.nano_cpus.is_some_and(|nanos| (1..1_000_000).contains(&nanos)) {
+        return Some("the CPU limit must be at least 0.001".into());
+    }
+    let periods =
+        container.healthcheck.iter().flat_map(|it| [it.interval, it.timeout, it.start_period, it.start_interval]);
+    if periods.flatten().any(|period| !period.is_zero() && period.as_millis() == 0) {
+        return Some("the durations of a health check must be at least 1ms".into());
+    }
+    let mounts = container.mounts.iter().filter(|mount| !matches!(mount.source, MountSource::VolumesOf { .. }));
+    duplicate_target("mounts", mounts.map(|mount| &mount.target))
+        .or_else(|| duplicate_target("secrets", container.secrets.iter().map(|secret| &secret.file.path)))
+        .or_else(|| duplicate_target("configs", container.configs.iter().map(|config| &config.file.path)))
+}
+
+fn duplicate_target<'a>(kind: &str, mut targets: impl Iterator<Item = &'a String>) -> Option<String> {
+    let mut seen = std::collections::BTreeSet::new();
+    let target = targets.find(|target| !seen.insert(*target))?;
+    Some(format!("two {kind} have the target {target}: remove one, or change its target"))
 }
 
 pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<CreateServiceResponse, Status> {
@@ -49,4 +78,47 @@ pub async fn remove(api: &ControlApi, request: RemoveServiceRequest) -> Result<R
     let RemoveServiceRequest { service, expected_version } = request;
     let applied = api.propose(Command::WithdrawService { service: parse(&service)?, expected_version }).await?;
     Ok(RemoveServiceResponse { version: applied.after.version })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_fixture::{TestCluster, config_file, rolling, secret_file, stack};
+
+    #[test]
+    fn settings_that_no_node_could_apply_are_rejected() {
+        let rejects = |expected: &str, change: fn(&mut ContainerSpec)| {
+            let mut spec = rolling("web", |_| ());
+            change(&mut spec.container);
+            let error = parse_spec(&State::default(), Some(spec.into())).unwrap_err();
+            assert!(error.message().contains(expected), "{error}");
+        };
+        rejects("6 MiB", |it| it.resources.limits.memory = Some(512));
+        rejects("0.001", |it| it.resources.limits.nano_cpus = Some(999_999));
+        rejects("1ms", |it| it.healthcheck.get_or_insert_default().timeout = Some(std::time::Duration::from_micros(9)));
+        rejects("two secrets", |it| it.secrets = vec![secret_file("a"), secret_file("b")]);
+        rejects("two configs", |it| it.configs = vec![config_file("a"), config_file("b")]);
+        rejects("two mounts", |it| {
+            let source = MountSource::Volume { name: None, no_copy: false, subpath: None, spec: Default::default() };
+            it.mounts = vec![model::Mount { target: "/data".into(), read_only: false, source }; 2];
+        });
+    }
+
+    #[test]
+    fn update_rejects_a_new_name_or_mode_and_a_stale_version() {
+        let (mut world, web) = (TestCluster::new(1), rolling("web", |_| ()));
+        world.up(stack([web.clone()])).unwrap();
+        let (service, version) = (world.service("web").id, world.service("web").meta.version);
+        let update =
+            |spec, expected_version| Command::UpdateService { service, spec: Box::new(spec), expected_version };
+        for (command, expected) in [
+            (update(ServiceSpec { name: "other".into(), ..web.clone() }, version), "name and stack cannot"),
+            (update(ServiceSpec { mode: model::ServiceMode::Global, ..web.clone() }, version), "mode cannot"),
+            (update(web, version - 1), "modified concurrently"),
+            (Command::RollbackService { service, failed: None, expected_version: version }, "previous spec"),
+        ] {
+            let error = world.try_apply([command]).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 }
