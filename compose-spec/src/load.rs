@@ -90,6 +90,7 @@ pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<LoadResult, Erro
     let (env, main_files) = (plan.env.clone(), plan.files.clone());
     let recorded = RecordingFiles { files, read: Default::default() };
     let mut loader = Loader::new(&recorded, options.stdin.as_deref());
+    loader.is_stack = options.is_stack;
     loader.relative_to = options.no_path_resolution.then(|| plan.directory.clone());
     loader.warnings.extend_from_slice(&plan.warnings);
     let project = assemble(options, plan, &mut loader);
@@ -155,6 +156,9 @@ fn assemble_model(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) ->
 
 fn assemble(options: &LoadOptions, plan: LoadPlan, loader: &mut Loader) -> Result<Project, Errors> {
     let MergedModel { mut model, name, files, directory, env } = assemble_model(options, plan, loader)?;
+    if options.is_stack {
+        stack::ignore_namespace_modes(&mut model, &mut loader.warnings);
+    }
     if !options.no_normalize {
         normalize::default_absent_keys(&mut model, &name);
     }

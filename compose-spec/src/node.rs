@@ -180,6 +180,12 @@ impl Node {
         self.as_map()?.get(key)
     }
 
+    /// Removes and returns the value at a path of nested mapping keys.
+    pub fn remove_path(&mut self, keys: &[&str]) -> Option<Node> {
+        let (last, parents) = keys.split_last()?;
+        parents.iter().try_fold(self, |node, key| node.get_mut(key))?.as_map_mut()?.shift_remove(*last)
+    }
+
     pub fn get_mut(&mut self, key: &str) -> Option<&mut Node> {
         self.as_map_mut()?.get_mut(key)
     }

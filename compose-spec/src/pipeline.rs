@@ -48,6 +48,8 @@ pub struct Loader<'f> {
     pub relative_to: Option<PathBuf>,
     /// Whether to leave `${NAME}` unsubstituted. Short syntax that then fails to parse is also left unchanged.
     pub uninterpolated: bool,
+    /// Whether the files are read for `stack deploy`.
+    pub is_stack: bool,
     /// Values of the secrets and configs that use `environment:`, keyed by `SECTION.KEY` and variable name.
     pub env_contents: BTreeMap<(String, String), String>,
     /// Whether the project name was derived from the directory name.
@@ -68,6 +70,7 @@ impl<'f> Loader<'f> {
             warnings: Vec::new(),
             relative_to: None,
             uninterpolated: false,
+            is_stack: false,
             env_contents: BTreeMap::new(),
             named_by_directory: false,
             budget: Budget::default(),
@@ -174,6 +177,9 @@ impl<'f> Loader<'f> {
         extends::apply(self, &mut document, scope, &resets)?;
         let mut model = merge::merge(model, document, &KeyPath::ROOT)?;
         unicity::enforce(&mut model, &KeyPath::ROOT)?;
+        if self.is_stack {
+            self.ignore_invalid_container_names(&mut model);
+        }
         schema::check(&model)?;
         if let Some(version) = model.as_map_mut().and_then(|map| map.shift_remove("version")) {
             let message = "the attribute `version` is obsolete, it will be ignored, please remove it to avoid potential confusion";
@@ -182,6 +188,19 @@ impl<'f> Loader<'f> {
         canonical::canonicalize(&mut model, &mut self.warnings, self.uninterpolated)?;
         unicity::enforce(&mut model, &KeyPath::ROOT)?;
         Ok(model)
+    }
+
+    /// Removes invalid container names before the schema rejects them. Swarm accepts any string, even an empty one.
+    fn ignore_invalid_container_names(&mut self, model: &mut Node) {
+        for (key, service) in model.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten() {
+            let Some(name) = service.get("container_name").and_then(Node::as_str) else { continue };
+            if let Err(error) = model::check_object_name("container", name.strip_prefix('/').unwrap_or(name))
+                && let Some(node) = service.remove_path(&["container_name"])
+            {
+                let message = format!("services.{key}.container_name has no effect: {error}");
+                self.warnings.push(Warning::new(node.key_span, message));
+            }
+        }
     }
 
     /// Loads a file referenced by `extends.file`. Does not follow the file's `include` or `extends`. The schema is

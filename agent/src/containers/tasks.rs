@@ -142,7 +142,7 @@ impl ContainerManagerInner {
 
     fn create_task_container(self: &Arc<Self>, id: TaskId, desired: &Assignments) {
         let Some(task) = desired.tasks.get(&id) else { return };
-        let task = &self.expand_task(task, desired);
+        let task = &self.without_unavailable(self.expand_task(task, desired));
         let signal = task.spec.container.stop_signal.as_deref().map_or(Ok(signal::TERM), signal::parse);
         let created =
             signal.and_then(|_| self.create_for_task(task, worker::desired_state_of(task, self.lease.is_held())));
@@ -174,6 +174,22 @@ impl ContainerManagerInner {
         task
     }
 
+    /// Drops the devices of a swarm task that this node lacks, and renames the task if a standalone container has its
+    /// name. Swarm ignores `devices` and `container_name`, so they must not make the task fail.
+    fn without_unavailable(&self, mut task: Task) -> Task {
+        if task.is_compose_container() {
+            return task;
+        }
+        let devices = &mut Arc::make_mut(&mut task.spec).container.devices;
+        for device in devices.extract_if(.., |device| !std::path::Path::new(&device.source).exists()) {
+            tracing::warn!(task = %task.name, device = %device.source, "skipping a device that this node lacks");
+        }
+        if self.state.lock().entries.with_key(&IndexKey::Name(task.name.clone())).next().is_some() {
+            task.name = format!("{}.{}", task.name, task.id);
+        }
+        task
+    }
+
     fn adopt(self: &Arc<Self>, id: TaskId, container: ContainerId, desired: &Assignments) {
         let Some(task) = desired.tasks.get(&id) else { return };
         {
@@ -189,7 +205,8 @@ impl ContainerManagerInner {
             }
             entry.record.intent = task.intent;
             // The tasks of a Compose container all have the same name, and a user may have renamed the container.
-            if !task.is_compose_container() {
+            // A swarm task's container has a suffix if its name was taken.
+            if !task.is_compose_container() && !entry.record.name.starts_with(&format!("{}.", task.name)) {
                 entry.record.name = task.name.clone();
             }
             if let Some(before) = before {

@@ -161,8 +161,8 @@ fn reconcile_missing(
             Some(Action::SetDesiredState { container: *id, desired_state: removal(holder.keeps_volumes) })
         }
         // The name is taken. If an earlier task's container is still running, wait, because its own desired state will
-        // stop it. If a standalone container has the name, let the creation fail with an error that identifies that
-        // container.
+        // stop it. If a standalone container has the name, the creation picks another name for a swarm task, and
+        // otherwise fails with an error that identifies that container.
         Some((_, holder)) => holder.task.is_none().then_some(Action::Create(task.id)),
     }
 }

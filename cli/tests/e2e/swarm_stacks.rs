@@ -46,3 +46,42 @@ fn swarm_stack_file_runs_unchanged() {
     assert_eq!(node.ok(&["inspect", "-f", "{{.HostConfig.NetworkMode}}", edge.trim()]), "host\n");
     node.ok(&["stack", "rm", "MyShop"]);
 }
+
+const IGNORED_KEYS: &str = r#"
+x-sleep: &sleep {image: busybox, command: sleep 600, stop_grace_period: 0s}
+services:
+  app:
+    <<: *sleep
+    container_name: app
+    depends_on: [peer, nowhere]
+    links: [elsewhere]
+    external_links: ["missing:alias"]
+    devices: ["/dev/missing:/dev/missing", "/dev/zero:/dev/present"]
+  peer:
+    <<: *sleep
+    container_name: taken
+    depends_on: [app]
+    network_mode: "service:app"
+  nowhere:
+    <<: *sleep
+    hostname: "{{.Task.Slot}}"
+    deploy: {mode: global, placement: {constraints: [node.labels.a == b]}}
+"#;
+
+#[test]
+fn keys_that_swarm_ignores_do_not_fail_a_stack() {
+    let node = Node::start().with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr", "127.0.0.1"]);
+    node.ok(&["create", "--name", "taken", "busybox", "true"]);
+    let file = node.file("stack.yml", IGNORED_KEYS);
+    for stack in ["one", "two"] {
+        node.ok(&["stack", "deploy", "-c", file.to_str().unwrap(), stack]);
+    }
+    node.ok(&["exec", "app", "sh", "-c", "test -c /dev/present && test ! -e /dev/missing"]);
+    node.ok(&["service", "scale", "one_app=2"]);
+    assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 5);
+    node.ok(&["service", "update", "--constraint-rm", "node.labels.a==b", "one_nowhere"]);
+    let global = node.ok(&["ps", "-q", "-f", "label=com.docker.swarm.service.name=one_nowhere"]);
+    assert_eq!(node.ok(&["exec", global.trim(), "hostname"]), node.ok(&["node", "ls", "-q"]));
+    node.ok(&["stack", "rm", "one", "two"]);
+}

@@ -2,27 +2,90 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::Warning;
+use crate::error::{Error, Warning};
 use crate::node::Node;
 use crate::project::Project;
+use crate::validate::dependency_order;
 
-/// Removes `container_name` from services with several containers, and dependencies on services of other stacks.
+/// Removes the namespace modes that a task cannot use. Must run before services get the default network.
+pub fn ignore_namespace_modes(model: &mut Node, warnings: &mut Vec<Warning>) {
+    for (name, service) in model.get_mut("services").and_then(Node::as_map_mut).into_iter().flatten() {
+        for key in ["network_mode", "pid", "ipc"] {
+            let Some(mode) = service.get(key).and_then(Node::as_str) else { continue };
+            let has = |key| service.get(key).and_then(Node::as_list).is_some_and(|list| !list.is_empty());
+            let has_networks = service.get("networks").and_then(Node::as_map).is_some_and(|map| !map.is_empty());
+            let reason = match mode {
+                _ if mode.contains(':') => "the other container may run on another node",
+                _ if key != "network_mode" => continue,
+                _ if has_networks => "networks takes precedence in a stack",
+                "host" if has("ports") || has("links") || has("external_links") => "the service has ports or links",
+                "host" | "none" => continue,
+                _ => "use networks to attach a stack's service to a network",
+            };
+            ignore(name, service, &[key], reason, warnings);
+        }
+    }
+}
+
+/// Removes names and addresses that several containers would share, and dependencies that cannot be ordered.
 pub fn ignore_inapplicable(project: &mut Project, warnings: &mut Vec<Warning>) {
     let defined: BTreeSet<String> = project.services.keys().cloned().collect();
+    let mut container_names = BTreeSet::new();
     for (name, service) in &mut project.services {
-        let replicas = service.get_path(&["deploy", "replicas"]).and_then(Node::as_int);
-        let mode = service.get_path(&["deploy", "mode"]).and_then(Node::as_str).unwrap_or_default();
-        let has_several = replicas > Some(1) || mode.starts_with("global");
-        let Some(service) = service.as_map_mut() else { continue };
-        if has_several && let Some(node) = service.shift_remove("container_name") {
-            let message = format!("services.{name}.container_name has no effect: the service has several containers");
-            warnings.push(Warning::new(node.key_span, message));
+        if let Some(reason) = overlap_reason(service) {
+            for key in ["container_name", "mac_address"] {
+                ignore(name, service, &[key], reason, warnings);
+            }
+            for network in keys_of(service, "networks") {
+                for key in ["ipv4_address", "ipv6_address"] {
+                    ignore(name, service, &["networks", &network, key], reason, warnings);
+                }
+            }
         }
-        let Some(dependencies) = service.get_mut("depends_on").and_then(Node::as_map_mut) else { continue };
-        for (other, node) in dependencies.iter().filter(|(other, _)| !defined.contains(*other)) {
-            let message = format!("services.{name}.depends_on.{other} has no effect: the stack has no such service");
-            warnings.push(Warning::new(node.span, message));
+        if service.get("container_name").and_then(Node::as_str).is_some_and(|it| !container_names.insert(it.to_owned()))
+        {
+            ignore(name, service, &["container_name"], "another service has the same container name", warnings);
         }
-        dependencies.retain(|other, _| defined.contains(other));
+        for other in keys_of(service, "depends_on").difference(&defined) {
+            ignore(name, service, &["depends_on", other], "the stack has no such service", warnings);
+        }
+    }
+    while let Some((name, other)) = cyclic_dependency(project)
+        && let Some(service) = project.services.get_mut(&name)
+    {
+        ignore(&name, service, &["depends_on", &other], "the dependencies form a cycle", warnings);
+    }
+}
+
+/// Returns why the service can have several containers at the same time, or `None` if it cannot.
+fn overlap_reason(service: &Node) -> Option<&'static str> {
+    let deploy = service.get("deploy")?;
+    let is_global = deploy.get("mode").and_then(Node::as_str).is_some_and(|mode| mode.starts_with("global"));
+    if is_global || deploy.get("replicas").and_then(Node::as_int) > Some(1) {
+        return Some("the service has several containers");
+    }
+    let order = deploy.get_path(&["update_config", "order"])?.as_str()?;
+    (order == "start-first").then_some("a start-first update runs two containers")
+}
+
+/// Returns a service in a cycle and its dependency. Swarm accepts no conditions, so a cycle that consists only of
+/// stricter conditions than `service_started` remains an error.
+fn cyclic_dependency(project: &Project) -> Option<(String, String)> {
+    let Err(Error::DependencyCycle { chain, .. }) = dependency_order(project) else { return None };
+    chain.iter().zip(chain.iter().skip(1)).rev().find_map(|(name, other)| {
+        let (_, dependency) = project.service(name)?.dependencies().find(|(key, _)| key == other)?;
+        (dependency.condition == model::DependencyCondition::ServiceStarted).then(|| (name.clone(), other.clone()))
+    })
+}
+
+fn keys_of(service: &Node, key: &str) -> BTreeSet<String> {
+    service.get(key).and_then(Node::as_map).into_iter().flat_map(|map| map.keys().cloned()).collect()
+}
+
+/// Removes the setting at `path` from the service `name`, and warns if it was set.
+fn ignore(name: &str, service: &mut Node, path: &[&str], reason: &str, warnings: &mut Vec<Warning>) {
+    if let Some(node) = service.remove_path(path) {
+        warnings
+            .push(Warning::new(node.key_span, format!("services.{name}.{} has no effect: {reason}", path.join("."))));
     }
 }

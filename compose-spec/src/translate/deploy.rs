@@ -101,7 +101,7 @@ fn placement(section: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
         let preference = Fields::new(node, format!("{}[{index}]", section.path("preferences")));
         match preference.text("spread").map(|text| text.parse()) {
             Some(Ok(attribute)) => spec.placement.preferences.push(attribute),
-            Some(Err(error)) => preference.invalid("spread", error.to_string(), diagnostics),
+            Some(Err(error)) => preference.no_effect("spread", error.to_string(), diagnostics),
             None => preference.invalid("spread", "a label to spread tasks over is required", diagnostics),
         }
         preference.finish(diagnostics);

@@ -20,6 +20,7 @@ mod pre_start;
 mod providers;
 mod report;
 mod resources;
+mod swarm;
 #[cfg(test)]
 mod tests;
 
@@ -82,7 +83,11 @@ pub struct Translation {
 /// Orca does not implement and that cannot be ignored safely.
 pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Translation, Errors> {
     let (mut project, mut diagnostics) = (project.clone(), Diagnostics::default());
-    let stack = build_stack(&mut project, options, files, &mut diagnostics);
+    let mut stack = build_stack(&mut project, options, files, &mut diagnostics);
+    if options.is_stack && !diagnostics.rejected.is_empty() {
+        diagnostics = swarm::ignore_invalid(&mut project, &diagnostics.rejected);
+        stack = build_stack(&mut project, options, files, &mut diagnostics);
+    }
     let stack = stack.map_err(|error| Errors::from(error).with_file_names(&project.sources))?;
     check_container_names(&project)?;
     Ok(Translation { stack, warnings: diagnostics.finish(&project.sources)? })
@@ -189,6 +194,7 @@ fn service_spec(
     };
     spec.container.env.extend(options.variables.get(service.name).cloned().unwrap_or_default());
     if options.is_stack {
+        swarm::relax_dependencies(&mut spec);
         networks::use_external_host(&fields, stack, &mut spec.network, diagnostics);
     }
     networks::check_addresses(project, &fields, stack, &mut spec.network, diagnostics);

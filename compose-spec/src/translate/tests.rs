@@ -8,6 +8,7 @@ use super::{TranslateOptions, translate};
 use crate::{Errors, FileError, Files, LoadOptions, Project, load};
 
 mod compose;
+mod swarm;
 
 struct SingleFile(&'static str);
 

@@ -5,7 +5,9 @@ use model::{
     UpdateState,
 };
 
+use super::slots::DesiredSlots;
 use super::task::replacement_delay;
+use crate::allocator::network_missing_vip;
 use crate::state::State;
 
 /// The status of a service's dependencies.
@@ -56,6 +58,12 @@ pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
 
 fn evaluate_dependency(state: &State, service: &Service, other: &Service, dependency: &Dependency) -> DependencyStatus {
     let key = other.spec.key();
+    if service.spec.uses_rolling_updates() && !dependency.required && is_started(dependency.condition) {
+        return match is_about_to_start(state, other) {
+            true => DependencyStatus::Waiting(format!("waiting for {key} to start")),
+            false => DependencyStatus::Met,
+        };
+    }
     let slots = other.spec.mode.slots();
     let current = |task: &&Task| task.is_live() && task.spec_version == other.spec_version && other.has_slot(task.slot);
     // For a global service, one task is enough.
@@ -81,6 +89,25 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
         }
     }
     failed_dependency_update(service, other, dependency.condition).map_or(outcome, DependencyStatus::Failed)
+}
+
+/// Returns whether a task of the service is making its first attempt to start. Swarm ignores `depends_on`, so a stack
+/// must not wait for a dependency that has failed or that no node can run.
+fn is_about_to_start(state: &State, service: &Service) -> bool {
+    if service.update.as_ref().is_some_and(|update| update.state.is_paused()) {
+        return false;
+    }
+    let is_current = |task: &&Task| task.is_live() && task.spec_version == service.spec_version;
+    let mut tasks = state.tasks_of(service.id).filter(is_current).peekable();
+    if tasks.peek().is_none() {
+        return DesiredSlots::new(state, service).iter().next().is_some();
+    }
+    // Once a service has its VIP, the round that creates a task also assigns it, unless no node is suitable.
+    let awaits_vip = network_missing_vip(state, service).is_some();
+    tasks.any(|task| {
+        let is_first_attempt = task.status.state < TaskState::Running && task.failed_attempts == 0;
+        is_first_attempt && !task.intent.stopped && (task.node.is_some() || awaits_vip)
+    })
 }
 
 /// Returns whether `task` belongs to a dependency that must complete, such as a migration, but keeps failing and

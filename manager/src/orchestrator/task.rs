@@ -196,7 +196,7 @@ pub fn new_task(
         SlotKey::Slot(slot) => (slot, None),
         SlotKey::Node(node) => (u32::from(!service.spec.uses_rolling_updates()), Some(node)),
     };
-    let name = match (&service.spec.container_name, pinned_node) {
+    let name = match (fixed_name(state, service), pinned_node) {
         (Some(name), _) => name.clone(),
         (None, None) if service.spec.uses_rolling_updates() => format!("{}.{slot}.{id}", service.spec.name),
         (None, Some(node)) if service.spec.uses_rolling_updates() => format!("{}.{node}.{id}", service.spec.name),
@@ -223,6 +223,19 @@ pub fn new_task(
         volumes: Default::default(),
         status: TaskStatus { state: TaskState::Pending, at: now, ..TaskStatus::default() },
     }
+}
+
+/// Returns the service's `container_name` if its next task can use it. Swarm ignores the setting, so it must not keep a
+/// stack from being scaled, or from being deployed twice.
+fn fixed_name<'a>(state: &State, service: &'a Service) -> Option<&'a String> {
+    let name = service.spec.container_name.as_ref()?;
+    let has_precedence = |other: &Service| {
+        other.id != service.id
+            && other.spec.container_name.as_ref() == Some(name)
+            && (other.meta.created_at < service.meta.created_at || state.tasks_of(other.id).any(|it| it.name == *name))
+    };
+    let is_free = || service.spec.mode.slots() == Some(1) && !state.services.values().any(has_precedence);
+    (!service.spec.uses_rolling_updates() || is_free()).then_some(name)
 }
 
 fn stopped(stopped: bool) -> RunRequest {

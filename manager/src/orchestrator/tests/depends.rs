@@ -349,3 +349,27 @@ fn replacement_tasks_of_running_version_do_not_wait_for_dependencies() {
     world.converge();
     assert_eq!(images(&world), ["two"; 3]);
 }
+
+#[test]
+fn plain_dependency_in_a_stack_orders_the_start_but_never_blocks_it() {
+    let deploy = |mode, constraint: &str| {
+        let [mut db, mut web] = ["db", "web"].map(|key| rolling(key, |_| ()));
+        (db.mode, db.placement.constraints) = (mode, vec![constraint.parse().unwrap()]);
+        web.depends_on
+            .insert("db".into(), Dependency { required: false, ..dependency(DependencyCondition::ServiceStarted) });
+        let mut world = TestCluster::new(1);
+        world.up(stack([db, web])).unwrap();
+        world.reconcile();
+        world
+    };
+    for mode in [replicas(0), replicas(1), ServiceMode::Global] {
+        assert_eq!(deploy(mode, "node.labels.a==b").task("web").desired, TaskState::Running, "{mode:?}");
+    }
+    for state in [TaskState::Running, TaskState::Rejected, TaskState::Failed] {
+        let mut world = deploy(replicas(1), "node.labels.a!=b");
+        assert_eq!(world.task("web").desired, TaskState::Ready);
+        world.report(&world.task("db"), state, |_| ());
+        world.reconcile();
+        assert_eq!(world.task("web").desired, TaskState::Running, "{state}");
+    }
+}

@@ -192,3 +192,16 @@ fn converged_state_produces_no_commands() {
     let plan = reconcile(&world.state, world.now, &mut world.ids);
     assert_eq!((plan.commands, plan.wake_at), (Vec::new(), None));
 }
+
+#[test]
+fn swarm_task_gets_a_generated_name_if_its_container_name_is_taken() {
+    let mut world = TestCluster::new(1);
+    for key in ["web", "api"] {
+        world.up(stack([ServiceSpec { container_name: Some("front".into()), ..rolling(key, |_| ()) }])).unwrap();
+    }
+    world.finish();
+    world.update("web", |spec| spec.mode = replicas(2));
+    world.finish();
+    let tasks = [world.tasks("web"), world.tasks("api")].concat();
+    assert_eq!(tasks.iter().map(|task| task.name == "front").collect::<Vec<_>>(), [true, false, false]);
+}

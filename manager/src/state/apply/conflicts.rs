@@ -46,7 +46,8 @@ impl Draft<'_> {
         }
         if let Some(name) = &spec.container_name {
             model::check_object_name("container", name)?;
-            if is_many {
+            // The replicas of a swarm service get generated names instead.
+            if is_many && !(spec.uses_rolling_updates() && self.state.has_feature_level(2)) {
                 return Err(many("a container_name"));
             }
         }
