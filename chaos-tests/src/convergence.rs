@@ -10,7 +10,7 @@ use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskState};
 
 use crate::event::short_id;
 use crate::stacks::Behaviour;
-use crate::world::invariants::{placement, ports, reservations, volumes};
+use crate::world::invariants::placement;
 use crate::world::{ContainerRecord, Shim, World};
 
 impl World {
@@ -141,12 +141,7 @@ impl World {
     /// Returns whether any node could run `task`, according to the simulator's independent checks.
     fn is_schedulable(&self, task: &Task) -> bool {
         let state = self.state();
-        state.nodes.values().any(|node| {
-            placement::ineligibility(state, node, task).is_none()
-                && reservations::missing_resource(state, node, task).is_none()
-                && !ports::has_conflict(state, node, task)
-                && !volumes::lacks_volume(state, node, task)
-        })
+        state.nodes.values().any(|node| placement::fits(state, node, task))
     }
 
     fn node_divergence(&self, index: usize) -> Option<String> {

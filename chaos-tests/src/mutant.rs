@@ -1,5 +1,7 @@
 //! Deliberate bugs for mutation testing. The simulator must detect each one, which shows that its checks are effective.
 
+pub mod placement;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -66,6 +68,8 @@ pub enum Mutant {
     NeverRetriesStarts,
     /// A task that moves to another node starts before its predecessor has stopped.
     MovesStartFirst,
+    /// A placement rule is broken. [`crate::placement`] has a scenario for each rule.
+    Breaks(placement::Rule),
     /// The agent treats a successful exit as a failure.
     TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
@@ -167,6 +171,7 @@ impl Mutant {
             }
             Self::NeverRetriesStarts => drop_retries(state, commands),
             Self::MovesStartFirst => start_moved_tasks(state, commands),
+            Self::Breaks(rule) => rule.break_plan(state, commands),
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
             Self::ForgetsNode => drop_global_task(commands),
             Self::LeaksNetworks => commands.retain(|c| !matches!(c, Command::RemoveNetwork { .. })),
@@ -220,6 +225,9 @@ impl Mutant {
                 }
             }
         }
+        if let Self::Breaks(rule) = self {
+            rule.break_state(entry, state);
+        }
         if self == Self::ForgetsVolumes {
             state.volumes = Default::default();
         }
@@ -239,11 +247,13 @@ impl Mutant {
 
     /// Mutates the decisions about tasks on nodes that are down.
     pub fn mutate_orphaning(self, lost: &mut OrphanPlan, state: &State) {
-        if self == Self::IgnoresLeases {
-            let tasks = std::mem::take(&mut lost.waiting).into_keys().filter_map(|task| state.tasks.get(&task));
-            lost.commands
-                .extend(tasks.map(|task| Command::OrphanTask { task: task.id, expected_version: task.meta.version }));
-        }
+        let skips_delay = |task: &&Arc<Task>| match task.fencing_token {
+            Some(_) => self == Self::IgnoresLeases,
+            None => self == Self::Breaks(placement::Rule::ShortOutage),
+        };
+        let tasks = lost.waiting.keys().filter_map(|task| state.tasks.get(task)).filter(skips_delay);
+        lost.commands
+            .extend(tasks.map(|task| Command::OrphanTask { task: task.id, expected_version: task.meta.version }));
     }
 
     /// Mutates an assignment update.

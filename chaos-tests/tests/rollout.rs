@@ -1,7 +1,9 @@
 //! Kills the leader right before and right after every step of a rolling update, for each update order, failure action
-//! and container behaviour. Does the same for stack releases.
+//! and container behaviour. Does the same for stack releases and the placement scenarios.
 
 use chaos_tests::mutant::Mutant;
+use chaos_tests::mutant::placement::Rule;
+use chaos_tests::placement;
 use chaos_tests::release::Release;
 use chaos_tests::rollout::Rollout;
 use chaos_tests::world::KillPoint;
@@ -31,6 +33,26 @@ fn stack_release_survives_leader_kill_at_any_step() {
         let steps =
             with_every_kill_point(|kill_point| release.run(kill_point)).unwrap_or_else(|error| panic!("\n{error}"));
         assert!(steps > 1, "{release:?} has only {steps} steps");
+    }
+}
+
+#[test]
+fn placement_rules_survive_leader_kills_and_their_invariants_detect_mutants() {
+    for (rule, violation) in [
+        (Rule::RetriesMove, "another is untried"),
+        (Rule::PausedDrain, "a paused update keeps"),
+        (Rule::StartFirstFallback, "blocked only by its predecessor"),
+        (Rule::ShortOutage, "orphaned in a short outage"),
+        (Rule::UnhealthyNotCounted, "has never been healthy"),
+        (Rule::CrashLoopNotCounted, "is in a crash loop"),
+        (Rule::ScaleDownSpread, "removed the wrong task"),
+        (Rule::SharedVolume, "services that share volume"),
+        (Rule::JobRunsOnce, "must run at most once"),
+    ] {
+        with_every_kill_point(|kill_point| placement::run(rule, None, kill_point))
+            .unwrap_or_else(|error| panic!("\n{error}"));
+        let error = placement::run(rule, Some(Mutant::Breaks(rule)), None).err().unwrap_or_default();
+        assert!(error.contains(violation), "the mutant of {rule:?} was not detected by its invariant:\n{error}");
     }
 }
 

@@ -75,7 +75,7 @@ impl World {
     }
 
     fn start(&mut self, node: usize, id: ContainerId, generation: u64) {
-        if self.inject_failure(3) || !self.mount_volumes(node, id) {
+        if self.inject_failure(3) || self.nodes[node].fails_starts || !self.mount_volumes(node, id) {
             let error = "the container cannot start".to_owned();
             self.emit_later(node, id, 1, 50, TaskEvent::StartFailed { generation, code: 126, error });
             return;

@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    fn toggle_partition(&mut self, node: usize) {
+    pub(crate) fn toggle_partition(&mut self, node: usize) {
         let cut = !self.nodes[node].partitioned;
         self.trace.record(self.queue.now(), format!("node {node} partitioned: {cut}"));
         self.nodes[node].partitioned = cut;

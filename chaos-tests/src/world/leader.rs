@@ -260,7 +260,9 @@ impl World {
             self.propose(Author::Leader, commands);
         } else if self.manager.work_queue.mark_committed() {
             self.schedule_plan(COALESCE);
-        } else if let Some(at) = outcome.plan.wake_at {
+        } else {
+            self.check_invariants(&Observation::LeaderIdle);
+            let Some(at) = outcome.plan.wake_at else { return };
             // Wait at least briefly, because the wake-up time may already be due while the state has not caught up.
             self.queue.after(at.since(now).max(COALESCE), Event::Plan { term, overdue: false });
         }

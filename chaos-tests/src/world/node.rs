@@ -29,6 +29,8 @@ pub struct Node {
     /// A counter that increases each time the daemon is killed.
     pub incarnation: u64,
     pub alive: bool,
+    /// Whether every container fails to start on this node.
+    pub fails_starts: bool,
     /// Whether the node is partitioned from the managers.
     pub partitioned: bool,
     /// The time at which the daemon last became running and reachable, or `None` if it currently is not.
@@ -101,6 +103,7 @@ impl Node {
             clock: Clock::new(random),
             incarnation: 1,
             alive: false,
+            fails_starts: false,
             partitioned: false,
             reachable_since: None,
             containers: BTreeMap::new(),

@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    pub(super) fn set_availability(&mut self, node: NodeId, availability: Availability) {
+    pub(crate) fn set_availability(&mut self, node: NodeId, availability: Availability) {
         self.update_node(node, |spec| spec.availability = availability);
     }
 

@@ -10,13 +10,21 @@ mod imports;
 mod jobs;
 mod monotonic;
 mod no_spurious_restart;
+mod paused_drain;
 pub mod placement;
 pub mod ports;
 mod processes;
 pub mod reservations;
 mod restarts;
+mod retries_move;
+mod run_once;
+mod running_counts;
+mod scale_down;
+mod shared_volumes;
+mod short_outage;
 mod singletons;
 mod stale_replicas;
+mod start_first;
 mod stop_first;
 pub mod volumes;
 
@@ -44,6 +52,14 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(processes::Processes::default()),
         Box::new(reservations::Reservations),
         Box::new(restarts::Restarts),
+        Box::new(retries_move::RetriesMove),
+        Box::new(paused_drain::PausedDrain),
+        Box::new(start_first::StartFirst),
+        Box::new(short_outage::ShortOutage::default()),
+        Box::new(running_counts::RunningCounts::default()),
+        Box::new(scale_down::ScaleDown),
+        Box::new(shared_volumes::SharedVolumes),
+        Box::new(run_once::RunOnce),
         Box::new(singletons::Singletons::default()),
         Box::new(stale_replicas::StaleReplicas),
         Box::new(stop_first::StopFirst),
@@ -84,6 +100,8 @@ pub enum Observation<'a> {
     Exited { node: usize, container: ContainerId, code: i32 },
     /// A health check has passed.
     HealthCheckPassed { node: usize, container: ContainerId },
+    /// The leader has found nothing to do in the current state.
+    LeaderIdle,
     /// The cluster has converged.
     Converged,
 }

@@ -3,7 +3,7 @@
 use manager::state::State;
 use model::{Availability, Node, NodeState, Task};
 
-use super::{Invariant, Observation};
+use super::{Invariant, Observation, ports, reservations, volumes};
 use crate::event::short_id;
 use crate::world::World;
 
@@ -24,6 +24,14 @@ impl Invariant for Placement {
         }
         Ok(())
     }
+}
+
+/// Returns whether `node` is eligible for `task`, and has the resources, ports and volumes for it.
+pub fn fits(state: &State, node: &Node, task: &Task) -> bool {
+    ineligibility(state, node, task).is_none()
+        && reservations::missing_resource(state, node, task).is_none()
+        && !ports::has_conflict(state, node, task)
+        && !volumes::lacks_volume(state, node, task)
 }
 
 /// Returns why `task` must not be placed on `node`, or `None` if the node is eligible.

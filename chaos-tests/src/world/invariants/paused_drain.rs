@@ -1,0 +1,25 @@
+//! A paused update does not keep its old tasks on a drained node.
+
+use model::{Availability, TaskState};
+
+use super::{Invariant, Observation};
+use crate::world::World;
+
+#[derive(Debug)]
+pub struct PausedDrain;
+
+impl Invariant for PausedDrain {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        let (Observation::LeaderIdle, state) = (observation, world.state()) else { return Ok(()) };
+        let drained = state.nodes.values().filter(|node| node.spec.availability == Availability::Drain);
+        for task in drained.flat_map(|node| state.tasks_on(node.id)) {
+            let Some(service) = state.services.get(&task.service).filter(|it| !it.removing) else { continue };
+            let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
+            let stays = task.is_live() && task.status.state == TaskState::Running;
+            if is_paused && stays && task.spec_version != service.spec_version {
+                return Err(format!("a paused update keeps {} on a drained node", task.name));
+            }
+        }
+        Ok(())
+    }
+}
