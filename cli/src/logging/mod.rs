@@ -73,7 +73,10 @@ fn level(text: &str) -> Result<LevelFilter, String> {
 fn default_filter(level: LevelFilter) -> EnvFilter {
     // Suppress two noisy warnings. openraft warns when a caller has stopped waiting for a response. h2 warns about each
     // connection that resets too many streams, which would let any peer fill the log.
-    let others = "warn,openraft::raft::responder=error,h2=error";
+    // openraft also logs every failed request to a manager that is down, which `manager::raft` reports once.
+    let others = "warn,openraft::raft::responder=error,h2=error,openraft::core::heartbeat=error,\
+                  openraft::replication=error,openraft::replication::snapshot_transmitter=off,\
+                  openraft::engine::handler::replication_handler=error";
     EnvFilter::new(ORCA_CRATES.iter().fold(others.to_owned(), |list, name| format!("{list},{name}={level}")))
 }
 

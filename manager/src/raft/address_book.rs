@@ -7,6 +7,9 @@ use std::net::SocketAddr;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+/// The number of consecutive failed requests that count as an outage. Single requests time out on a busy machine.
+const OUTAGE_FAILURES: u32 = 5;
+
 /// The address and feature level of each manager, by Raft ID.
 pub struct AddressBook {
     /// The feature level that this manager supports.
@@ -24,6 +27,8 @@ struct Entry {
     reported: Option<SocketAddr>,
     /// The manager's feature level, known once it has responded.
     level: Option<u32>,
+    /// The number of requests that have failed since the last response.
+    failures: u32,
 }
 
 impl AddressBook {
@@ -38,6 +43,19 @@ impl AddressBook {
         if before != Some(level) {
             self.level_changes.send_modify(|count| *count += 1);
         }
+    }
+
+    /// Records a failed request to a manager. Returns `true` once per outage.
+    pub fn record_failure(&self, id: u64) -> bool {
+        let mut entries = self.entries.lock();
+        let entry = entries.entry(id).or_default();
+        entry.failures = entry.failures.saturating_add(1);
+        entry.failures == OUTAGE_FAILURES
+    }
+
+    /// Records a response from a manager, and returns whether it ends an outage.
+    pub fn record_response(&self, id: u64) -> bool {
+        std::mem::take(&mut self.entries.lock().entry(id).or_default().failures) >= OUTAGE_FAILURES
     }
 
     /// Returns a manager's feature level, or `None` if it has not responded yet.
@@ -78,6 +96,16 @@ impl AddressBook {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_outage_is_reported_once() {
+        let book = AddressBook::new(1);
+        for _ in 0..2 {
+            assert!(!book.record_failure(1) && !book.record_response(1));
+            assert_eq!((0..100).filter(|_| book.record_failure(1)).count(), 1);
+            assert!(book.record_response(1));
+        }
+    }
 
     #[test]
     fn latest_reported_or_configured_address_wins() {

@@ -131,9 +131,16 @@ impl Peer {
         call: impl FnOnce(RaftClient<Channel>, &'a mut AppendStream) -> F,
     ) -> Result<A, RPCError<Types>> {
         let client = self.client().ok_or_else(|| Unreachable::from_string("peer address is unknown"))?;
+        let address = || self.address_book.address(self.target).map(|address| address.to_string());
+        let record_failure = |reason: &str| {
+            if self.address_book.record_failure(self.target) {
+                tracing::warn!(address = address(), reason, "another manager is unreachable; see `orca node ls`");
+            }
+        };
         let response = match tokio::time::timeout(timeout, call(client, &mut self.appends)).await {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(status)) if status.code() == Code::Unavailable => {
+                record_failure(status.message());
                 return Err(Unreachable::from_string(status.message()).into());
             }
             Ok(Err(status)) => {
@@ -144,8 +151,14 @@ impl Peer {
                 );
                 return Err(Unreachable::from_string(status.message()).into());
             }
-            Err(_) => return Err(Timeout { action, id: self.id, target: self.target, timeout }.into()),
+            Err(_) => {
+                record_failure("the request timed out");
+                return Err(Timeout { action, id: self.id, target: self.target, timeout }.into());
+            }
         };
+        if self.address_book.record_response(self.target) {
+            tracing::info!(address = address(), "another manager is reachable again");
+        }
         self.address_book.set_level(self.target, response.level);
         record::decode(&response.body).map_err(network_error)
     }
