@@ -194,7 +194,7 @@ impl LogOptions {
     /// # Errors
     /// Returns an error for the first option that is unknown, invalid or in conflict with another.
     pub fn parse(config: &LogConfig) -> Result<Self, LogError> {
-        let options = Self::read(config)?;
+        let mut options = Self::read(config)?;
         let set = |option: &str| config.options.get(option).map(|value| (option.to_owned(), value.clone()));
         let reject = |(option, value): (String, String), reason: &str| {
             Err(LogError::Value { option, value, reason: reason.into() })
@@ -213,6 +213,14 @@ impl LogOptions {
         }
         if config.driver == LogDriver::Gelf {
             options.gelf.check(&config.options)?;
+        }
+        // Docker never rotates these files. The default comes last, so that the checks above match Docker's.
+        let is_json = matches!(config.driver, LogDriver::JsonFile | LogDriver::Default);
+        if let Some(file) = options.file.as_mut().filter(|_| is_json && set("max-size").is_none()) {
+            file.max_size = LOCAL_DEFAULTS.max_size;
+            if set("max-file").is_none() {
+                file.max_files = LOCAL_DEFAULTS.max_files;
+            }
         }
         Ok(options)
     }

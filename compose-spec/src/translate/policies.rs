@@ -147,10 +147,6 @@ pub fn log(fields: &Fields, diagnostics: &mut Diagnostics) -> LogConfig {
         logging.ignore(&["options"], "the none driver discards all logs", diagnostics);
         options.clear();
     }
-    let is_rotated = options.contains_key("max-size");
-    if driver == LogDriver::JsonFile && !is_rotated && options.get("max-file").is_some_and(|count| count != "1") {
-        logging.no_effect("options.max-file", "the log is never rotated without max-size", diagnostics);
-    }
     let log = LogConfig { driver, options };
     match log.check() {
         Err(LogError::Option { option, .. }) => {

@@ -25,9 +25,21 @@ fn max_size_accepts_a_fraction() {
 }
 
 #[test]
+fn json_file_rotates_unless_max_size_is_unlimited() {
+    for (options, max_size, max_files) in [
+        (&[][..], 20 << 20, 5),
+        (&[("max-file", "3")], 20 << 20, 3),
+        (&[("max-size", "1m")], 1 << 20, 1),
+        (&[("max-size", "-1")], 0, 1),
+    ] {
+        let expected = FileOptions { max_size, max_files, compress: false };
+        assert_eq!(parse(LogDriver::JsonFile, options).unwrap().file, Some(expected), "{options:?}");
+    }
+}
+
+#[test]
 fn log_driver_defaults_match_docker() {
     let file = |driver| parse(driver, &[]).unwrap().file.map(|file| (file.max_size, file.max_files, file.compress));
-    assert_eq!(file(LogDriver::JsonFile), Some((0, 1, false)));
     assert_eq!(file(LogDriver::Local), Some((20 << 20, 5, true)));
     assert_eq!(file(LogDriver::Journald), Some((20 << 20, 5, true)));
     assert_eq!(file(LogDriver::None), None);
