@@ -84,6 +84,15 @@ impl MeshBackend {
         }
     }
 
+    /// Returns whether any peer has responded since the previous call, and sends the next round of echo requests. They
+    /// go to a few of the peers that responded, or to all peers if none did.
+    pub fn echo(&self) -> bool {
+        match self {
+            Self::Kernel(tunnel) => tunnel.echo(),
+            Self::Userspace(tunnel) => tunnel.echo(),
+        }
+    }
+
     /// Sends MTU probes to each peer, one for each size in `lengths` (bytes) that exceeds the largest size the peer has
     /// acknowledged. If `reset` is set, discards earlier results first.
     pub fn probe_mtu(&self, lengths: &[u16], reset: bool) {

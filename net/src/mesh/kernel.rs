@@ -3,7 +3,7 @@
 //! This process only forwards traffic between nodes for external clients of published ports. It uses the same
 //! encapsulation ([`packet::vxlan`](super::packet::vxlan)) as the userspace backend, so the two backends interoperate.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +20,7 @@ use rustix::event::EventfdFlags;
 
 use super::packet::ethernet::{ETHERNET_HEADER_LEN, strip_ethernet};
 use super::packet::gso::split;
-use super::packet::probe::Probe;
+use super::packet::probe::{ECHO_LEN, ECHO_PEERS, Probe};
 use super::packet::vxlan::{PORT, append_vxlan, inner_packet};
 use super::rx_batch::IngressWriter;
 use super::udp::{Incoming, Socket};
@@ -51,6 +51,8 @@ struct IngressState {
     routes: RwLock<Arc<IngressRoutes>>,
     /// Size in bytes of the largest MTU probe that each peer has acknowledged.
     probed_mtus: Mutex<HashMap<ConntrackZone, u16>>,
+    /// The peers that have responded to an echo request in the current round.
+    echoed: Mutex<HashSet<ConntrackZone>>,
     stop: OwnedFd,
     broken: AtomicBool,
 }
@@ -68,6 +70,9 @@ impl IngressState {
     fn handle_probe(&self, zone: ConntrackZone, from: SocketAddr, probe: Probe) {
         match probe {
             Probe::MtuRequest(length) => self.socket.send(&Probe::MtuAck(length).encode(), from),
+            Probe::MtuAck(ECHO_LEN) => {
+                self.echoed.lock().insert(zone);
+            }
             Probe::MtuAck(length) => {
                 let mut probed = self.probed_mtus.lock();
                 let longest = probed.entry(zone).or_default();
@@ -115,7 +120,8 @@ impl IngressForwarder {
         let stop = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
         let stop = stop.map_err(|error| failed("create the stop event for")(error.into()))?;
         let (routes, probed_mtus, broken) = (RwLock::default(), Mutex::default(), AtomicBool::new(false));
-        let shared = Arc::new(IngressState { queue, socket, routes, probed_mtus, stop, broken });
+        let shared =
+            Arc::new(IngressState { queue, socket, routes, probed_mtus, echoed: Mutex::default(), stop, broken });
         let mut forwarder = Self { shared, threads: Vec::new() };
         let work: [(&str, ThreadFn); 3] =
             [("mesh-across", forward_to_peers), ("mesh-in", forward_from_peers), ("mesh-clock", run_keepalives)];
@@ -231,6 +237,17 @@ impl KernelTunnel {
         let peers = self.device.read_config().map(|current| current.peers).unwrap_or_default();
         *self.received_at_ping.lock() = peers.iter().map(|peer| (peer.key, peer.received)).collect();
         self.forwarder.iter().for_each(|forwarder| forwarder.shared.send_keepalives());
+    }
+
+    /// See [`MeshBackend::echo`](super::MeshBackend::echo).
+    pub fn echo(&self) -> bool {
+        let Some(IngressForwarder { shared, .. }) = &self.forwarder else { return false };
+        let responders: Vec<ConntrackZone> = shared.echoed.lock().drain().take(ECHO_PEERS).collect();
+        for (_, to) in shared.routes().to.iter().filter(|(zone, _)| responders.is_empty() || responders.contains(zone))
+        {
+            shared.socket.send(&Probe::MtuRequest(ECHO_LEN).encode(), *to);
+        }
+        !responders.is_empty()
     }
 
     /// Sends MTU probes to each peer, one for each size in `lengths` (bytes) that exceeds the largest size the peer has

@@ -11,7 +11,7 @@ use model::MeshKey;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::RoamedEndpoints;
-use super::packet::probe::Probe;
+use super::packet::probe::{ECHO_LEN, Probe};
 use super::packet::vxlan::build_udp_packet;
 use super::userspace::TunnelState;
 use crate::peers::{AllowedIps, ConntrackZone, Mesh, PeerState, tunnel_address};
@@ -32,6 +32,8 @@ pub(super) struct PeerSession {
     needs_keepalive: AtomicBool,
     /// Size in bytes of the largest MTU probe that the peer has acknowledged, or 0 if there is none.
     probed_mtu: AtomicU16,
+    /// Whether the peer has responded to an echo request in the current round.
+    echoed: AtomicBool,
 }
 
 impl PeerSession {
@@ -66,7 +68,16 @@ impl PeerSession {
 
     /// Records that the peer acknowledged an MTU probe of `length` bytes.
     pub(super) fn record_mtu_ack(&self, length: u16) {
-        self.probed_mtu.fetch_max(length, Ordering::Relaxed);
+        if length == ECHO_LEN {
+            self.echoed.store(true, Ordering::Relaxed);
+        } else {
+            self.probed_mtu.fetch_max(length, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns whether the peer has responded to an echo request since the previous call.
+    pub(super) fn take_echo(&self) -> bool {
+        self.echoed.swap(false, Ordering::Relaxed)
     }
 
     /// Returns the size in bytes of the largest acknowledged MTU probe, or 0 if there is none.
@@ -145,6 +156,7 @@ impl PeerTable {
                         responded: AtomicBool::new(false),
                         needs_keepalive: AtomicBool::new(false),
                         probed_mtu: AtomicU16::new(0),
+                        echoed: AtomicBool::new(false),
                     });
                     added.push(Arc::clone(&session));
                     session

@@ -18,7 +18,7 @@ use rustix::event::EventfdFlags;
 
 use super::RoamedEndpoints;
 use super::handshakes::{HandshakeLimiter, UNDER_LOAD};
-use super::packet::probe::Probe;
+use super::packet::probe::{ECHO_LEN, ECHO_PEERS, Probe};
 use super::sessions::PeerTable;
 use super::udp::Socket;
 use super::{queue_threads, workers};
@@ -263,6 +263,17 @@ impl UserspaceTunnel {
             session.set_responded(false);
             workers::start_handshake(&self.shared, session);
         }
+    }
+
+    /// See [`MeshBackend::echo`](super::MeshBackend::echo).
+    pub fn echo(&self) -> bool {
+        let peers = self.shared.peers();
+        let mut responders: Vec<usize> = (0..peers.all.len()).filter(|at| peers.all[*at].take_echo()).collect();
+        responders.truncate(ECHO_PEERS);
+        for at in (0..peers.all.len()).filter(|at| responders.is_empty() || responders.contains(at)) {
+            workers::send_probe(&self.shared, &peers, at, Probe::MtuRequest(ECHO_LEN));
+        }
+        !responders.is_empty()
     }
 
     /// Sends MTU probes to each peer, one for each size in `lengths` (bytes) that exceeds the largest size the peer has

@@ -154,6 +154,14 @@ impl Client {
         self.request_peers(&Request::KnownPeers).await
     }
 
+    /// Returns whether any mesh peer has responded since the previous call, and sends new echo requests.
+    pub async fn echo(&mut self) -> Result<bool, Error> {
+        match self.call(&Request::Echo).await? {
+            Reply::Echo(responded) => Ok(responded),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// Probes the path MTU to the other nodes, up to `max_packet_bytes`.
     pub async fn probe_mtu(&mut self, max_packet_bytes: u32) -> Result<PathMtu, Error> {
         match self.call(&Request::ProbeMtu { max_packet_bytes }).await? {
@@ -233,6 +241,7 @@ fn unexpected(reply: &Reply) -> Error {
         Reply::Done => "done",
         Reply::Peers(_) => "list of peers",
         Reply::PathMtu(_) => "MTU probe result",
+        Reply::Echo(_) => "echo result",
     };
     Error::NetdMessage { reason: format!("unexpected response: {name}") }
 }

@@ -271,6 +271,10 @@ impl Netd {
                     let peers = self.state.lock().await.mesh().map(MeshBackend::peers).unwrap_or_default();
                     protocol::write(&mut stream, &Reply::Peers(peers)).await?;
                 }
+                Request::Echo => {
+                    let responded = self.state.lock().await.mesh().is_some_and(MeshBackend::echo);
+                    protocol::write(&mut stream, &Reply::Echo(responded)).await?;
+                }
                 Request::ProbeMtu { max_packet_bytes } => {
                     let lengths = self.probe_mtu(max_packet_bytes).await;
                     protocol::write(&mut stream, &Reply::PathMtu(lengths)).await?;

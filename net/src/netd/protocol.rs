@@ -156,6 +156,8 @@ pub enum Request {
     /// Requests the last known state of the mesh peers, without pinging them. The response is [`Reply::Peers`]. An
     /// older netd closes the connection on this request.
     KnownPeers,
+    /// Starts the next round of echo requests to mesh peers. The response is [`Reply::Echo`].
+    Echo,
     /// Probes the path MTU to the mesh peers. The response is [`Reply::Lengths`]. An older netd closes the connection
     /// on this request.
     ProbeMtu {
@@ -186,6 +188,8 @@ pub enum Reply {
     Done,
     /// Response to [`Request::Peers`] and [`Request::KnownPeers`].
     Peers(Vec<PeerState>),
+    /// Whether any peer has responded since the previous [`Request::Echo`].
+    Echo(bool),
     /// Response to [`Request::Measure`].
     PathMtu(PathMtu),
 }
@@ -459,6 +463,8 @@ mod tests {
     fn v1_peer_messages_match_golden_files() {
         golden("peers-requests-v1.json", &[Request::Peers]);
         golden("known-peers-requests-v1.json", &[Request::KnownPeers]);
+        golden("echo-requests-v1.json", &[Request::Echo]);
+        golden("echo-replies-v1.json", &[Reply::Echo(true)]);
         let state = |last_handshake_age_ms| PeerState {
             key: MeshKey::new([7; 32]),
             endpoint: "192.0.2.2:2378".parse().unwrap(),
