@@ -116,7 +116,7 @@ fn endpoint_for_node(state: &State, service: &Service, node: NodeId, is_own: boo
     let serves = |on: &AttachmentSpec| state.network_of(on).is_some_and(|network| network.leases.contains_key(&node));
     let publishes = is_own && !service.endpoint.ports.is_empty() || uses_routing_mesh(service);
     if publishes || service.spec.network.attachments().iter().any(serves) {
-        return Some(endpoint(state, service));
+        return Some(endpoint(state, service, node));
     }
     // Tasks need the service's name and labels for templating, even if no traffic is routed to the service.
     is_own.then(|| metadata_only_endpoint(service))
@@ -265,7 +265,7 @@ fn orphaned_addresses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
     attachments.flat_map(|attachment| attachment.addresses.iter().copied())
 }
 
-fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
+fn endpoint(state: &State, service: &Service, node: NodeId) -> ServiceEndpoint {
     let networks = service.spec.network.attachments().iter().filter_map(|attachment| {
         let found = state.network_of(attachment)?;
         let (network, internal, bypasses_host) = (found.id, found.spec.internal, found.spec.bypasses_host());
@@ -288,9 +288,14 @@ fn endpoint(state: &State, service: &Service) -> ServiceEndpoint {
         Some(backend)
     };
     let mut backends: Vec<Backend> = state.tasks_of(service.id).filter_map(backend).collect();
+    let networks: Vec<EndpointNetwork> = networks.collect();
+    // Traffic on macvlan and ipvlan networks does not pass through the mesh.
+    if networks.is_empty() || networks.iter().any(|network| !network.bypasses_host) {
+        avoid_broken_mesh(state, node, &mut backends);
+    }
     avoid_down_nodes(state, &mut backends);
     ServiceEndpoint {
-        networks: networks.collect(),
+        networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
@@ -306,8 +311,23 @@ fn avoid_down_nodes(state: &State, backends: &mut [Backend]) {
         state.nodes.get(&backend.node).is_some_and(|node| node.state == NodeState::Down)
             && state.tasks.get(&backend.task).is_some_and(|task| task.is_tied_to_node() && !task.spec.has_own_endpoint)
     };
-    if backends.iter().any(|backend| backend.is_serving && !is_waiting(backend)) {
-        backends.iter_mut().filter(|backend| is_waiting(backend)).for_each(|backend| backend.is_serving = false);
+    avoid(backends, is_waiting);
+}
+
+/// Stops `node` from routing through the mesh where either end reports that it reaches no peer. A false report only
+/// affects traffic to and from the node that sent it.
+fn avoid_broken_mesh(state: &State, node: NodeId, backends: &mut [Backend]) {
+    let is_isolated = |id: NodeId| state.nodes.get(&id).is_some_and(|it| it.description.conditions.mesh_unreachable);
+    if is_isolated(node) {
+        avoid(backends, |backend| backend.node != node);
+    }
+    avoid(backends, |backend| backend.node != node && is_isolated(backend.node));
+}
+
+/// Stops routing to the backends that `is_avoided` selects, unless no other backend serves.
+fn avoid(backends: &mut [Backend], is_avoided: impl Fn(&Backend) -> bool) {
+    if backends.iter().any(|backend| backend.is_serving && !is_avoided(backend)) {
+        backends.iter_mut().filter(|backend| is_avoided(backend)).for_each(|backend| backend.is_serving = false);
     }
 }
 

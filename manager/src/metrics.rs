@@ -65,6 +65,7 @@ fn state_metrics(state: &State) -> Vec<Metric> {
             .with_labeled_values("kind", objects.map(|(kind, count)| (kind.to_owned(), count))),
         Metric::gauge("orca_nodes", "Nodes by state.")
             .with_labeled_values("state", NODE_STATES.map(|(wanted, name)| (name.to_owned(), nodes(wanted)))),
+        conditions(state),
         tasks(state),
         Metric::gauge("orca_pending_tasks", "Tasks waiting to be scheduled; `orca why` shows the reason.")
             .with_value(state.tasks.values().filter(|task| is_pending(task)).count()),
@@ -89,6 +90,15 @@ fn should_run(task: &Task) -> bool {
 
 fn is_pending(task: &Task) -> bool {
     task.is_live() && task.status.state <= TaskState::Pending
+}
+
+fn conditions(state: &State) -> Metric {
+    let active: Vec<&str> =
+        state.nodes.values().flat_map(|node| node.conditions(state.nodes.values()).names()).collect();
+    let count = |name: &str| active.iter().filter(|active| **active == name).count();
+    let each = model::NodeConditions::default().all().map(|it| (it.name.to_owned(), count(it.name)));
+    Metric::gauge("orca_nodes_with_condition", "Ready nodes that have a condition, by condition.")
+        .with_labeled_values("condition", each)
 }
 
 fn updates(state: &State) -> Metric {

@@ -232,6 +232,9 @@ pub struct NodeDescription {
     pub nano_cpus: u64,
     /// The total memory in bytes.
     pub memory: u64,
+    /// The problems that the node observes. [`Node::conditions`] returns those that count against it.
+    #[serde(skip)]
+    pub conditions: crate::NodeConditions,
     /// The node's WireGuard endpoint, if it has one.
     pub mesh: Option<WireGuardEndpoint>,
     /// The labels configured on the node's daemon (`engine.labels`).

@@ -90,7 +90,8 @@ fn hung_leader_loses_no_writes_and_restarts_no_containers() {
         };
         cluster.hosts.iter().map(host_pids).collect()
     };
-    let service = ["--name", "web", "--replicas", "3", "busybox", "sleep", "600"];
+    // The scheduler would avoid the node that may still report disk pressure.
+    let service = ["--name", "web", "--replicas", "3", "--replicas-max-per-node", "1", "busybox", "sleep", "600"];
     cluster.host(first).ok(&[&["service", "create", "-q"], &service[..]].concat());
     let tasks = || cluster.host(second).ok(&["service", "ps", "-q", "--no-trunc", "web"]);
     let before = (pids(), tasks());

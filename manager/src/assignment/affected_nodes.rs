@@ -134,6 +134,7 @@ impl AffectedNodes {
                 let networks = before.iter().chain(now).filter_map(|attached| after.networks.get(&attached.network));
                 affected.nodes.extend(networks.flat_map(|network| network.leases.keys()));
             }
+            affected.add_mesh_condition(after, old, new);
             // A task's hostname can contain that of its node.
             let renamed = old.zip(new).filter(|(old, new)| old.description.hostname != new.description.hostname);
             if renamed
@@ -164,6 +165,16 @@ impl AffectedNodes {
     /// Returns the affected nodes, or `None` if all nodes are affected.
     pub fn nodes(&self) -> Option<&BTreeSet<NodeId>> {
         (!self.all_nodes).then_some(&self.nodes)
+    }
+
+    /// Marks the services with backends on a node that has lost or regained its connection to the mesh.
+    fn add_mesh_condition(&mut self, state: &State, old: Option<&Node>, new: Option<&Node>) {
+        let is_isolated = |node: Option<&Node>| node.is_some_and(|node| node.description.conditions.mesh_unreachable);
+        let Some(node) = old.or(new).filter(|_| is_isolated(old) != is_isolated(new)) else { return };
+        for service in state.tasks_on(node.id).filter_map(|task| state.services.get(&task.service)) {
+            self.changes.services.insert(service.id);
+            self.add_service(state, service);
+        }
     }
 
     fn add_task<'a>(&mut self, before: &'a State, old: Option<&'a Task>, after: &'a State, new: Option<&'a Task>) {

@@ -16,13 +16,14 @@ use filter::{rejection_reason, unallocated_network};
 use image_locality::ImageLocality;
 use node_info::AvailableResources;
 
-/// The sort key that decides in which order nodes are tried: fewest live tasks of the service first, then fewest tasks
-/// overall.
+/// The sort key that decides in which order nodes are tried: nodes without conditions first, then fewest live tasks of
+/// the service, then fewest tasks overall. A condition never excludes a node, because the task may have no other.
 ///
 /// A node that lacks the image counts as having one extra task. The preference is kept this weak so that services do
 /// not crowd onto the nodes that already have their image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
+    has_conditions: bool,
     service_tasks: usize,
     load: usize,
     node: NodeId,
@@ -109,9 +110,9 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
 struct Nodes<'a> {
     state: &'a State,
     resources: BTreeMap<NodeId, AvailableResources<'a>>,
-    /// The nodes that have neither a task nor the image of the service being scheduled, fewest tasks first. The set is
+    /// The nodes that have neither a task nor the image of the service being scheduled, in rank order. The set is
     /// reused for all services, so placing a task stays cheap in a large cluster.
-    order: BTreeSet<(usize, NodeId)>,
+    order: BTreeSet<((bool, usize), NodeId)>,
     images: ImageLocality<'a>,
     /// The volume records, including the slots that this pass has bound.
     volumes: Volumes,
@@ -121,8 +122,18 @@ impl<'a> Nodes<'a> {
     fn new(state: &'a State) -> Self {
         let resources: BTreeMap<_, _> =
             state.nodes.values().map(|node| (node.id, AvailableResources::new(state, node))).collect();
-        let order = resources.iter().map(|(node, resources)| (resources.tasks(), *node)).collect();
+        let order =
+            resources.iter().map(|(node, resources)| ((resources.has_conditions, resources.tasks()), *node)).collect();
         Self { state, resources, order, images: ImageLocality::new(state), volumes: state.volumes.clone() }
+    }
+
+    fn has_conditions(&self, node: NodeId) -> bool {
+        self.resources.get(&node).is_some_and(|resources| resources.has_conditions)
+    }
+
+    /// Returns the node's entry in `order`.
+    fn order_key(&self, node: NodeId) -> ((bool, usize), NodeId) {
+        ((self.has_conditions(node), self.tasks(node)), node)
     }
 
     fn tasks(&self, node: NodeId) -> usize {
@@ -191,7 +202,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             preferences,
         };
         for node in special.into_iter().filter(|node| state.nodes.contains_key(node)) {
-            group.nodes.order.remove(&(group.nodes.tasks(node), node));
+            group.nodes.order.remove(&group.nodes.order_key(node));
             group.add_candidate(node);
         }
         group
@@ -201,7 +212,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     fn add_candidate(&mut self, node: NodeId) {
         let rank = self.rank(node);
         if rank.service_tasks == 0 && !self.image_nodes.contains(&node) {
-            self.nodes.order.insert((self.nodes.tasks(node), node));
+            self.nodes.order.insert(self.nodes.order_key(node));
         } else {
             self.order.insert(rank);
         }
@@ -209,7 +220,12 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
 
     fn rank(&self, node: NodeId) -> Rank {
         let service_tasks = self.live_counts.get(&node).copied().unwrap_or_default();
-        Rank { service_tasks, load: self.nodes.tasks(node) + usize::from(!self.image_nodes.contains(&node)), node }
+        Rank {
+            has_conditions: self.nodes.has_conditions(node),
+            service_tasks,
+            load: self.nodes.tasks(node) + usize::from(!self.image_nodes.contains(&node)),
+            node,
+        }
     }
 
     fn rejection_reason(&self, task: &Task, node: NodeId) -> Option<String> {
@@ -290,7 +306,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             let loads = self.branch_loads(*node, current, self.preferences, &branches);
             // A retry tries the nodes without a failure first, and then the node that failed longest ago.
             let failure = self.last_failures.get(node).filter(|_| task.failed_attempts > 0);
-            (failure, loads, self.rank_after_replacement(task, self.rank(*node)))
+            (failure, self.nodes.has_conditions(*node), loads, self.rank_after_replacement(task, self.rank(*node)))
         })
     }
 
@@ -324,7 +340,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
 
     /// Removes a node from the candidate orders.
     fn remove_candidate(&mut self, rank: Rank) {
-        self.nodes.order.remove(&(self.nodes.tasks(rank.node), rank.node));
+        self.nodes.order.remove(&self.nodes.order_key(rank.node));
         self.order.remove(&rank);
     }
 
@@ -353,7 +369,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     /// Moves all nodes back into the shared candidate order, ready for the next service.
     fn finish(mut self) {
         self.reset_rejected();
-        let theirs = self.order.iter().map(|rank| (self.nodes.tasks(rank.node), rank.node));
+        let theirs = self.order.iter().map(|rank| self.nodes.order_key(rank.node));
         let theirs: Vec<_> = theirs.collect();
         self.nodes.order.extend(theirs);
     }
@@ -414,6 +430,8 @@ fn explain(reasons: &BTreeMap<String, usize>) -> String {
     format!("no suitable node ({})", reasons.iter().map(part).collect::<Vec<_>>().join("; "))
 }
 
+#[cfg(test)]
+mod condition_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

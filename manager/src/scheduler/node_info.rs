@@ -11,6 +11,8 @@ use crate::state::{Load, State};
 pub struct AvailableResources<'a> {
     state: &'a State,
     node: &'a Node,
+    /// Whether the node has a condition such as disk pressure.
+    pub has_conditions: bool,
     /// The resources reserved by the node's tasks.
     load: Load,
     /// Tasks assigned in this scheduling pass, which are not in the state yet.
@@ -20,7 +22,8 @@ pub struct AvailableResources<'a> {
 impl<'a> AvailableResources<'a> {
     /// Computes the resources that the node's current tasks leave available.
     pub fn new(state: &'a State, node: &'a Node) -> Self {
-        Self { state, node, load: state.load_of(node.id), assigned: Vec::new() }
+        let has_conditions = !node.conditions(state.nodes.values()).is_empty();
+        Self { state, node, has_conditions, load: state.load_of(node.id), assigned: Vec::new() }
     }
 
     /// Reserves resources for a newly assigned task.

@@ -50,7 +50,7 @@ impl ServiceScheduler<'_, '_> {
     /// Returns a move for the task if another node ranks better than its current one.
     fn find_better_node(&mut self, task: &Task) -> Option<Move> {
         let from = task.node?;
-        let to = self.find(task).ok()?;
+        let to = self.find(task).ok().filter(|to| !self.nodes.has_conditions(*to))?;
         let branches = self.branch_counts(self.preferences);
         // The load on a node, not counting this task.
         let load = |node: NodeId| {

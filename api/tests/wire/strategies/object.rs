@@ -148,6 +148,12 @@ prop_compose! {
 }
 
 prop_compose! {
+    fn conditions()([disk_pressure, memory_pressure, mesh_unreachable, raft_stalled] in any::<[bool; 4]>()) -> NodeConditions {
+        NodeConditions { disk_pressure, memory_pressure, mesh_unreachable, raft_stalled }
+    }
+}
+
+prop_compose! {
     fn description()(
         hostname in text(),
         architecture in text(),
@@ -155,7 +161,7 @@ prop_compose! {
         engine_version in text(),
         nano_cpus in any::<u64>(),
         memory in any::<u64>(),
-        mesh in maybe(mesh_end()),
+        (mesh, conditions) in (maybe(mesh_end()), conditions().boxed()),
         (labels, generic) in (labels(), btree_map(text(), any::<u64>(), 0..3)),
         authority in proptest::collection::vec(any::<u8>(), 0..3),
         volume_ids in btree_map(text(), super::id(model::VolumeId::from_random), 0..3).boxed(),
@@ -164,7 +170,7 @@ prop_compose! {
     ) -> NodeDescription {
         NodeDescription {
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
-            volume_ids, subnets, attached, images, claims,
+            volume_ids, conditions, subnets, attached, images, claims,
         }
     }
 }
