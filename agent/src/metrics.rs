@@ -56,6 +56,11 @@ fn node_metrics(views: &[ContainerView], node: &Node, data_dir: &Path) -> Vec<Me
     ];
     metrics.extend(images.ok().map(|images| Metric::gauge("orca_images", "Number of images.").with_value(images)));
     metrics.push(node.networks.drift().metric());
+    let conditions = node.conditions.borrow().all().map(|it| (it.name.to_owned(), it.is_active));
+    metrics.push(
+        Metric::gauge("orca_node_condition", "Whether this node observes a condition on itself.")
+            .with_labeled_values("condition", conditions),
+    );
     if let Some((used, max)) = net::nft::conntrack_usage() {
         let limit = "Capacity of the conntrack table. New connections are refused when it is full.";
         metrics.push(

@@ -28,6 +28,8 @@ pub struct Node {
     pub volumes: Arc<Volumes>,
     /// The user-visible event log (`orca events`).
     pub events: Arc<Events>,
+    /// The problems that the node currently observes on itself.
+    pub conditions: tokio::sync::watch::Sender<model::NodeConditions>,
     /// The host's features, as detected at startup.
     pub host: Arc<HostInfo>,
     /// The log configuration for containers that do not specify a log driver.

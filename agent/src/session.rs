@@ -106,6 +106,8 @@ pub struct Session {
     pub local_id: NodeId,
     /// The static part of the node's description.
     pub description: NodeDescription,
+    /// The node's conditions, which are part of its description.
+    pub conditions: watch::Receiver<model::NodeConditions>,
     /// The current configuration for reaching the managers.
     pub managers: watch::Receiver<ManagerEndpoints>,
     /// Publishes the state of the connection.
@@ -226,7 +228,17 @@ impl Session {
         let latest = if is_standalone { BTreeSet::new() } else { self.images.recently_tagged(MAX_REPORTED_IMAGES) };
         let images = latest.iter().map(image::Digest::short).collect();
         let volume_ids = self.volumes.ids();
-        NodeDescription { mesh, authority, volumes, volume_ids, attached, images, ..self.description.clone() }
+        let conditions = *self.conditions.borrow();
+        NodeDescription {
+            conditions,
+            mesh,
+            authority,
+            volumes,
+            volume_ids,
+            attached,
+            images,
+            ..self.description.clone()
+        }
     }
 
     /// Returns the subnets that the node uses outside swarm networks, or `before` if they cannot be read.
@@ -245,6 +257,7 @@ impl Session {
         mut last_sent: NodeDescription,
     ) -> Result<()> {
         let mut managers = self.managers.clone();
+        let mut conditions = self.conditions.clone();
         // Container changes can add or remove volumes.
         let mut containers = self.containers.changes();
         // An address claim may have been added since the hello.
@@ -258,6 +271,7 @@ impl Session {
             let mut subnets = last_sent.subnets.clone();
             let changed = tokio::select! {
                 changed = mesh.changed() => changed,
+                changed = conditions.changed() => changed,
                 changed = managers.changed() => changed,
                 changed = coalesced(&mut containers) => changed,
                 changed = coalesced(&mut images) => changed,

@@ -42,4 +42,6 @@ pub struct Config {
     pub feature_level: u32,
     /// Whether to import the `orca/demo` image.
     pub has_demo: bool,
+    /// Whether disk pressure triggers the deletion of build cache and unused images.
+    pub auto_prune: bool,
 }

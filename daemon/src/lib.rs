@@ -5,6 +5,7 @@
 //! - `node`: cluster membership, role changes and certificates
 //! - `router`, `caller`: route each request to the local manager or to the node's services
 //! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
+//! - `conditions`: monitors the node for problems such as disk pressure
 //! - `metrics`: the Prometheus endpoint
 //! - [`backup`]: verifies backup files offline
 //! - [`upgrade`]: replaces the binary of a running daemon
@@ -12,6 +13,7 @@
 
 pub mod backup;
 mod caller;
+mod conditions;
 mod config;
 mod damage;
 mod demo_image;

@@ -74,6 +74,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         addresses,
         feature_level,
         has_demo,
+        auto_prune,
     } = config;
     // From here on, signals trigger a graceful shutdown, even during startup.
     let mut signals = ShutdownSignals::new()?;
@@ -117,6 +118,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     })
     .await?;
     tokio::spawn(cluster.protect_ports(Arc::clone(&agent.node().networks), listening));
+    let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune);
     if let Some(address) = metrics {
         Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
     }

@@ -170,6 +170,11 @@ impl Manager {
         crate::metrics::metrics(&self.store)
     }
 
+    /// Returns whether this manager has no disk space for its Raft log.
+    pub fn is_log_stalled(&self) -> bool {
+        self.store.raft().is_stalled()
+    }
+
     /// Returns the gRPC service for clients.
     pub fn control_service(&self) -> ControlServer<ControlApi> {
         ControlServer::new(ControlApi::new(

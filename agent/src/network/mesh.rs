@@ -57,6 +57,17 @@ impl NetworkController {
         })
     }
 
+    /// Returns whether this node has peers and none has responded since the previous call, or `None` if netd cannot be
+    /// queried.
+    pub async fn is_mesh_silent(&self) -> Option<bool> {
+        if self.assignments().peers.is_empty() {
+            return Some(false);
+        }
+        let responded = async { Client::connect(self.paths.run()).await?.echo().await }.await;
+        let responded = responded.inspect_err(|error| tracing::debug!(%error, "netd failed to probe the mesh"));
+        responded.ok().map(|responded| !responded)
+    }
+
     /// Returns the name of the interface that carries container traffic to other nodes, or `None` outside a cluster.
     pub fn mesh_device(&self) -> Option<String> {
         self.assignments().data_path_port.map(|_| self.key.mesh_device())

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use cluster_tags::{ClusterTags, TagRecord, missed_updates};
-pub use prune::PruneOptions;
+pub use prune::{EvictionCandidate, PruneOptions};
 pub use remove::{ImageUser, ImageUsers, Removal};
 
 use crate::digest::Digest;

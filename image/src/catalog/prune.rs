@@ -1,10 +1,10 @@
-//! Selects unused images for `image prune`.
+//! Selects unused images for `image prune`, and for eviction under disk pressure.
 
 use model::filter::PruneFilter;
 
 use super::{Catalog, ImageRecord, ImageUsers, Removal, familiar};
 use crate::digest::Digest;
-use crate::reference::CLUSTER_DOMAIN;
+use crate::reference::{CLUSTER_DOMAIN, Reference};
 
 /// The options of `image prune`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,7 +15,36 @@ pub struct PruneOptions {
     pub filters: Vec<PruneFilter>,
 }
 
+/// An unused image that may be deleted once registries confirm that they serve it under all its names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EvictionCandidate {
+    pub id: Digest,
+    /// The digest of the manifest that each name must resolve to.
+    pub manifest: Digest,
+    /// The image's tags, followed by its repository digests. Never empty.
+    pub names: Vec<Reference>,
+    /// When the image was last pulled or tagged, in seconds since the Unix epoch.
+    pub tagged_at: i64,
+}
+
 impl Catalog {
+    /// Returns the image `id` as a candidate for eviction, or `None` if it is in use or may exist only in the cluster.
+    pub fn eviction_candidate(&self, id: &Digest, users: &ImageUsers) -> Option<EvictionCandidate> {
+        let record = self.images.get(id).filter(|_| !users.contains_key(id))?;
+        let names = record.tags.iter().chain(&record.digests).map(|name| name.parse().ok());
+        let names: Vec<Reference> = names.collect::<Option<_>>()?;
+        let is_remote = |name: &Reference| name.domain() != CLUSTER_DOMAIN && !record.digests_of(name).is_empty();
+        // A pull restores neither other platforms nor earlier manifests, which services may refer to.
+        let is_plain = record.whole.is_empty() && record.previous_manifests.is_empty();
+        let (manifest, tagged_at) = (record.manifest.digest, record.tagged.unwrap_or(record.added));
+        (is_plain && !names.is_empty() && names.iter().all(is_remote)).then_some(EvictionCandidate {
+            id: *id,
+            manifest,
+            names,
+            tagged_at,
+        })
+    }
+
     /// Removes untagged images and, with `all`, tagged images too. Keeps images that a container uses, that have a
     /// `registry.orca` tag (other nodes depend on them), or that `filter` rejects.
     pub fn prune(&mut self, users: &ImageUsers, all: bool, filter: impl Fn(&Digest) -> bool) -> Vec<Removal> {

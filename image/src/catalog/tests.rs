@@ -191,3 +191,20 @@ fn version_1_golden_file_round_trips() {
     let newer = Catalog::parse(path, br#"{"version":2,"whatever":1}"#);
     assert!(matches!(newer, Err(Error::StoreVersion { found: 2, known: 1, .. })));
 }
+
+#[test]
+fn only_unused_images_whose_names_all_come_from_registries_may_be_evicted() {
+    let (mut catalog, unused) = (catalog(), ImageUsers::new());
+    assert_eq!(catalog.eviction_candidate(&id(2), &unused), None, "built or loaded");
+    catalog.add_digest(&name("example.com/db"), id(102), &id(2));
+    assert_eq!(catalog.eviction_candidate(&id(2), &unused).unwrap().names.len(), 2);
+    let users = [(id(2), ImageUser { container: "stopped".into(), running: false })].into();
+    assert_eq!(catalog.eviction_candidate(&id(2), &users), None);
+    for tag in ["app", "app:v1"] {
+        catalog.tag(&name(tag), &id(2), NOW).unwrap();
+    }
+    assert_eq!(catalog.eviction_candidate(&id(2), &unused), None, "has a local tag");
+    assert_eq!(catalog.eviction_candidate(&id(1), &unused), None, "has no name");
+    catalog.add_digest(&name("registry.orca/app"), id(101), &id(1));
+    assert_eq!(catalog.eviction_candidate(&id(1), &unused), None, "exists only in the cluster");
+}

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::rfc3339;
 
 use super::Store;
-use crate::catalog::{ImageRecord, ImageUsers, PruneOptions, Removal};
+use crate::catalog::{EvictionCandidate, ImageRecord, ImageUsers, PruneOptions, Removal};
 use crate::digest::{Digest, chain_ids};
 use crate::error::Result;
 
@@ -65,6 +65,38 @@ impl Store {
         freed.retain(|chain_id, _| !kept.contains(chain_id));
         let reclaimed = freed.values().sum();
         Ok(PruneReport { reclaimed, removals })
+    }
+
+    /// Returns the candidates for [`Store::evict`] that were last pulled or tagged before the Unix time `before`,
+    /// oldest first.
+    pub fn eviction_candidates(&self, users: &ImageUsers, before: i64) -> Vec<EvictionCandidate> {
+        let catalog = self.catalog.lock();
+        let candidates = catalog.images().filter_map(|(id, _)| catalog.eviction_candidate(id, users));
+        let mut candidates: Vec<_> = candidates.filter(|candidate| candidate.tagged_at < before).collect();
+        candidates.sort_by_key(|candidate| candidate.tagged_at);
+        candidates
+    }
+
+    /// Deletes an image, unless it has changed since it was selected, or a container, build or transfer uses it.
+    /// Returns whether the image was deleted.
+    ///
+    /// # Errors
+    /// Returns an error if the manifest or config of an image is invalid, or [`crate::Error::Io`].
+    pub fn evict(&self, candidate: &EvictionCandidate, users: impl FnOnce() -> ImageUsers) -> Result<bool> {
+        let trash = self.trash();
+        let _alone = self.gc_lock.write();
+        let (users, leased) = (users(), self.leases.digests());
+        let Some(record) = self.catalog.lock().get(&candidate.id).cloned() else { return Ok(false) };
+        let layers = self.read_manifest(&candidate.id, &record.manifest)?.layers;
+        if layers.last().is_some_and(|top| leased.contains(&top.digest)) {
+            return Ok(false);
+        }
+        let removals = self.update_catalog(|catalog| {
+            let is_unchanged = catalog.eviction_candidate(&candidate.id, &users).as_ref() == Some(candidate);
+            Ok(catalog.prune(&users, true, |id| is_unchanged && *id == candidate.id))
+        })?;
+        self.sweep(&BTreeSet::new(), &trash)?;
+        Ok(!removals.is_empty())
     }
 
     fn prune_info(&self) -> Result<BTreeMap<Digest, PruneInfo>> {

@@ -304,6 +304,12 @@ impl Raft {
         Error::Stopped { reason: fatal.map_or(reason, |fatal| fatal.to_string()) }
     }
 
+    /// Returns whether a write to the log waits for disk space, or proposals would be rejected for lack of it.
+    pub fn is_stalled(&self) -> bool {
+        let is_waiting = *self.log.disk_full().borrow();
+        is_waiting || self.has_disk_space(DISK_RESERVE).is_ok_and(|has_space| !has_space)
+    }
+
     /// Returns whether at least `needed` bytes of disk space are free. `needed` must not exceed [`AMPLE_SPACE`].
     fn has_disk_space(&self, needed: u64) -> Result<bool, Error> {
         let mut disk_check_passed_at = self.disk_check_passed_at.lock();

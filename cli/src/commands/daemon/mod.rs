@@ -74,6 +74,9 @@ pub struct DaemonArgs {
     /// Do not add the built-in orca/demo image, which contains this binary, to the image store
     #[arg(long, global = true, env = "ORCA_NO_DEMO_IMAGE")]
     no_demo_image: bool,
+    /// Do not delete build cache and unused images when the disk is nearly full
+    #[arg(long, global = true)]
+    no_auto_prune: bool,
     /// Directory that contains the passwd, group, subuid and subgid files
     #[arg(long, hide = true, default_value = "/etc", value_name = "DIR")]
     user_databases: PathBuf,
@@ -174,6 +177,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         unit_args.extend((args.log != DEFAULT_LOG_FILTER).then(|| format!("--log={}", args.log)));
         unit_args.extend(args.metrics_addr.map(|address| format!("--metrics-addr={address}")));
         unit_args.extend(args.addresses.to_args());
+        unit_args.extend(args.no_auto_prune.then(|| "--no-auto-prune".into()));
         unit_args.extend(args.no_demo_image.then(|| "--no-demo-image".into()));
         if let Some(user) = &args.userns_remap {
             unit_args.extend(["--userns-remap".into(), user.clone()]);
@@ -211,6 +215,7 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         addresses: daemon::AddressSpec { advertise, listen, data_path },
         feature_level: args.feature_level,
         has_demo: !args.no_demo_image,
+        auto_prune: !args.no_auto_prune,
     };
     daemon::run(config).map_err(|error| Error::Server(error.into()))
 }
