@@ -8,8 +8,8 @@ use crate::types::{
 };
 
 /// Builds the output of `node inspect`. `leader` is the ID of the Raft leader, and `unreachable` lists the IDs of the
-/// managers that the leader cannot reach.
-pub fn node(node: &model::Node, leader: &str, unreachable: &[String]) -> Node {
+/// managers that the leader cannot reach. `nodes` lists all nodes of the cluster.
+pub fn node(node: &model::Node, nodes: &[model::Node], leader: &str, unreachable: &[String]) -> Node {
     let id = node.id.to_string();
     let is_leader = id == leader;
     let is_reachable = is_leader || !unreachable.contains(&id);
@@ -22,7 +22,11 @@ pub fn node(node: &model::Node, leader: &str, unreachable: &[String]) -> Node {
             availability: node.spec.availability.as_str().into(),
         },
         description: description(&node.description),
-        status: NodeStatus { state: node_state(node).into(), addr: node.address.clone() },
+        status: NodeStatus {
+            state: node_state(node).into(),
+            addr: node.address.clone(),
+            conditions: node.conditions(nodes).names(),
+        },
         manager_status: node.manager.as_ref().map(|manager| ManagerStatus {
             reachability: if is_reachable { "reachable" } else { "unreachable" }.into(),
             addr: manager.address.clone(),

@@ -58,6 +58,8 @@ pub struct EngineDescription {
 pub struct NodeStatus {
     pub state: String,
     pub addr: String,
+    /// The names of the node's conditions, such as `DiskPressure`. An Orca extension.
+    pub conditions: Vec<&'static str>,
 }
 
 /// A manager's membership in the Raft group.

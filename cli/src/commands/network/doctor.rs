@@ -80,6 +80,10 @@ impl ClusterView {
     /// `has` lists the backends that the node reported. `now` lists the serving tasks according to the managers,
     /// fetched after the node was queried. Services whose tasks changed during the check are skipped.
     fn stale_backends(&self, now: &ServingTasks, has: &[ServiceBackends]) -> Vec<Finding> {
+        // Nodes then skip some backends on purpose, and the mesh check reports the cause.
+        if self.nodes.iter().any(|node| node.description.conditions.mesh_unreachable) {
+            return Vec::new();
+        }
         let finding = |has: &ServiceBackends| {
             let service = self.services.iter().find(|service| service.id.to_string() == has.service)?;
             let expected = self.serving.get(&has.service);

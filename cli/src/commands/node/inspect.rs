@@ -59,7 +59,7 @@ pub async fn find(client: &mut Client, name: &str, format: Option<&str>) -> Resu
 /// Returns the `inspect` object of a node for the given `--format`. As in Docker, a worker's `ManagerStatus` is null in
 /// templates and omitted from JSON output.
 fn json_for_format(nodes: &ClusterNodes, node: &Node, format: Option<&str>) -> Json {
-    let mut object = json!(convert::node(node, &nodes.leader, &nodes.unreachable));
+    let mut object = json!(convert::node(node, &nodes.nodes, &nodes.leader, &nodes.unreachable));
     if node.manager.is_none() && format.is_some_and(|format| format.contains("{{")) {
         object["ManagerStatus"] = Json::Null;
     }
@@ -83,6 +83,9 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     line(" State:\t\t\t", &capitalize(convert::node_state(node)));
     line(" Availability:         \t", &capitalize(node.spec.availability.as_str()));
     line(" Address:\t\t", &node.address);
+    for condition in node.conditions(&nodes.nodes).active() {
+        line(" Condition:\t\t", &format!("{}: {}", condition.name, condition.message));
+    }
     if let Some(manager) = &node.manager {
         let status = nodes.manager_status(node);
         line("Manager Status:", "");

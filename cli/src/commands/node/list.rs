@@ -53,6 +53,11 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             let (one, other) = (&node.description.hostname, &other.description.hostname);
             eprintln!("nodes {one} and {other} both advertise the address {at}: {DUPLICATE_ADDRESS_HINT}");
         }
+        for node in &shown {
+            for condition in node.conditions(&nodes.nodes).active() {
+                eprintln!("node {} has the condition {}: {}", node.name(), condition.name, condition.message);
+            }
+        }
         if !nodes.reschedule_notice.is_empty() {
             eprintln!("{}", nodes.reschedule_notice);
         }
@@ -74,6 +79,7 @@ fn row(nodes: &ClusterNodes, node: &Node) -> Json {
     let id = node.id.to_string();
     json!({
         "Availability": capitalize(node.spec.availability.as_str()),
+        "Conditions": node.conditions(&nodes.nodes).names().join(","),
         "EngineVersion": node.description.engine_version,
         "Hostname": node.description.hostname,
         "ID": id,

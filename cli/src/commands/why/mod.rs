@@ -88,6 +88,13 @@ impl ClusterView {
             spec.name,
             spec.mode.as_str()
         );
+        let is_isolated = |node: &&Node| node.conditions(&self.nodes).mesh_unreachable;
+        for node in self.nodes.iter().filter(is_isolated) {
+            let count = tasks.iter().filter(|task| task.node == Some(node.id) && task.status.is_serving()).count();
+            if count > 0 {
+                let _ = writeln!(text, "Other nodes cannot reach {count} of them, on node {}.", node.name());
+            }
+        }
         if service.removing {
             text.push_str("The service is being removed and is waiting for its tasks to stop.\n");
         }
@@ -184,6 +191,9 @@ impl ClusterView {
             let id = task.id.to_string();
             let stop_event = self.audit_log.iter().rev().find(|event| event.id == id && event.action == "stop");
             add(&format!("stopped by {}", stop_event.map_or("a user", |event| event.actor.as_str())));
+        }
+        for condition in node.into_iter().flat_map(|node| node.conditions(&self.nodes).active()) {
+            add(&format!("its node has the condition {} ({})", condition.name, condition.message));
         }
         if node.is_some_and(|node| node.state == NodeState::Down) {
             add("its node is down");

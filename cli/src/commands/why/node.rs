@@ -32,6 +32,13 @@ pub fn explain(node: &Node, nodes: &[Node], tasks: &[Task], audit_log: &[AuditEv
             format!("Node {name} ({role}) is down: it stopped sending heartbeats and was marked down {}.\n", ago(since))
         }
     };
+    let conditions = node.conditions(nodes);
+    for condition in conditions.active() {
+        let _ = writeln!(text, "The node has the condition {}: {}.", condition.name, condition.message);
+    }
+    if !conditions.is_empty() {
+        text.push_str("New tasks go to other nodes where possible.\n");
+    }
     if let Some((other, at)) = find_duplicate_address(nodes, node) {
         let _ = writeln!(
             text,
