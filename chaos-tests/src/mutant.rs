@@ -58,6 +58,14 @@ pub enum Mutant {
     IgnoresAvailability,
     /// The scheduler fills the first node, ignoring resource reservations.
     Overbooks,
+    /// The scheduler prefers nodes with conditions.
+    IgnoresConditions,
+    /// The scheduler never uses a node with a condition, even for a task that can run nowhere else.
+    ExcludesNodesWithConditions,
+    /// Load balancers keep routing to nodes whose mesh is unreachable.
+    RoutesThroughBrokenMesh,
+    /// Load balancers drop the backends on such nodes even if they are local or the last ones.
+    DropsLastBackends,
     /// The scheduler ignores host port conflicts.
     SharesPorts,
     /// The managers keep no volume records, and choose any node that has a volume of the same name.
@@ -105,7 +113,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 41] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -128,6 +136,10 @@ impl Mutant {
         Self::ForgetsNode,
         Self::IgnoresAvailability,
         Self::Overbooks,
+        Self::IgnoresConditions,
+        Self::ExcludesNodesWithConditions,
+        Self::RoutesThroughBrokenMesh,
+        Self::DropsLastBackends,
         Self::SharesPorts,
         Self::ForgetsVolumes,
         Self::IgnoresVolumeIds,
@@ -149,6 +161,21 @@ impl Mutant {
     pub fn mutate_plan(self, state: &State, commands: &mut Vec<Command>) {
         match self {
             Self::IgnoresAvailability => assign_to_drained_node(state, commands),
+            Self::IgnoresConditions => redirect_assignments(state, commands, |service, node| {
+                // Leave out the services for which other invariants would notice the wrong node.
+                let spec = &service.spec;
+                node.description.conditions.disk_pressure
+                    && spec.ports.is_empty()
+                    && spec.container.mounts.is_empty()
+                    && spec.placement == model::Placement::default()
+                    && spec.container.resources.reservations == model::Reservations::default()
+            }),
+            Self::ExcludesNodesWithConditions => commands.retain(|command| match command {
+                Command::AssignTask { node, .. } => {
+                    state.nodes.get(node).is_none_or(|node| node.description.conditions.is_empty())
+                }
+                _ => true,
+            }),
             Self::Overbooks => {
                 redirect_assignments(state, commands, |service, _| {
                     service.spec.container.resources.reservations.nano_cpus > 0
@@ -254,6 +281,19 @@ impl Mutant {
         let tasks = lost.waiting.keys().filter_map(|task| state.tasks.get(task)).filter(skips_delay);
         lost.commands
             .extend(tasks.map(|task| Command::OrphanTask { task: task.id, expected_version: task.meta.version }));
+    }
+
+    /// Mutates the backends on nodes whose mesh is unreachable.
+    pub fn mutate_backends(self, state: &State, assigned: &mut model::Assignments) {
+        if !matches!(self, Self::RoutesThroughBrokenMesh | Self::DropsLastBackends) {
+            return;
+        }
+        for backend in assigned.endpoints.values_mut().flat_map(|endpoint| &mut endpoint.backends) {
+            if state.nodes.get(&backend.node).is_some_and(|node| node.description.conditions.mesh_unreachable) {
+                let original = state.tasks.get(&backend.task).and_then(|task| model::Backend::from_task(task));
+                backend.is_serving = self == Self::RoutesThroughBrokenMesh && original.is_some_and(|it| it.is_serving);
+            }
+        }
     }
 
     /// Mutates an assignment update.

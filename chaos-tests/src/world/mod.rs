@@ -11,6 +11,7 @@
 //! - [`invariants`]: properties that must hold at all times, one per file
 
 mod clock;
+mod conditions;
 mod executor;
 mod faults;
 pub mod invariants;

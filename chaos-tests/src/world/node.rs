@@ -33,6 +33,8 @@ pub struct Node {
     pub fails_starts: bool,
     /// Whether the node is partitioned from the managers.
     pub partitioned: bool,
+    /// The conditions that the node reports.
+    pub conditions: model::NodeConditions,
     /// The time at which the daemon last became running and reachable, or `None` if it currently is not.
     pub reachable_since: Option<Duration>,
     /// The container database. Survives daemon restarts.
@@ -105,6 +107,7 @@ impl Node {
             alive: false,
             fails_starts: false,
             partitioned: false,
+            conditions: model::NodeConditions::default(),
             reachable_since: None,
             containers: BTreeMap::new(),
             shims: BTreeMap::new(),

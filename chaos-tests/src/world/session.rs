@@ -24,7 +24,7 @@ pub struct Session {
     /// The time at which the session started.
     pub since: Duration,
     sequence: u64,
-    tracker: AssignmentTracker,
+    pub tracker: AssignmentTracker,
     /// The changes that have not been sent to the node yet.
     pub pending: Changes,
     /// Whether any assigned task needs a lease.
@@ -94,7 +94,16 @@ impl World {
         }
         let (nano_cpus, memory, volumes) = (4_000_000_000, 8 << 30, self.nodes[node].volumes.clone());
         let volume_ids = self.nodes[node].volume_ids.clone();
-        NodeDescription { nano_cpus, memory, labels, generic, volumes, volume_ids, ..NodeDescription::default() }
+        NodeDescription {
+            conditions: self.nodes[node].conditions,
+            nano_cpus,
+            memory,
+            labels,
+            generic,
+            volumes,
+            volume_ids,
+            ..NodeDescription::default()
+        }
     }
 
     /// Schedules sending the node's description if the node has a session. Without a session nothing is needed, because
@@ -171,7 +180,11 @@ impl World {
         let Manager { state, balancers, held, sessions, .. } = &mut self.manager;
         let Some(session) = sessions.get_mut(&node) else { return };
         let due = std::mem::take(&mut session.pending);
+        let mutant = self.mutant;
         let mut diff = session.tracker.update(state, id, &due, |next| {
+            if let Some(mutant) = mutant {
+                mutant.mutate_backends(state, next);
+            }
             if waits_for_drain {
                 again = balancers.delay_shutdowns(state, next, now);
             }
@@ -199,6 +212,7 @@ impl World {
         } else if self.manager.balancers.step(id, number, Progress::Unchanged { version }) {
             self.dispatch_held();
         }
+        self.check_invariants(&Observation::Dispatched(node));
         // Send the lease after the assignments that were computed from the same state. Only a ready node gets a lease,
         // because the tasks of other nodes may be getting replaced.
         let is_ready = self.manager.state.nodes.get(&id).is_some_and(|node| node.state == NodeState::Ready);

@@ -3,6 +3,7 @@
 //! the invariant in [`all`].
 
 mod addresses;
+mod conditions;
 mod dependencies;
 mod drained_before_stop;
 mod durability;
@@ -41,6 +42,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(durability::Durability::default()),
         Box::new(addresses::Addresses::default()),
+        Box::new(conditions::Conditions),
         Box::new(dependencies::Dependencies::default()),
         Box::new(placement::Placement),
         Box::new(monotonic::Monotonic),
@@ -92,6 +94,8 @@ pub enum Observation<'a> {
     },
     /// An event was handled on this node.
     Node(usize),
+    /// The leader has brought this node's assignments up to date.
+    Dispatched(usize),
     /// A node has learned that this task must stop.
     StopRequested(TaskId),
     /// A container's process has started.
