@@ -47,9 +47,10 @@ pub fn assignments(state: &State, node: NodeId) -> Assignments {
 }
 
 /// Returns whether `task` is assigned to `node`. An orphaned task counts as unassigned, so that its node removes the
-/// container after reconnecting.
+/// container after reconnecting. Once the task is part of the task history, the node only stops it and keeps its logs.
 fn is_assigned_to(task: &Task, node: NodeId) -> bool {
-    task.node == Some(node) && task.status.state != TaskState::Orphaned
+    let is_history = || task.desired == TaskState::Shutdown && !task.is_compose_container();
+    task.node == Some(node) && (task.status.state != TaskState::Orphaned || is_history())
 }
 
 /// Computes the node's assignments for only these networks and services. `is_own` returns whether a service has tasks

@@ -178,7 +178,8 @@ fn partitioned_singleton_stops_before_replacement_starts() {
         .wait_for("the replacement is running", || read_ticks(dir.path()).get(1).is_some_and(|(_, at)| at.len() > 2));
     cluster.plug(isolated);
     cluster.start_daemon(isolated);
-    cluster.wait_for("the first container is removed", || cluster.host(isolated).ok(&["ps", "-aq"]).is_empty());
+    cluster.wait_for("the node is back", || !cluster.host(1).ok(&["node", "ls"]).contains("Down"));
+    cluster.wait_for("the first container has stopped", || cluster.host(isolated).ok(&["ps", "-q"]).is_empty());
     let ticks = read_ticks(dir.path());
     let [(_, before), (_, after)] = ticks.as_slice() else { panic!("{} tasks have run", ticks.len()) };
     assert!(

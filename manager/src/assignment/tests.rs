@@ -64,6 +64,19 @@ fn node_receives_labels_of_own_service_without_networks_or_ports() {
 }
 
 #[test]
+fn node_keeps_the_container_of_an_orphaned_task_in_the_history() {
+    let mut world = TestCluster::new(2);
+    world.up(stack([rolling("web", |_| ())])).unwrap();
+    world.finish();
+    let task = world.task("web");
+    let desired = |world: &TestCluster| Some(assignments(&world.state, task.node?).tasks.get(&task.id)?.desired);
+    world.apply([Command::OrphanTask { task: task.id, expected_version: task.meta.version }]);
+    assert_eq!(desired(&world), None);
+    world.reconcile();
+    assert_eq!(desired(&world), Some(TaskState::Shutdown));
+}
+
+#[test]
 fn assignments_include_static_addresses() {
     let mut world = isolated_services();
     let fixed = model::AttachmentSpec { ipv4_address: Some("10.9.0.7".parse().unwrap()), ..on("shop_lan") };
