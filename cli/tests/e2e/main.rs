@@ -13,6 +13,7 @@ mod cdi;
 mod cgroup_v2;
 mod cluster;
 mod cluster_addresses;
+mod cluster_conditions;
 mod cluster_faults;
 mod cluster_identity;
 mod cluster_images;

@@ -2,6 +2,7 @@
 //! network namespace.
 
 mod auth;
+mod auto_prune;
 mod compose;
 mod digests;
 mod faults;

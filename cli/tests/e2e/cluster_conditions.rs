@@ -1,0 +1,88 @@
+//! Tests that nodes report their conditions, and that tasks and traffic avoid those nodes.
+
+use std::path::Path;
+
+use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
+use crate::hosts::Cluster;
+
+/// Waits until the three hosts have these conditions. Memory pressure is ignored, because it depends on the machine.
+fn wait_for_conditions(cluster: &Cluster, expected: [&str; 3]) {
+    cluster.wait_for(&format!("the conditions are {expected:?}"), || {
+        let listed = cluster.host(1).orca(&["node", "ls", "--format", "{{.Conditions}}"]).stdout;
+        let relevant = |line: &str| Vec::from_iter(line.split(',').filter(|it| *it != "MemoryPressure")).join(",");
+        String::from_utf8_lossy(&listed).lines().map(relevant).eq(expected)
+    });
+}
+
+fn start_with_disks(managers: usize) -> Cluster {
+    let mut cluster = Cluster::with_disks(Path::new(env!("CARGO_BIN_EXE_orca")), 3, Some("512m"));
+    with_busybox(&cluster);
+    cluster.form(managers, 3 - managers);
+    cluster
+}
+
+#[test]
+fn traffic_avoids_a_node_whose_mesh_port_is_blocked() {
+    let cluster = start_with_disks(1);
+    let first = cluster.host(1);
+    let create = "service create -q --name web --mode global -p 8080:80 --stop-grace-period 0s \
+                  --hostname {{.Node.Hostname}} busybox httpd -f -h /etc";
+    first.ok(&Vec::from_iter(create.split(' ')));
+    let wait_for_backends = |number: usize, expected: &str| {
+        let host = cluster.host(number);
+        let get = format!("curl -fsm 1 http://{}:8080/hostname", host.address());
+        let script = format!("for i in $(seq 20); do {get} || {{ echo failed; break; }}; done | sort -u | xargs");
+        cluster.wait_for(&format!("host{number} routes to {expected}"), || {
+            host.run(&["sh", "-c", &script]).trim() == expected
+        });
+    };
+    wait_for_backends(2, "host1 host2 host3");
+    cluster
+        .host(3)
+        .run(&["nft", "table ip cut { chain c { type filter hook input priority 0; udp dport 2378 drop; }; }"]);
+    wait_for_conditions(&cluster, ["", "", "MeshUnreachable"]);
+    wait_for_backends(2, "host1 host2");
+    wait_for_backends(3, "host3");
+    assert!(first.ok(&["why", "web"]).contains("Other nodes cannot reach 1 of them, on node host3."));
+    cluster.host(3).run(&["nft", "delete table ip cut"]);
+    wait_for_conditions(&cluster, [""; 3]);
+    wait_for_backends(2, "host1 host2 host3");
+}
+
+#[test]
+fn manager_with_a_full_disk_is_reported_and_gets_no_tasks() {
+    let cluster = start_with_disks(3);
+    let first = cluster.host(1);
+    cluster.host(3).fill_disk();
+    wait_for_conditions(&cluster, ["", "", "DiskPressure,RaftLogStalled"]);
+    for command in [&["why", "host3"][..], &["node", "inspect", "host3"], &["node", "inspect", "--pretty", "host3"]] {
+        assert!(first.ok(command).contains("RaftLogStalled"), "{command:?}");
+    }
+    assert!(String::from_utf8_lossy(&first.orca(&["node", "ls"]).stderr).contains("host3 has the condition Disk"));
+    deploy(first, 4);
+    assert_eq!(task_nodes(first), ["host1", "host1", "host2", "host2"]);
+    assert!(!first.ok(&["stack", "ps", "shop"]).contains("host3"));
+    cluster.host(3).free_disk();
+    wait_for_conditions(&cluster, [""; 3]);
+}
+
+#[test]
+fn outage_of_a_manager_is_logged_briefly_and_keeps_the_logs_of_its_tasks() {
+    let mut cluster = start(3);
+    with_busybox(&cluster);
+    cluster.form(3, 0);
+    cluster.wait_for("all nodes are ready", || node_ls(cluster.host(1)).concat().matches("Ready").count() == 3);
+    let create = "service create -q --name web --replicas 3 --network none --stop-grace-period 0s busybox sh -c";
+    cluster.host(1).ok(&Vec::from_iter(create.split(' ').chain(["echo started; exec sleep 600"])));
+    cluster.kill_daemon(3);
+    let running = |cluster: &Cluster, number: usize| cluster.host(number).ok(&["ps", "-q"]).lines().count();
+    cluster.wait_for("the task is replaced", || running(&cluster, 1) + running(&cluster, 2) == 3);
+    let log = cluster.host(1).daemon_log() + &cluster.host(2).daemon_log();
+    assert!(log.contains("another manager is unreachable"), "{log}");
+    assert!(!log.contains("replication") && !log.contains("openraft::core::heartbeat"), "{log}");
+    cluster.start_daemon(3);
+    cluster.wait_for("the lost task has stopped", || running(&cluster, 3) == 0);
+    cluster.wait_for("the logs of all four tasks are readable", || {
+        cluster.host(1).orca(&["service", "logs", "--raw", "web"]).stdout == "started\n".repeat(4).as_bytes()
+    });
+}
