@@ -231,6 +231,7 @@ impl Session {
         let conditions = *self.conditions.borrow();
         NodeDescription {
             conditions,
+            port_conflicts: self.networks.port_conflicts(),
             mesh,
             authority,
             volumes,
@@ -275,6 +276,7 @@ impl Session {
                 changed = managers.changed() => changed,
                 changed = coalesced(&mut containers) => changed,
                 changed = coalesced(&mut images) => changed,
+                () = self.networks.port_conflicts_changed(&last_sent.port_conflicts) => Ok(()),
                 // Until the managers know a new local subnet, they could give it to an overlay network.
                 changed = networks.changed() => {
                     subnets = self.subnets(subnets).await;

@@ -249,6 +249,9 @@ pub struct NodeDescription {
     /// The IDs of those volumes that a service task has started on.
     #[serde(skip)]
     pub volume_ids: BTreeMap<String, crate::VolumeId>,
+    /// The services that cannot publish a port on the node, each with the reason.
+    #[serde(skip)]
+    pub port_conflicts: BTreeMap<crate::ServiceId, String>,
     /// Subnets that are in use on the node and that the managers do not control. Each maps to a description of its
     /// owner, such as `device eth0` or `network front`.
     pub subnets: BTreeMap<IpSubnet, String>,

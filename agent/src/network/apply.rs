@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{NetworkId, NodeId, WireGuardEndpoint};
-use net::netd::{MeshReport, Tables};
+use net::netd::{MeshReport, Reservation, Tables};
 use net::nft::ForwardPolicy;
 use net::plan::{Drift, DriftKind, NetworkPlan, NodePlan};
 use net::ruleset::Protected;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::blocked::BlockedTraffic;
 use super::conflicts::containers_on_excluded_networks;
 use super::doctor::check_conntrack;
+use super::host_ports::{self, FailedPorts};
 use super::incremental::incremental_plan;
 use super::names::dns_tables;
 use super::rejected::describe_rejections;
@@ -126,25 +127,28 @@ impl ApplyLoop {
         let mut cooldown = Cooldown { until: last_drift_check };
         loop {
             let check_drift = tokio::select! {
-                biased;
-                changed = wanted.changed() => match changed {
-                    Ok(()) => false,
-                    Err(_) => return,
-                },
-                () = tokio::time::sleep_until(next_poll) => {
-                    next_poll = Instant::now() + POLL_INTERVAL;
-                    self.check_conntrack();
-                    if self.status.applied.request > 0 {
-                        self.blocked.iter_mut().for_each(|blocked| blocked.poll(&self.controller.kernel));
-                    }
-                    let failed = self.status.applied.fatal_error.is_some();
-                    let kernel = &self.controller.kernel;
-                    if !is_drift_check_due(failed, last_drift_check.elapsed(), || kernel.may_have_drifted()) {
-                        continue;
-                    }
-                    true
-                }
-            };
+                            biased;
+                            changed = wanted.changed() => match changed {
+                                Ok(()) => false,
+                                Err(_) => return,
+                            },
+                            () = tokio::time::sleep_until(next_poll) => {
+                                next_poll = Instant::now() + POLL_INTERVAL;
+                                self.check_conntrack();
+                                if self.status.applied.request > 0 {
+                                    self.blocked.iter_mut().for_each(|blocked| blocked.poll(&self.controller.kernel));
+                                }
+            if self.should_retry_ports() {
+            self.controller.request_apply();
+            }
+                                let failed = self.status.applied.fatal_error.is_some();
+                                let kernel = &self.controller.kernel;
+                                if !is_drift_check_due(failed, last_drift_check.elapsed(), || kernel.may_have_drifted()) {
+                                    continue;
+                                }
+                                true
+                            }
+                        };
             // Until the first request, leave the previous daemon's plan in place.
             let request = *wanted.borrow_and_update();
             if request == 0 || self.controller.phase() != Phase::Running {
@@ -206,18 +210,28 @@ impl ApplyLoop {
             // A conflict over one address or port must not prevent the rest of the plan from being applied.
             let (mut containers, denied) = describe_rejections(inputs, &node_plan.sanitize());
             containers.extend(containers_on_excluded_networks(inputs));
-            Ok((Arc::new(node_plan), dns_tables(inputs), containers, denied, from))
+            Ok((node_plan, dns_tables(inputs), containers, denied, from))
         });
-        let (node_plan, names, containers, denied, from) = match planned.await {
+        let (mut node_plan, names, containers, mut denied, from) = match planned.await {
             Ok(planned) => planned,
             Err(error) => {
                 return ApplyResult { request, fatal_error: Some(error.to_string()), ..ApplyResult::default() };
             }
         };
+        let ports = Tables::new(Default::default(), &node_plan).ports;
+        let withheld = self.reserve_ports(&ports).await;
+        host_ports::withhold(&mut node_plan, &withheld);
+        // Rules that follow a change of the reservations are not a repair.
+        let check_drift = check_drift && withheld.keys().eq(self.status.withheld_ports.keys());
+        denied.extend(self.record_withheld_ports(&from, withheld));
+        let node_plan = Arc::new(node_plan);
         // An incomplete plan is not used as a baseline, so the missing parts are retried on every change.
-        let mut is_complete = from.excluded.keys().all(|id| *id == self.controller.bridge.id) && denied.is_empty();
+        let mut is_complete = from.excluded.keys().all(|id| *id == self.controller.bridge.id)
+            && denied.is_empty()
+            && self.status.withheld_ports.is_empty();
         self.record_omissions(from.excluded.clone(), denied);
-        let mut applied = ApplyResult { request, containers, ..ApplyResult::default() };
+        let mut applied =
+            ApplyResult { request, containers, ports: self.status.withheld_ports.clone(), fatal_error: None };
         let (kernel, wanted) = (self.controller.kernel.clone(), node_plan.clone());
         let done =
             tokio::task::spawn_blocking(
@@ -241,11 +255,48 @@ impl ApplyLoop {
             }
         }
         if applied.fatal_error.is_none() {
-            self.update_netd(Tables::new(names, &node_plan), &mut applied).await;
+            self.update_netd(Tables { ports, ..Tables::new(names, &node_plan) }, &mut applied).await;
         }
         self.baseline = (is_complete && applied.fatal_error.is_none())
             .then(|| Baseline { inputs: from, networks: node_plan.networks.clone() });
         applied
+    }
+
+    /// Reserves `ports` before they get rules, and returns those that are unavailable.
+    async fn reserve_ports(&mut self, ports: &[Reservation]) -> FailedPorts {
+        let known = self.status.applied.ports.clone();
+        if ports.is_empty() || known.is_empty() && self.netd.as_ref().is_some_and(|netd| netd.has_sent_ports(ports)) {
+            return FailedPorts::new();
+        }
+        // Retry once, because netd may have been replaced since the last call.
+        for _ in 0..2 {
+            let Ok(mut client) = self.take_netd().await else { break };
+            if let Ok(report) = client.reserve(ports).await {
+                self.netd = Some(client);
+                return report.ports.into_iter().map(|failure| (failure.reservation, failure.message)).collect();
+            }
+        }
+        // The table update at the end of the pass reports why netd is unavailable.
+        known
+    }
+
+    /// Records the unavailable ports, and returns a message for each service that publishes one.
+    fn record_withheld_ports(&mut self, from: &InputsSnapshot, withheld: FailedPorts) -> Vec<String> {
+        self.status.port_conflicts = host_ports::conflicts(&self.controller.borrow_inputs(from), &withheld);
+        self.status.withheld_ports = withheld;
+        let messages = self.status.port_conflicts.iter().filter_map(|(id, reason)| {
+            Some(format!(
+                "service {} cannot publish a port on this node: {reason}",
+                from.assigned.endpoints.get(id)?.name
+            ))
+        });
+        messages.collect()
+    }
+
+    /// Returns whether a withheld port has become free, or netd's reservations have changed since the rules were set.
+    fn should_retry_ports(&self) -> bool {
+        let NetworkStatus { withheld_ports, applied, .. } = &self.status;
+        withheld_ports.keys().ne(applied.ports.keys()) || withheld_ports.keys().copied().any(net::netd::can_reserve)
     }
 
     /// Applies only the additions for new containers, if nothing else has changed. Returns `None` on any failure. The
@@ -359,7 +410,15 @@ impl ApplyLoop {
         if self.controller.phase() == Phase::TornDown {
             return Ok(net::netd::Report::default());
         }
-        let mut client = match self.netd.take() {
+        let mut client = self.take_netd().await?;
+        let report = client.set_tables(tables).await?;
+        self.netd = Some(client);
+        Ok(report)
+    }
+
+    /// Takes the connection to netd, and starts netd if necessary. The caller puts it back after a successful call.
+    async fn take_netd(&mut self) -> Result<net::netd::Client> {
+        Ok(match self.netd.take() {
             Some(client) => client,
             None => {
                 let command = self.controller.programs.netd(self.controller.paths.run());
@@ -374,10 +433,7 @@ impl ApplyLoop {
                 }
                 client
             }
-        };
-        let report = client.set_tables(tables).await?;
-        self.netd = Some(client);
-        Ok(report)
+        })
     }
 
     /// Requests an apply pass when netd exits for any reason. DNS and published ports are unavailable until that pass

@@ -13,6 +13,7 @@ mod conflicts;
 mod doctor;
 mod drift;
 mod gateway;
+mod host_ports;
 mod incremental;
 pub mod ip_allocator;
 mod local;

@@ -377,6 +377,14 @@ pub(super) fn standalone_ports(plan: &NodePlan, inputs: &Inputs<'_>) -> BTreeMap
     published
 }
 
+/// Returns whether a task of the service is connected to a network on this node. A task that is still starting counts,
+/// so that its start fails if a host-mode port is in use.
+fn has_local_task(endpoint: &ServiceEndpoint, inputs: &Inputs<'_>) -> bool {
+    let mut tasks = inputs.sandboxes.values().filter(|active| active.service == Some(endpoint.service));
+    endpoint.backends.iter().any(|backend| backend.node == inputs.node && !backend.attachments.is_empty())
+        || tasks.any(|active| active.ready && !active.attachments.is_empty())
+}
+
 fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
     let mut published = standalone_ports(plan, inputs);
     let mut ingress_plan = IngressPlan::default();
@@ -395,8 +403,7 @@ fn plan_ports(plan: &mut NodePlan, inputs: &Inputs<'_>) {
         let serves = backend_filter(endpoint, inputs.node);
         for port in &endpoint.ports {
             let Some(key) = port_key(port).filter(|_| conflicting_container(&own, port).is_none()) else { continue };
-            let is_here = |backend: &Backend| backend.node == inputs.node;
-            if port.mode == PublishMode::Host && !endpoint.backends.iter().any(is_here) {
+            if port.mode == PublishMode::Host && !has_local_task(endpoint, inputs) {
                 continue;
             }
             let port_plan = published.entry(key).or_insert_with(|| empty_port_plan(key));

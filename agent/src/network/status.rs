@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{ContainerId, NetworkId, PortSpec};
+use model::{ContainerId, NetworkId, PortSpec, ServiceId};
 use net::netd::Reservation;
 use net::nft::ForwardPolicy;
 
 use super::NetworkController;
+use super::host_ports::FailedPorts;
 use crate::{Error, Result};
 
 /// The state of the node's network, as published by the apply loop.
@@ -21,6 +22,10 @@ pub(super) struct NetworkStatus {
     pub excluded: Arc<BTreeMap<NetworkId, String>>,
     /// Messages about other items that were dropped from the plan.
     pub rejected: Vec<String>,
+    /// The ports that have no rules because they could not be reserved.
+    pub withheld_ports: FailedPorts,
+    /// The services that publish those ports, each with the reason.
+    pub port_conflicts: BTreeMap<ServiceId, String>,
     /// How other programs' firewall rules treat forwarded packets.
     pub forward_policy: ForwardPolicy,
     /// The reason the mesh is down, if it should be up.
@@ -37,7 +42,7 @@ pub struct ApplyResult {
     /// Error messages for individual containers.
     pub(super) containers: BTreeMap<ContainerId, String>,
     /// Ports that could not be reserved because another process on the host uses them.
-    pub(super) ports: Vec<(Reservation, String)>,
+    pub(super) ports: FailedPorts,
 }
 
 impl ApplyResult {
@@ -87,6 +92,17 @@ impl NetworkController {
             // The apply loop exited because the agent is shutting down.
             Err(_) => ApplyResult { fatal_error: Some("the daemon is shutting down".into()), ..ApplyResult::default() },
         }
+    }
+
+    /// Returns the services that cannot publish a port on this node, each with the reason.
+    pub fn port_conflicts(&self) -> BTreeMap<ServiceId, String> {
+        self.status.borrow().port_conflicts.clone()
+    }
+
+    /// Waits until [`Self::port_conflicts`] differs from `known`.
+    pub async fn port_conflicts_changed(&self, known: &BTreeMap<ServiceId, String>) {
+        // The channel cannot close, because `self` holds its sender.
+        let _ = self.status.subscribe().wait_for(|status| status.port_conflicts != *known).await;
     }
 
     /// Returns the sequence number of the latest apply request.

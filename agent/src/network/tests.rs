@@ -277,7 +277,9 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
     for endpoint in assigned.endpoints.values_mut() {
         endpoint.backends.retain(|backend| backend.node == other);
     }
-    assert_eq!(backends(&evaluate(&assigned), 81), None);
+    assert_eq!(backends(&evaluate(&assigned), 81), Some(Vec::new()), "a starting task reserves the port");
+    let remote = assigned.endpoints[&ServiceId::from_random(1)].clone();
+    assert_eq!(backends(&with_inputs(remote, sandbox("tool", &[(1, 70)]), super::plan::plan), 81), None);
 }
 
 #[test]

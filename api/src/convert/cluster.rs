@@ -169,6 +169,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             authority,
             volumes,
             volume_ids,
+            port_conflicts,
             subnets,
             attached,
             images,
@@ -188,6 +189,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             authority,
             volumes: volumes.into_iter().collect(),
             volume_ids: ids_to_wire(volume_ids),
+            port_conflicts: port_conflicts.into_iter().map(|(id, reason)| (id.to_string(), reason)).collect(),
             subnets: subnets.into_iter().map(|(subnet, holder)| (subnet.to_string(), holder)).collect(),
             attached: to_wire_list(attached),
             claims: to_wire_list(claims),
@@ -214,6 +216,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             authority,
             volumes,
             volume_ids,
+            port_conflicts,
             subnets,
             attached,
             images,
@@ -235,6 +238,10 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             authority,
             volumes: volumes.into_iter().collect(),
             volume_ids: ids_from_wire("node_description.volume_ids", volume_ids)?,
+            port_conflicts: port_conflicts
+                .into_iter()
+                .map(|(id, reason)| Ok((parse_field("node_description.port_conflicts", id)?, reason)))
+                .collect::<Result<_, Error>>()?,
             subnets: subnets.collect::<Result<_, Error>>()?,
             attached: from_wire_list(attached)?,
             claims: from_wire_list(claims)?,

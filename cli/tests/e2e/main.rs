@@ -72,6 +72,7 @@ mod remote_containers;
 mod runtimes;
 mod secrets;
 mod security;
+mod service_ports;
 mod services;
 mod stats_events;
 mod storage;

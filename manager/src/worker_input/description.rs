@@ -32,6 +32,7 @@ const DIVISOR_MAX: usize = 16;
 // Maximum numbers of entries.
 const SUBNETS_MAX: usize = 1024;
 const IMAGES_MAX: usize = 64;
+const PORT_CONFLICTS_MAX: usize = 64;
 const ALIASES_MAX: usize = 128;
 /// Length of the CA's SHA-256 digest in bytes.
 const CA_DIGEST_LEN: usize = 32;
@@ -81,6 +82,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         authority,
         volumes,
         volume_ids,
+        port_conflicts,
         subnets,
         attached,
         images,
@@ -109,6 +111,11 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         volumes: take_bytes(volumes.into_iter().filter(|name| is_name(name)), VOLUMES_MAX / divisor, String::len)
             .collect(),
         volume_ids: take_bytes(volume_ids, VOLUME_IDS_MAX / divisor, |(name, _)| name.len() + model::OBJECT_ID_LEN)
+            .collect(),
+        port_conflicts: port_conflicts
+            .iter()
+            .take(PORT_CONFLICTS_MAX / divisor)
+            .map(|(service, reason)| (*service, sanitize_line(reason, NAME_MAX)))
             .collect(),
         subnets: subnets
             .iter()

@@ -10,7 +10,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::SOCKET;
-use super::protocol::{self, Reply, Report, Request, Tables, VERSION};
+use super::protocol::{self, Reply, Report, Request, Reservation, Tables, VERSION};
 use crate::Error;
 use crate::peers::{PathMtu, PeerState};
 
@@ -121,6 +121,20 @@ impl Client {
             false => Request::AddTables(Box::new(Tables { dns, ..more })),
         };
         self.send_update(request, Some(sent)).await
+    }
+
+    /// Returns whether the tables that were sent over this connection list exactly `ports`.
+    pub fn has_sent_ports(&self, ports: &[Reservation]) -> bool {
+        self.sent.as_ref().is_some_and(|sent| sent.ports == ports)
+    }
+
+    /// Reserves `ports` and releases all others. Call [`Self::set_tables`] next.
+    ///
+    /// # Errors
+    /// Fails if netd does not respond. Ports that cannot be reserved are listed in the report.
+    pub async fn reserve(&mut self, ports: &[Reservation]) -> Result<Report, Error> {
+        self.sent = None;
+        self.send_update(Request::Reserve(ports.to_vec()), None).await
     }
 
     async fn send_update(&mut self, request: Request, sent: Option<Tables>) -> Result<Report, Error> {

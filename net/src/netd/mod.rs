@@ -37,7 +37,7 @@ use crate::peers::{MIN_MTU, PathMtu, PeerState};
 use crate::{Error, dns};
 pub use client::Client;
 use persist::PersistedMesh;
-pub use ports::can_bind;
+pub use ports::{can_bind, can_reserve};
 pub use protocol::{MeshReport, ProxiedPort, Report, Reservation, Tables};
 use protocol::{Reply, Request, VERSION};
 use state::State;
@@ -263,6 +263,10 @@ impl Netd {
                 }
                 Request::AddTables(more) => {
                     let report = self.state.lock().await.add(*more);
+                    protocol::write(&mut stream, &Reply::Report(report)).await?;
+                }
+                Request::Reserve(ports) => {
+                    let report = self.state.lock().await.reserve(&ports.into_iter().collect());
                     protocol::write(&mut stream, &Reply::Report(report)).await?;
                 }
                 Request::TakeOver => return self.hand_over(stream).await,

@@ -20,6 +20,20 @@ use crate::Error;
 
 /// Binds the sockets for a reservation. A TCP reservation on all addresses gets both an IPv4 and an IPv6 socket.
 pub(super) fn reserve(reservation: Reservation) -> Result<Vec<OwnedFd>, Error> {
+    bind_all(reservation).map_err(|error| match error {
+        Error::PortInUse { port, protocol, address, .. } => {
+            Error::PortInUse { port, protocol, address, owner: owner(protocol, port) }
+        }
+        error => error,
+    })
+}
+
+/// Returns whether netd could make the reservation now. This is cheap enough to poll.
+pub fn can_reserve(reservation: Reservation) -> bool {
+    bind_all(reservation).is_ok()
+}
+
+fn bind_all(reservation: Reservation) -> Result<Vec<OwnedFd>, Error> {
     let address = reservation.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let mut sockets = vec![bind_one(reservation, address)?];
     if reservation.host_ip.is_none() && reservation.protocol == Protocol::Tcp {
@@ -43,7 +57,7 @@ fn bind_one(reservation: Reservation, address: IpAddr) -> Result<OwnedFd, Error>
         other => other,
     };
     bound.map_err(|errno| match errno {
-        Errno::EADDRINUSE => Error::PortInUse { port, protocol, address, owner: owner(protocol, port) },
+        Errno::EADDRINUSE => Error::PortInUse { port, protocol, address, owner: String::new() },
         Errno::EMFILE => Error::TooManyPorts { port, protocol, limit: nofile_limit() },
         _ => Error::PortBind { port, protocol, address, source: errno.into() },
     })

@@ -145,6 +145,9 @@ pub enum Request {
     AddNames(Box<resolve::Tables>),
     /// Adds DNS entries like `AddNames`, and also new ports. An older netd closes the connection on this request.
     AddTables(Box<Tables>),
+    /// Reserves exactly these ports, ahead of the `SetTables` request that lists them. The response is
+    /// [`Reply::Report`]. An older netd closes the connection on this request.
+    Reserve(Vec<Reservation>),
     /// Asks the running netd to hand its state over to the sender, a new netd. The response is [`Reply::Handover`],
     /// followed by the file descriptors. The sender confirms receipt with a second `TakeOver`, after which the old netd
     /// drains its connections and exits.
@@ -457,6 +460,12 @@ mod tests {
         plan.ports.iter_mut().for_each(|port| port.host_ip = None);
         let tables = Tables::new(resolve::Tables::default(), &plan);
         golden("datagrams-requests-v1.json", &[Request::SetTables(Box::new(tables))]);
+    }
+
+    #[test]
+    fn v1_reserve_request_matches_golden_file() {
+        let port = Reservation { protocol: Protocol::Tcp, port: 80, host_ip: None };
+        golden("reserve-requests-v1.json", &[Request::Reserve(vec![port])]);
     }
 
     #[test]

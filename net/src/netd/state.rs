@@ -119,7 +119,31 @@ impl State {
         }
         let to_reserve = added.filter(|_| !self.has_failed_ports).unwrap_or(&tables);
         let desired: BTreeSet<Reservation> = to_reserve.ports.iter().copied().collect();
-        for &reservation in &desired {
+        self.bind_ports(&desired, &mut report);
+        for ProxiedPort { reservation, backends } in
+            to_reserve.proxied_tcp_ports.iter().chain(&to_reserve.proxied_udp_ports)
+        {
+            if let Err(error) = self.ensure_proxy(*reservation, backends) {
+                report.ports.push(PortFailure { reservation: *reservation, message: error.to_string() });
+            }
+        }
+        self.has_failed_ports = !report.ports.is_empty();
+        (report.mesh, report.repairs) = self.reconcile_mesh(tables.mesh.as_ref());
+        report.names = std::mem::take(&mut self.dns_repairs);
+        report
+    }
+
+    /// Reserves the `desired` ports. The others are released first, because a port may have changed its address.
+    pub(super) fn reserve(&mut self, desired: &BTreeSet<Reservation>) -> Report {
+        self.proxies.retain(|reservation, _| desired.contains(reservation));
+        self.ports.retain(|reservation, _| desired.contains(reservation));
+        let mut report = Report::default();
+        self.bind_ports(desired, &mut report);
+        report
+    }
+
+    fn bind_ports(&mut self, desired: &BTreeSet<Reservation>, report: &mut Report) {
+        for &reservation in desired {
             if self.ports.contains_key(&reservation) {
                 continue;
             }
@@ -133,17 +157,6 @@ impl State {
                 Err(error) => report.ports.push(PortFailure { reservation, message: error.to_string() }),
             }
         }
-        for ProxiedPort { reservation, backends } in
-            to_reserve.proxied_tcp_ports.iter().chain(&to_reserve.proxied_udp_ports)
-        {
-            if let Err(error) = self.ensure_proxy(*reservation, backends) {
-                report.ports.push(PortFailure { reservation: *reservation, message: error.to_string() });
-            }
-        }
-        self.has_failed_ports = !report.ports.is_empty();
-        (report.mesh, report.repairs) = self.reconcile_mesh(tables.mesh.as_ref());
-        report.names = std::mem::take(&mut self.dns_repairs);
-        report
     }
 
     /// Returns the containers that have a DNS server, with the paths of their network namespaces.

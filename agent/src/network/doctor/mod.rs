@@ -64,7 +64,8 @@ impl NetworkController {
     pub async fn diagnose(&self, views: Vec<ContainerView>, services: BTreeSet<ServiceId>) -> Result<Diagnosis> {
         let assigned = self.assignments();
         let active = self.state.lock().sandboxes.clone();
-        let (node_plan, tables) = self.with_inputs(|inputs| (plan::plan(inputs), super::names::dns_tables(inputs)));
+        let (mut node_plan, tables) = self.with_inputs(|inputs| (plan::plan(inputs), super::names::dns_tables(inputs)));
+        super::host_ports::withhold(&mut node_plan, &self.status.borrow().withheld_ports);
         let differences = {
             let _nothing_is_applied_meanwhile = self.applying.lock().await;
             let (kernel, node_plan) = (self.kernel.clone(), node_plan.clone());

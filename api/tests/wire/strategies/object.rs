@@ -158,7 +158,7 @@ prop_compose! {
         hostname in text(),
         architecture in text(),
         os in text(),
-        engine_version in text(),
+        (engine_version, port_conflicts) in (text(), btree_map(id(model::ServiceId::from_random), text(), 0..3)).boxed(),
         nano_cpus in any::<u64>(),
         memory in any::<u64>(),
         (mesh, conditions) in (maybe(mesh_end()), conditions().boxed()),
@@ -170,7 +170,7 @@ prop_compose! {
     ) -> NodeDescription {
         NodeDescription {
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
-            volume_ids, conditions, subnets, attached, images, claims,
+            volume_ids, conditions, port_conflicts, subnets, attached, images, claims,
         }
     }
 }

@@ -109,6 +109,9 @@ impl ClusterView {
             let _ =
                 writeln!(text, "Update status ({}): {}.", human::ago(at, clock::now()).to_lowercase(), update.message);
         }
+        for conflict in crate::output::ports::conflicts(service, &self.nodes) {
+            let _ = writeln!(text, "The {conflict}.");
+        }
         for task in tasks {
             let old = if task.spec_version == service.spec_version { "" } else { " (outdated spec)" };
             let _ = writeln!(text, "- {}{old}", self.explain_task(task));

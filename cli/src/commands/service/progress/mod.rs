@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::output::options::{self, Style};
 use crate::output::progress::{self, Progress};
-use crate::output::reporter;
+use crate::output::{ports, reporter};
 use convergence::{Convergence, ConvergenceTracker};
 
 /// The kind of change that a command is waiting for.
@@ -136,6 +136,10 @@ async fn converge(
             () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => {}
         }
     };
+    if outcome.is_none() && view.services.iter().any(|service| !service.spec.ports.is_empty()) {
+        let nodes = self::nodes(client).await;
+        view.services.iter().flat_map(|service| ports::conflicts(service, &nodes)).for_each(|it| options::warn(&it));
+    }
     Ok(match audit_events(client, since).await?.iter().find_map(|event| conflicting_change(event, ids, operation)) {
         Some(change) => Some(superseded_error(&change, outcome)),
         None => outcome,
