@@ -36,6 +36,8 @@ pub enum Mutant {
     IgnoresStop,
     /// The agent treats every health check as passed.
     IgnoresHealth,
+    /// The agent treats a task as listening as soon as it has started.
+    ServesBeforeListening,
     /// The agent never learns that a process has exited.
     MissesExits,
     /// A restarted daemon does not look for running shims.
@@ -113,7 +115,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 42] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -125,6 +127,7 @@ impl Mutant {
         Self::KeepsContainers,
         Self::IgnoresStop,
         Self::IgnoresHealth,
+        Self::ServesBeforeListening,
         Self::MissesExits,
         Self::ForgetsShims,
         Self::ReportsOnce,

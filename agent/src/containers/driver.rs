@@ -275,7 +275,7 @@ impl ContainerManagerInner {
                     self.update_links_to(&record).await;
                 }
                 self.emit_resource_events(&record, "connect", "mount");
-                self.dispatch(id, Event::Started { generation, pid, started_at });
+                self.report_started(&record, generation, pid, started_at);
                 self.restart_sharers();
                 self.supervise(id, generation, child).await;
             }
@@ -429,7 +429,7 @@ impl ContainerManager {
                 shared.executor.adopt_mounts(&record);
                 shared.executor.networks().adopt(&record, generation);
                 shared.executor.networks().remove_stale_interfaces(&record, generation).await;
-                shared.dispatch(id, Event::Started { generation, pid, started_at });
+                shared.report_started(&record, generation, pid, started_at);
                 if paused {
                     shared.adopt_pause(id);
                 }

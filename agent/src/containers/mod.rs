@@ -17,6 +17,7 @@ mod networks;
 mod ops;
 mod ports;
 mod preflight;
+mod readiness;
 mod shared_namespaces;
 mod shared_volumes;
 mod start_order;

@@ -197,7 +197,7 @@ pub fn container_status(record: &ContainerRecord, machine: &StateMachine) -> Con
 
 /// Builds the task status to report. The caller sets its revision and timestamp.
 pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStatus {
-    let container = container_status(record, machine);
+    let container = ContainerStatus { health: machine.task_health(), ..container_status(record, machine) };
     let message = match (machine.state(), container.phase) {
         (ContainerState::New | ContainerState::Preparing, _) => {
             let image = record.spec.image.split('@').next().unwrap_or_default();
@@ -208,6 +208,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         (ContainerState::Running { .. }, _) => match machine.hook() {
             Some((HookPhase::PreStop, index)) if index as usize >= record.spec.pre_stop.len() => "running".into(),
             Some((turn, index)) => format!("running, with {turn} hook {}", index + 1),
+            None if machine.is_awaiting_listener() => "waiting for the container to listen on its target port".into(),
             None => "running".into(),
         },
         (ContainerState::Waiting { .. }, _) => {

@@ -60,6 +60,11 @@ pub enum Event {
     },
     /// The container was paused (`true`) or unpaused (`false`).
     Paused(bool),
+    /// A run listens on a port that its service publishes.
+    Listening {
+        /// The number of the run.
+        generation: u64,
+    },
     /// A health probe has finished.
     Probed(Probe),
     /// A lifecycle hook has finished.

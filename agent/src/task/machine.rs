@@ -15,9 +15,6 @@ const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before a failed removal is retried, unless a user retries it sooner.
 const REMOVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Smallest shift of the wall clock relative to the monotonic clock, in nanoseconds, that counts as a clock change.
-const MIN_CLOCK_JUMP_NANOS: u64 = 1_000_000_000;
-
 /// The state of a run that has been sent its stop signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stopping {
@@ -57,6 +54,8 @@ pub struct StateMachine {
     pub(super) last_exit: Option<Exit>,
     pub(super) error: Option<String>,
     pub(super) monitor: Option<Monitor>,
+    /// The monotonic time at which the current run gets traffic even if it does not listen yet.
+    pub(super) listen_deadline: Option<Duration>,
     /// The monotonic time at which the current run started.
     pub(super) run_started_at: Option<Duration>,
     /// The health status that was saved before the daemon restarted, for a container that kept running.
@@ -143,6 +142,7 @@ impl StateMachine {
             last_exit,
             error,
             monitor: None,
+            listen_deadline: None,
             run_started_at: None,
             restored_health: health,
             remove_retry_at: None,
@@ -189,19 +189,9 @@ impl StateMachine {
             return Vec::new();
         }
         self.adjust_for_clock_change(now);
+        self.listen_deadline.take_if(|at| *at <= now.monotonic);
         self.apply_event(event, now);
         self.reconcile(now)
-    }
-
-    /// Shifts the recorded restart times when the wall clock is changed, so that their ages stay the same.
-    fn adjust_for_clock_change(&mut self, now: Now) {
-        let offset = now.wall.0.saturating_sub(i64::try_from(now.monotonic.as_nanos()).unwrap_or(i64::MAX));
-        let jump = offset.saturating_sub(*self.clock_offset.get_or_insert(offset));
-        // Ignore small differences, because the two clocks cannot be read simultaneously.
-        if jump.unsigned_abs() >= MIN_CLOCK_JUMP_NANOS {
-            self.clock_offset = Some(offset);
-            self.restarted_at.iter_mut().for_each(|at| at.0 = at.0.saturating_add(jump));
-        }
     }
 
     fn apply_event(&mut self, event: Event, now: Now) {
@@ -238,6 +228,7 @@ impl StateMachine {
             }
             Event::Exited { generation, exit } if generation == self.generation => self.exited(exit, now),
             Event::Paused(paused) => self.paused = paused && matches!(self.state, ContainerState::Running { .. }),
+            Event::Listening { generation } if generation == self.generation => self.listen_deadline = None,
             Event::Probed(probe) => self.probed(probe, now),
             Event::HookFinished { generation, phase, index, result } if generation == self.generation => {
                 self.on_hook_finished(phase, index, result);
@@ -253,6 +244,7 @@ impl StateMachine {
             | Event::PrepareFailed(_)
             | Event::StartFailed { .. }
             | Event::Exited { .. }
+            | Event::Listening { .. }
             | Event::HookFinished { .. }
             | Event::Removed
             | Event::RemoveFailed(_)
@@ -384,7 +376,7 @@ impl StateMachine {
         self.paused = false;
         self.options = StopOptions::default();
         self.stopped_unhealthy = self.must_stop_unhealthy();
-        (self.monitor, self.restored_health) = (None, Health::None);
+        (self.monitor, self.restored_health, self.listen_deadline) = (None, Health::None, None);
         self.state = ContainerState::Exited;
         let (run_start, post_start_done, post_start_failed) =
             (self.run_started_at.take(), self.is_post_start_done(), self.post_start_failed);
@@ -431,14 +423,6 @@ impl StateMachine {
             });
             self.advance(if !failed && post_start_done { TaskState::Complete } else { TaskState::Failed });
         }
-    }
-
-    /// Returns the number of restarts that count toward the maximum for a run that exited at `ended_at`.
-    fn counted_restarts(&mut self, ended_at: Timestamp) -> u64 {
-        let Some(window) = self.policy.window() else { return self.restart_count.into() };
-        // Restarts that appear to be in the future predate a clock change made while no daemon was running.
-        self.restarted_at.retain(|at| *at <= ended_at && ended_at.since(*at) < window);
-        self.restarted_at.len() as u64
     }
 
     /// Returns the next actions, based only on the desired and current state.

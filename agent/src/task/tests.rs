@@ -1,3 +1,4 @@
+mod readiness;
 mod restarts;
 mod unhealthy;
 

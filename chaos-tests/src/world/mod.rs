@@ -5,6 +5,7 @@
 //! - `session`: messages between managers and agents
 //! - `node`: the daemon that drives the agent's pure logic
 //! - `executor`: processes, shims and exit records
+//! - `readiness`: processes that need time to listen
 //! - `clock`: per-node clock drift and skew
 //! - `users`: users who deploy, update, stop and remove stacks
 //! - `faults`: fault injection and healing
@@ -17,6 +18,7 @@ mod faults;
 pub mod invariants;
 mod leader;
 mod node;
+mod readiness;
 mod session;
 mod users;
 mod volumes;

@@ -173,7 +173,7 @@ fn status(id: ContainerId, machine: &StateMachine) -> TaskStatus {
         pid,
         exit_code: exit.map(|exit| exit.code),
         oom_killed: false,
-        health: machine.health(),
+        health: machine.task_health(),
         restart_count: machine.restart_count(),
         restarts_done: machine.restarts_done(),
         started_at,
@@ -295,6 +295,9 @@ impl World {
         };
         let (now, incarnation) = (self.time(node), self.nodes[node].incarnation);
         let Some(event) = event else { return };
+        if matches!(event, TaskEvent::Started { .. }) {
+            self.await_listener(node, id, now);
+        }
         let agent = &mut self.nodes[node];
         let Some(machine) = agent.daemon.machines.get_mut(&id) else { return };
         let actions = machine.step(event, now);

@@ -197,6 +197,7 @@ fn published_port_works_on_every_node_and_preserves_client_ip() {
     deploy(
         cluster.host(1),
         "services:\n  web:\n    image: busybox\n    command: [sleep, '600']\n    stop_grace_period: 0s\n    networks: [front]\n    \
+         healthcheck: {test: [CMD, 'true'], start_period: 1m, start_interval: 100ms}\n    \
          ports:\n      - '8080:80'\n      - '8080:80/udp'\n      - {target: 80, published: '8081', mode: host}\n\
          \x20     - {target: 80, published: '8082', x-orca-source: snat}\n\
          networks:\n  front: {enable_ipv6: true}\n",

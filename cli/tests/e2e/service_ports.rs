@@ -48,3 +48,28 @@ fn service_leaves_a_port_to_the_host_process_until_it_is_free() {
     drop(tcp);
     cluster.wait_for("a later task starts", || serves(second, "10.77.0.1:23"));
 }
+
+#[test]
+fn deployment_waits_until_the_task_listens() {
+    let cluster = start(1);
+    with_busybox(&cluster);
+    let host = cluster.host(1);
+    // Neither a loopback listener nor another port counts.
+    let script = "httpd -p 127.0.0.1:81; httpd -p 82; sleep 3; touch /listens; exec httpd -f -h /etc";
+    host.ok(&create("web", &["-p8080:80", "-p8081:81"], script));
+    host.ok(&["exec", host.ok(&["ps", "-q"]).trim(), "test", "-e", "/listens"]);
+    cluster.wait_for("the task serves", || serves(host, "10.77.0.1:8080"));
+}
+
+#[test]
+fn listening_ports_exclude_loopback_and_other_protocols() {
+    let node = crate::support::Node::prepare(&[]);
+    let bind = || {
+        let tcp = ["0.0.0.0:1", "[::]:2", "127.0.0.1:3", "[::1]:4"].map(|at| TcpListener::bind(at).unwrap());
+        Ok((tcp, UdpSocket::bind("0.0.0.0:5").unwrap()))
+    };
+    let _open = net::netlink::netns::within(&node.netns_path(), bind).unwrap();
+    let sockets = net::netlink::Connections::open(&node.netns_path()).unwrap();
+    assert_eq!(sockets.listening_ports(model::Protocol::Tcp).unwrap(), [1, 2].into());
+    assert_eq!(sockets.listening_ports(model::Protocol::Udp).unwrap(), [5].into());
+}

@@ -1,9 +1,11 @@
-//! Lists the TCP connections of a network namespace (sock_diag(7), `linux/inet_diag.h`, `struct tcp_info`).
+//! Lists the sockets of a network namespace (sock_diag(7), `linux/inet_diag.h`, `struct tcp_info`).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::time::Duration;
+
+use model::Protocol;
 
 use super::message::{NLM_F_DUMP, attribute, read_u32};
 use super::netns;
@@ -16,6 +18,8 @@ const INFO: u16 = 2;
 /// Size of `struct inet_diag_msg` in bytes.
 const MESSAGE_LEN: usize = 72;
 const LISTEN: u8 = 10;
+/// `TCP_CLOSE`, which is also the state of a UDP socket that accepts datagrams from any peer.
+const UNCONNECTED: u8 = 7;
 /// `TCP_ESTABLISHED` and `TCP_CLOSE_WAIT`: the states in which the local side may still send.
 const OPEN: [u8; 2] = [1, 8];
 /// `TCP_SYN_RECV`, `TCP_TIME_WAIT` and `TCP_CLOSE`: the states in which no application data is in flight.
@@ -56,6 +60,29 @@ impl Connections {
         Ok(Self { socket: netns::within(path, Netlink::sock_diag)? })
     }
 
+    /// Returns the ports that accept clients from outside the namespace, which excludes loopback addresses. The set is
+    /// empty if the kernel lacks the protocol's diag module.
+    ///
+    /// # Errors
+    /// Fails if the kernel rejects the query.
+    pub fn listening_ports(&self, protocol: Protocol) -> Result<BTreeSet<u16>, Error> {
+        let (number, state) = match protocol {
+            Protocol::Tcp => (libc::IPPROTO_TCP, LISTEN),
+            Protocol::Udp => (libc::IPPROTO_UDP, UNCONNECTED),
+            Protocol::Sctp => (libc::IPPROTO_SCTP, LISTEN),
+        };
+        let mut ports = BTreeSet::new();
+        for family in [libc::AF_INET, libc::AF_INET6] {
+            let each = |message: &[u8]| {
+                let is_reachable = read_address(message, 8).is_some_and(|local| !local.is_loopback());
+                ports.extend(local_port(message).filter(|_| is_reachable));
+            };
+            let request = dump_request(family, number, 1 << state);
+            self.socket.query("listening sockets", SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, &request, |_| {}, each)?;
+        }
+        Ok(ports)
+    }
+
     /// Returns the inbound connections from outside the namespace.
     ///
     /// # Errors
@@ -64,9 +91,7 @@ impl Connections {
         let mut listening_ports = BTreeSet::new();
         let mut found = Vec::new();
         for family in [libc::AF_INET, libc::AF_INET6] {
-            let mut request = vec![family as u8, libc::IPPROTO_TCP as u8, 1 << (INFO - 1), 0];
-            request.extend(u32::MAX.to_ne_bytes());
-            request.resize(56, 0);
+            let request = dump_request(family, libc::IPPROTO_TCP, u32::MAX);
             let each = |message: &[u8]| match Socket::read(message) {
                 Some(Socket::Listening { port }) => drop(listening_ports.insert(port)),
                 Some(Socket::Connected { port, connection }) => found.push((port, connection)),
@@ -80,6 +105,26 @@ impl Connections {
     }
 }
 
+/// Encodes a `struct inet_diag_req_v2` for all sockets whose state is in the bit mask `states`.
+fn dump_request(family: i32, protocol: i32, states: u32) -> Vec<u8> {
+    let mut request = vec![family as u8, protocol as u8, 1 << (INFO - 1), 0];
+    request.extend(states.to_ne_bytes());
+    request.resize(56, 0);
+    request
+}
+
+fn local_port(message: &[u8]) -> Option<u16> {
+    Some(u16::from_be_bytes(message.get(4..6)?.try_into().ok()?))
+}
+
+fn read_address(message: &[u8], offset: usize) -> Option<IpAddr> {
+    let bytes = message.get(offset..)?;
+    Some(match i32::from(*message.first()?) {
+        libc::AF_INET => Ipv4Addr::from(*bytes.first_chunk::<4>()?).into(),
+        _ => Ipv6Addr::from(*bytes.first_chunk::<16>()?).to_canonical(),
+    })
+}
+
 enum Socket {
     Listening { port: u16 },
     Connected { port: u16, connection: Connection },
@@ -87,15 +132,11 @@ enum Socket {
 
 impl Socket {
     fn read(message: &[u8]) -> Option<Self> {
-        let (family, state) = (*message.first()?, *message.get(1)?);
-        let port = u16::from_be_bytes(message.get(4..6)?.try_into().ok()?);
+        let (state, port) = (*message.get(1)?, local_port(message)?);
         if state == LISTEN {
             return Some(Self::Listening { port });
         }
-        let peer = match i32::from(family) {
-            libc::AF_INET => IpAddr::from(Ipv4Addr::from(<[u8; 4]>::try_from(message.get(24..28)?).ok()?)),
-            _ => Ipv6Addr::from(<[u8; 16]>::try_from(message.get(24..40)?).ok()?).to_canonical(),
-        };
+        let peer = read_address(message, 24)?;
         if IDLE.contains(&state) || peer.is_loopback() {
             return None;
         }

@@ -15,6 +15,7 @@ mod paused_drain;
 pub mod placement;
 pub mod ports;
 mod processes;
+mod readiness;
 pub mod reservations;
 mod restarts;
 mod retries_move;
@@ -52,6 +53,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(drained_before_stop::DrainedBeforeStop),
         Box::new(ports::Ports),
         Box::new(processes::Processes::default()),
+        Box::new(readiness::Readiness::default()),
         Box::new(reservations::Reservations),
         Box::new(restarts::Restarts),
         Box::new(retries_move::RetriesMove),
@@ -100,6 +102,8 @@ pub enum Observation<'a> {
     StopRequested(TaskId),
     /// A container's process has started.
     Started { node: usize, container: ContainerId },
+    /// An agent has noticed a new process of a service that publishes a port.
+    PortPublished { node: usize, container: ContainerId },
     /// A container's process has exited.
     Exited { node: usize, container: ContainerId, code: i32 },
     /// A health check has passed.

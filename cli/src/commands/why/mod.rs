@@ -219,8 +219,10 @@ impl ClusterView {
             }
             match container.health {
                 Health::Unhealthy if status.error.is_none() => add("its health check fails"),
-                Health::Starting => add("its health check has not passed yet"),
-                Health::None | Health::Healthy | Health::Unhealthy => {}
+                Health::Starting if !has_details || status.message.is_empty() => {
+                    add("its health check has not passed yet")
+                }
+                Health::None | Health::Starting | Health::Healthy | Health::Unhealthy => {}
             }
         }
         if status.state == TaskState::Orphaned && !has_details {

@@ -1,0 +1,32 @@
+use model::Health;
+
+use super::*;
+
+/// Returns a container in its second run, which does not listen yet.
+fn restarted() -> Harness {
+    let mut harness = Harness::running(policy(RestartCondition::Always));
+    harness.exited(1);
+    assert_eq!(harness.after(SECOND), [Action::Start { generation: 2 }]);
+    assert!(harness.machine.await_listener(harness.now()));
+    harness.started();
+    harness
+}
+
+#[test]
+fn task_is_starting_until_its_current_run_listens() {
+    let mut harness = restarted();
+    harness.step(Event::Listening { generation: 1 });
+    assert_eq!((harness.machine.task_health(), harness.machine.health()), (Health::Starting, Health::None));
+    harness.step(Event::Listening { generation: 2 });
+    assert_eq!((harness.machine.task_health(), harness.machine.deadline()), (Health::None, None));
+}
+
+#[test]
+fn task_that_never_listens_serves_after_the_timeout() {
+    let mut harness = restarted();
+    assert_eq!(harness.machine.deadline(), Some(harness.at + LISTEN_TIMEOUT));
+    harness.after(LISTEN_TIMEOUT - SECOND);
+    assert_eq!(harness.machine.task_health(), Health::Starting);
+    assert_eq!(harness.after(SECOND), []);
+    assert_eq!(harness.machine.task_health(), Health::None);
+}

@@ -1,0 +1,42 @@
+//! Simulates processes that need time to listen on their service's ports.
+
+use std::time::Duration;
+
+use agent::clock::Now;
+use agent::task::{Event as TaskEvent, awaited_ports};
+use model::ContainerId;
+
+use super::invariants::Observation;
+use super::{Shim, World};
+use crate::event::Event;
+use crate::mutant::Mutant;
+
+impl Shim {
+    /// Returns the virtual time at which the process listens, or `None` if it never does. The random PID decides.
+    pub fn listens_at(&self) -> Option<Duration> {
+        (!self.pid.is_multiple_of(10)).then(|| self.since + Duration::from_millis((self.pid % 3000).into()))
+    }
+}
+
+impl World {
+    /// Makes a run that is about to be reported as started wait for its port, if its service publishes one.
+    pub(super) fn await_listener(&mut self, node: usize, container: ContainerId, now: Now) {
+        let agent = &mut self.nodes[node];
+        let (Some(record), Some(shim)) = (agent.containers.get(&container), agent.shims.get(&container)) else {
+            return;
+        };
+        let service = agent.saved_assignments.as_ref().and_then(|assigned| assigned.endpoints.get(&record.service));
+        if record.status.is_serving() || service.and_then(awaited_ports).is_none() {
+            return;
+        }
+        if agent.daemon.machines.get_mut(&container).is_some_and(|machine| machine.await_listener(now)) {
+            let at =
+                if self.mutant == Some(Mutant::ServesBeforeListening) { Some(shim.since) } else { shim.listens_at() };
+            if let Some(at) = at {
+                let event = TaskEvent::Listening { generation: shim.generation };
+                self.queue.at(at, Event::Container { node, incarnation: agent.incarnation, container, event });
+            }
+        }
+        self.check_invariants(&Observation::PortPublished { node, container });
+    }
+}
