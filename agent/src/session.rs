@@ -167,19 +167,10 @@ impl Session {
         }
     }
 
-    /// Unassigns everything but the node's Compose projects, which run nowhere else.
     fn drop_cluster_tasks(&self, node: NodeId) {
-        let reason = format!("node {node} was removed from the cluster: run `orca swarm leave --force` on it");
-        self.status.send_modify(|status| status.error = Some(reason));
-        let mut kept = self.assigned.borrow().as_ref().map(|last| (*last.assignments).clone()).unwrap_or_default();
-        kept.tasks.retain(|_, task| task.is_compose_container());
-        let specs = || kept.tasks.values().map(|task| &task.spec.container);
-        kept.secrets.retain(|id, _| specs().flat_map(|spec| &spec.secrets).any(|file| file.id == Some(*id)));
-        kept.configs.retain(|id, _| specs().flat_map(|spec| &spec.configs).any(|file| file.id == Some(*id)));
-        kept.endpoints.retain(|id, _| kept.tasks.values().any(|task| task.service == *id));
-        kept.networks.values_mut().for_each(|network| network.remote_prefixes.clear());
-        (kept.peers, kept.peer_endpoints) = Default::default();
-        self.assigned.send_replace(Some(ManagerUpdates::restored(node, kept)));
+        self.status.send_modify(|status| status.error = Some(api::removal::message(node)));
+        let kept = self.assigned.borrow().as_ref().map(|last| crate::worker::after_removal(&last.assignments));
+        self.assigned.send_replace(Some(ManagerUpdates::restored(node, kept.unwrap_or_default())));
     }
 
     async fn connect_and_serve(&self, session: u64, managers: &ManagerEndpoints, attempts: &mut Backoff) -> Result<()> {

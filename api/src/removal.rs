@@ -7,6 +7,11 @@ use tonic::Status;
 
 const HEADER: &str = "orca-removed-node";
 
+/// Returns the error message for the removed `node`, with the next step for the operator.
+pub fn message(node: NodeId) -> String {
+    format!("node {node} was removed from the cluster: run `orca swarm leave --force` on it")
+}
+
 /// Marks a rejection as the result of the committed removal of `node`.
 pub fn with_notice(mut status: Status, node: NodeId) -> Status {
     if let Ok(value) = node.to_string().parse() {

@@ -11,12 +11,15 @@ use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskState};
 use crate::event::short_id;
 use crate::stacks::Behaviour;
 use crate::world::invariants::placement;
-use crate::world::{ContainerRecord, Shim, World};
+use crate::world::{ContainerRecord, Membership, Shim, World};
 
 impl World {
     /// Returns the first reason why the cluster has not converged, or `None` if it has.
     pub fn divergence(&self) -> Option<String> {
-        let busy = self.nodes.iter().position(|node| !node.alive || node.daemon.session.is_none());
+        let busy = self
+            .nodes
+            .iter()
+            .position(|node| !node.alive || node.daemon.session.is_none() && node.membership != Membership::Retired);
         busy.map(|node| format!("node {node} has no session"))
             .or_else(|| self.state().services.values().find_map(|service| self.service_divergence(service)))
             .or_else(|| self.pending_command())
@@ -28,14 +31,16 @@ impl World {
     pub fn leftover_objects(&self) -> Option<String> {
         let state = self.state();
         let networks = state.networks.values().filter(|network| network.spec.stack.is_some()).count();
+        // A removed node keeps its Compose projects.
+        let members = || self.nodes.iter().filter(|node| node.membership == Membership::Member);
         let kinds = [
             ("services", state.services.len()),
             ("tasks", state.tasks.len()),
             ("networks", networks),
             ("secrets", state.secrets.len()),
-            ("containers", self.nodes.iter().map(|node| node.containers.len()).sum()),
-            ("shims", self.nodes.iter().map(|node| node.shims.len()).sum()),
-            ("reports", self.nodes.iter().map(|node| node.daemon.reports.len()).sum()),
+            ("containers", members().map(|node| node.containers.len()).sum()),
+            ("shims", members().map(|node| node.shims.len()).sum()),
+            ("reports", members().map(|node| node.daemon.reports.len()).sum()),
         ];
         kinds.iter().find(|(_, count)| *count > 0).map(|(kind, count)| format!("{count} {kind} remain"))
     }
@@ -50,7 +55,7 @@ impl World {
     fn service_divergence(&self, service: &Service) -> Option<String> {
         let name = &service.spec.name;
         if service.removing {
-            return Some(format!("service {name} is still being removed"));
+            return Some(format!("service {name} is still being removed: {}", self.describe_tasks(service)));
         }
         // If a new task is unschedulable, the rolling update is expected to stay unfinished.
         let waits = |task: &Task| task.is_live() && task.node.is_none() && !self.is_schedulable(task);
@@ -67,8 +72,8 @@ impl World {
         // A job's task on a node stays even if the node no longer matches the constraints.
         let is_eligible = |node: &Node| service.spec.placement.unmet(node).is_none();
         let is_past = |task: &&Task| {
-            let node = task.pinned_node.and_then(|node| self.state().nodes.get(&node));
-            service.spec.mode.is_job() && node.is_some_and(|node| !is_eligible(node))
+            let node = task.pinned_node.map(|node| self.state().nodes.get(&node));
+            service.spec.mode.is_job() && node.is_some_and(|node| node.is_none_or(|node| !is_eligible(node)))
         };
         let current = self.state().tasks_of(service.id).filter(is_current).filter(|task| !is_past(task));
         let mut actual: Vec<SlotKey> = current.map(|task| task.slot_key()).collect();
@@ -122,6 +127,9 @@ impl World {
             let may_stay = may_stay && !service.spec.uses_rolling_updates();
             return (!may_stay).then(|| "is orphaned and has not been replaced".into());
         }
+        if node.membership != Membership::Member {
+            return (!task.status.state.is_terminal()).then(|| "is still assigned to a removed node".into());
+        }
         let Some(reported) = node.statuses().find(|(id, _)| *id == task.id).map(|(_, status)| status) else {
             return Some("is unknown to its node".into());
         };
@@ -146,6 +154,10 @@ impl World {
 
     fn node_divergence(&self, index: usize) -> Option<String> {
         let node = &self.nodes[index];
+        if node.membership == Membership::Retired {
+            let stray = node.containers.values().find(|record| !record.is_compose);
+            return stray.map(|record| format!("removed node {index} still has {}", record.name));
+        }
         let desired = assignments(self.state(), node.id);
         if node.daemon.assignments.as_ref().is_none_or(|readiness| !readiness.diff(&desired).is_empty()) {
             return Some(format!("the assignments of node {index} differ from the manager's"));

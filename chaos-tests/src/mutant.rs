@@ -101,6 +101,10 @@ pub enum Mutant {
     IgnoresRemovalOrder,
     /// Managers approve every import that a node requests. Only [`crate::imports`] detects this.
     ApprovesImports,
+    /// A removed node keeps its assignments. Only [`crate::simulate_removal`] detects this.
+    IgnoresRemoval,
+    /// A node forgets its removal when it reboots. Only [`crate::simulate_removal`] detects this.
+    ForgetsRemoval,
     /// Failed rolling updates are neither paused nor rolled back.
     IgnoresFailures,
     /// A rolling update stops all old tasks together with the first one.

@@ -25,9 +25,9 @@ fn parallel_filter_map<T: Send>(count: u64, run: impl Fn(u64) -> Option<T> + Syn
 }
 
 fn assert_no_failures(failures: Vec<Failure>) {
-    let seeds: Vec<u64> = failures.iter().map(|failure| failure.run.seed).collect();
+    let seeds = Vec::from_iter(failures.iter().map(|failure| format!("{}: {}", failure.run.seed, failure.reason)));
     if let Some(first) = failures.first() {
-        panic!("\n{first}\nfailing seeds: {seeds:?}");
+        panic!("\n{first}\nfailing seeds: {seeds:#?}");
     }
 }
 
@@ -61,6 +61,16 @@ fn every_mutant_is_caught() {
         Mutant::ALL.get(index as usize).copied().filter(|mutant| survives(Some(*mutant)))
     });
     assert!(survivors.is_empty(), "mutants were not detected: {survivors:?}");
+}
+
+#[test]
+fn removed_node_stops_the_clusters_tasks_also_after_a_reboot() {
+    let run = |seed, mutant| chaos_tests::simulate_removal(RunConfig { seed, nodes: Some(3), mutant }).err();
+    assert_no_failures(parallel_filter_map(60, |seed| run(seed, None)));
+    for mutant in [Mutant::IgnoresRemoval, Mutant::ForgetsRemoval] {
+        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(mutant)));
+        assert!(failures.any(|failure| failure.reason.contains("still runs")), "{mutant:?} was not detected");
+    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub enum Denial {
     ProxyRequiresManager,
     #[error("node {node} belongs to another cluster ({cluster})")]
     OtherCluster { node: NodeId, cluster: ClusterId },
-    #[error("node {node} was removed from the cluster: run `orca swarm leave --force` on it")]
+    #[error("{}", api::removal::message(*node))]
     Removed { node: NodeId },
     #[error("node {node} has left the cluster: it must join again")]
     Left { node: NodeId },

@@ -83,6 +83,20 @@ fn removal(keeps_volumes: bool) -> DesiredState {
     DesiredState::Remove { volumes: !keeps_volumes, force: false }
 }
 
+/// Returns what a node keeps of its `last` assignments after its removal from the cluster: only its Compose projects,
+/// which run nowhere else.
+pub fn after_removal(last: &Assignments) -> Assignments {
+    let mut kept = last.clone();
+    kept.tasks.retain(|_, task| task.is_compose_container());
+    let specs = || kept.tasks.values().map(|task| &task.spec.container);
+    kept.secrets.retain(|id, _| specs().flat_map(|spec| &spec.secrets).any(|file| file.id == Some(*id)));
+    kept.configs.retain(|id, _| specs().flat_map(|spec| &spec.configs).any(|file| file.id == Some(*id)));
+    kept.endpoints.retain(|id, _| kept.tasks.values().any(|task| task.service == *id));
+    kept.networks.values_mut().for_each(|network| network.remote_prefixes.clear());
+    (kept.peers, kept.peer_endpoints) = Default::default();
+    kept
+}
+
 /// Returns the actions needed to make the containers match the assignments.
 pub fn reconcile(desired: &Assignments, observed: &Observed) -> Vec<Action> {
     let mut actions = Vec::new();

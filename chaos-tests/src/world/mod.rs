@@ -6,6 +6,7 @@
 //! - `node`: the daemon that drives the agent's pure logic
 //! - `executor`: processes, shims and exit records
 //! - `readiness`: processes that need time to listen
+//! - `removal`: nodes that are removed from the cluster
 //! - `clock`: per-node clock drift and skew
 //! - `users`: users who deploy, update, stop and remove stacks
 //! - `faults`: fault injection and healing
@@ -19,6 +20,7 @@ pub mod invariants;
 mod leader;
 mod node;
 mod readiness;
+mod removal;
 mod session;
 mod users;
 mod volumes;
@@ -40,6 +42,7 @@ pub use faults::KillPoint;
 use invariants::{Invariant, Observation};
 pub use leader::Manager;
 pub use node::{ContainerRecord, Node};
+pub use removal::Membership;
 
 /// Maximum number of events per node in one run. A run that exceeds it is considered a livelock. The longest correct
 /// runs use less than a third of this limit.

@@ -17,6 +17,7 @@ use super::World;
 use super::clock::Clock;
 use super::executor::Shim;
 use super::invariants::ports;
+use super::removal::Membership;
 use crate::event::{Event, short_id};
 use crate::mutant::Mutant;
 use crate::random::Random;
@@ -51,6 +52,7 @@ pub struct Node {
     pub volumes: BTreeSet<String>,
     /// The identity of the data in each volume that a container has started on.
     pub volume_ids: BTreeMap<String, model::VolumeId>,
+    pub membership: Membership,
     pub clock: Clock,
     pub daemon: Daemon,
 }
@@ -74,6 +76,8 @@ pub struct ContainerRecord {
     pub addresses: Vec<IpAddr>,
     /// The host ports that the container publishes.
     pub ports: Vec<u16>,
+    /// Whether the container belongs to a Compose project.
+    pub is_compose: bool,
     /// Whether the container belongs to a job and runs once to completion.
     pub is_job: bool,
     /// The number of times that the container has actually been started. Singleton starts are not counted, because a
@@ -104,6 +108,7 @@ impl Node {
             id: NodeId::from_random(random.next_u128()),
             clock: Clock::new(random),
             incarnation: 1,
+            membership: Membership::Member,
             alive: false,
             fails_starts: false,
             partitioned: false,
@@ -200,6 +205,9 @@ impl World {
             return;
         }
         agent.alive = true;
+        if self.mutant == Some(Mutant::ForgetsRemoval) && agent.membership == Membership::Retired {
+            agent.membership = Membership::Removed;
+        }
         agent.daemon = Daemon { assignments: agent.saved_assignments.clone(), ..Daemon::default() };
         self.update_reachability(node);
         self.queue.after(Duration::from_millis(20), Event::Connect { node, incarnation });
@@ -467,6 +475,7 @@ impl World {
             networks: task.spec.network.attachments().to_vec(),
             addresses: Vec::new(),
             ports: service.map(ports::host_ports).unwrap_or_default(),
+            is_compose: task.is_compose_container(),
             is_job: service.is_some_and(|service| service.spec.mode.is_job()),
             runs: 0,
             requested_runs: 0,
@@ -490,6 +499,7 @@ impl World {
         let Some(record) = agent.containers.get_mut(&id) else { return };
         record.requested_runs += 1;
         record.fencing_token = task.fencing_token;
+        record.is_compose = task.is_compose_container();
         let before = std::mem::replace(&mut record.task, task.id);
         let status = std::mem::take(&mut record.status);
         record.intent = task.intent;

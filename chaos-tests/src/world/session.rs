@@ -10,7 +10,7 @@ use manager::state::Command;
 use model::{Assignments, AssignmentsDiff, NodeDescription, NodeState, TaskId, TaskStatus};
 
 use super::invariants::Observation;
-use super::{Manager, World};
+use super::{Manager, Membership, World};
 use crate::event::{Author, Event};
 use crate::mutant::Mutant;
 
@@ -45,10 +45,16 @@ impl World {
         if !self.is_current_daemon(node, incarnation) || self.nodes[node].daemon.session.is_some() {
             return;
         }
+        if self.nodes[node].membership == Membership::Retired {
+            return self.drop_cluster_tasks(node);
+        }
         if !self.manager.is_leader || self.nodes[node].partitioned {
             let delay = self.random.millis(200, 900);
             self.queue.after(delay, Event::Connect { node, incarnation });
             return;
+        }
+        if self.nodes[node].membership == Membership::Removed {
+            return self.retire(node);
         }
         let id = self.nodes[node].id;
         let description = self.node_description(node);

@@ -16,6 +16,7 @@ pub mod placement;
 pub mod ports;
 mod processes;
 mod readiness;
+mod removal;
 pub mod reservations;
 mod restarts;
 mod retries_move;
@@ -54,6 +55,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(ports::Ports),
         Box::new(processes::Processes::default()),
         Box::new(readiness::Readiness::default()),
+        Box::new(removal::Removal::default()),
         Box::new(reservations::Reservations),
         Box::new(restarts::Restarts),
         Box::new(retries_move::RetriesMove),
@@ -98,6 +100,8 @@ pub enum Observation<'a> {
     Node(usize),
     /// The leader has brought this node's assignments up to date.
     Dispatched(usize),
+    /// A manager has notified this node that it was removed from the cluster.
+    RemovalReported(usize),
     /// A node has learned that this task must stop.
     StopRequested(TaskId),
     /// A container's process has started.
