@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use api::control::GetClusterRequest;
 use api::control::control_client::ControlClient;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 
 use super::ClusterNode;
 use super::state_file::MembershipState;
@@ -19,26 +21,33 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A worker finds out when its session is rejected. The managers that `--force-new-cluster` has removed may not,
 /// because they can elect a leader among themselves.
 pub async fn watch(cluster: Arc<ClusterNode>) {
+    // Such managers accept writes once they have a leader, so ask while the first election is still under way.
+    let mut is_due = cluster.manager().await.is_some();
     loop {
-        tokio::time::sleep(PROBE_INTERVAL).await;
-        let is_cut_off =
-            cluster.manager().await.is_some_and(|it| !cluster.has_session() || !it.store().unreachable().is_empty());
-        let tls = cluster.tls.borrow().clone();
-        let Some((membership, tls)) = cluster.membership().zip(tls).filter(|_| is_cut_off) else { continue };
-        let probe = |address| {
-            let tls = tls.clone();
-            async move {
-                let mut client =
-                    ControlClient::new(api::remote::connect_manager(address, tls, PROBE_TIMEOUT).await.ok()?);
-                tokio::time::timeout(PROBE_TIMEOUT, client.get_cluster(GetClusterRequest {})).await.ok()?.err()
-            }
-        };
-        let others = membership.manager_addresses().into_iter().filter(|address| *address != membership.address);
-        let errors = futures::future::join_all(others.map(probe)).await;
-        if let Some(removed) = errors.iter().flatten().find_map(api::removal::removed_node) {
+        if is_due && let Some(removed) = ask_other_managers(&cluster).await {
             cluster.status.send_modify(|status| status.removed = Some(removed));
         }
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        is_due =
+            cluster.manager().await.is_some_and(|it| !cluster.has_session() || !it.store().unreachable().is_empty());
     }
+}
+
+/// Returns the node of the first removal notice, without waiting for the managers that are down or have no leader.
+async fn ask_other_managers(cluster: &ClusterNode) -> Option<model::NodeId> {
+    let tls = cluster.tls.borrow().clone()?;
+    let membership = cluster.membership()?;
+    let probe = |address| {
+        let tls = tls.clone();
+        async move {
+            let mut client = ControlClient::new(api::remote::connect_manager(address, tls, PROBE_TIMEOUT).await.ok()?);
+            let response = tokio::time::timeout(PROBE_TIMEOUT, client.get_cluster(GetClusterRequest {})).await.ok()?;
+            api::removal::removed_node(&response.err()?)
+        }
+    };
+    let others = membership.manager_addresses().into_iter().filter(|address| *address != membership.address);
+    let probes: FuturesUnordered<_> = others.map(probe).collect();
+    probes.filter_map(std::future::ready).next().await
 }
 
 impl ClusterNode {
