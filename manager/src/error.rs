@@ -200,6 +200,9 @@ pub enum DecryptError {
     /// The log has a gap at this record.
     #[error("it is missing although later records exist; restore the file from a backup")]
     Missing,
+    /// The log database refers to a file that is gone, or has lost its content.
+    #[error("the file is missing or damaged, and the log is incomplete without it")]
+    Lost,
     /// The encryption key is invalid.
     #[error("its key is not a valid AES-256-GCM key")]
     Key,

@@ -20,6 +20,8 @@ pub const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 /// Table that stores the current WAL generation number. WAL entries of that generation are not in the database yet.
 const WAL_GENERATION: TableDefinition<(), u64> = TableDefinition::new("turn");
+/// Table that has a row while the WAL file may hold entries, so that the loss of the file is detected.
+const WAL_REGISTERED: TableDefinition<(), ()> = TableDefinition::new("wal");
 /// The pseudo-index that marks a WAL record as the committed log position.
 const COMMITTED_MARKER: u64 = u64::MAX;
 /// Size of redb's cache in bytes. It is small because the log is read once at startup and rarely afterwards.
@@ -108,6 +110,9 @@ impl Storage {
             (batch.iter().flat_map(Write::entries), batch.iter().rev().find_map(Write::position));
         let only_appends = batch.iter().all(|write| matches!(write, Write::Append { .. } | Write::Committed(_)));
         let is_busy = wal.is_used() || entries.clone().count() >= COMMIT_SIBLINGS;
+        if only_appends && is_busy {
+            wal.open(|| register_wal(database, true)).map_err(|error| Error::database(&self.path, error))?;
+        }
         if only_appends && is_busy && wal.try_append(entries.clone().chain(&committed)) {
             entries.chain(&committed).for_each(|record| pending.add(record.clone()));
             return Ok(PersistedTo::Wal);
@@ -163,13 +168,14 @@ fn recover(database: &Database, path: &Path) -> Result<Wal, Error> {
         let transaction = database.begin_write()?;
         let generation = transaction.open_table(WAL_GENERATION)?.get(())?.map(|generation| generation.value());
         let last = transaction.open_table(LOG)?.last()?.map(|(index, _)| index.value());
-        Ok::<_, redb::Error>((generation, last))
+        let is_registered = transaction.open_table(WAL_REGISTERED)?.get(())?.is_some();
+        Ok::<_, redb::Error>((generation, last, is_registered))
     };
-    let (generation, last) = known().map_err(|error| Error::database(path, error))?;
+    let (generation, last, is_registered) = known().map_err(|error| Error::database(path, error))?;
     let file = path.with_extension("intake");
     let mut pending = Pending::default();
     generation
-        .map_or(Ok(Vec::new()), |generation| wal::read(&file, generation))?
+        .map_or(Ok(Vec::new()), |generation| wal::read(&file, generation, is_registered))?
         .into_iter()
         .for_each(|record| pending.add(record));
     // Discard stale WAL entries: an older release without WAL support has since written the same indexes to the
@@ -179,10 +185,23 @@ fn recover(database: &Database, path: &Path) -> Result<Wal, Error> {
     }
     let generation = generation.unwrap_or(0) + 1;
     commit(database, &pending, Some(generation), &[]).map_err(|error| Error::database(path, error))?;
+    if is_registered {
+        register_wal(database, false).map_err(|error| Error::database(path, error))?;
+    }
     match std::fs::remove_file(&file) {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(Error::file("remove", &file, source)),
         _ => Ok(Wal::new(file, generation)),
     }
+}
+
+fn register_wal(database: &Database, is_registered: bool) -> Result<(), redb::Error> {
+    let transaction = database.begin_write()?;
+    if is_registered {
+        transaction.open_table(WAL_REGISTERED)?.insert((), ())?;
+    } else {
+        transaction.delete_table(WAL_REGISTERED)?;
+    }
+    Ok(transaction.commit()?)
 }
 
 /// Writes the pending WAL records, the new WAL generation (if any) and the batch in one transaction.
@@ -218,7 +237,9 @@ fn commit(database: &Database, pending: &Pending, generation: Option<u64>, batch
                     meta.insert("purged", record.as_slice())?;
                     log.retain_in(..=*index, |_, _| false)?;
                 }
-                Write::Stop(_) => {}
+                Write::Stop(_) => {
+                    transaction.delete_table(WAL_REGISTERED)?;
+                }
             }
         }
     }
@@ -307,6 +328,26 @@ mod tests {
         assert_eq!(all(&storage), entries[..10]);
         storage.write(&[Write::Stop(oneshot::channel().0)]).unwrap();
         assert_eq!(all(&storage), entries, "a clean shutdown leaves nothing in the WAL");
+    }
+
+    #[test]
+    fn damaged_wal_is_reported_unless_the_shutdown_was_clean() {
+        let dir = tempfile::tempdir().unwrap();
+        let (open, wal) = (|| Storage::open(&dir.path().join("log.redb")), dir.path().join("log.intake"));
+        let entries: Vec<Record> = (0..20).map(|index| (index, vec![1])).collect();
+        assert_eq!(append(&open().unwrap(), &entries[..10]), PersistedTo::Wal);
+        let original = std::fs::read(&wal).unwrap();
+        for damage in [None, Some(Vec::new()), Some(original[..50].to_vec()), Some(vec![0; original.len()])] {
+            damage.map_or_else(|| std::fs::remove_file(&wal), |bytes| std::fs::write(&wal, bytes)).unwrap();
+            assert!(matches!(open(), Err(Error::Record { path, .. }) if path == wal));
+        }
+        std::fs::write(&wal, original).unwrap();
+        let storage = open().unwrap();
+        assert_eq!(append(&storage, &entries[10..]), PersistedTo::Wal);
+        storage.write(&[Write::Stop(oneshot::channel().0)]).unwrap();
+        storage.close();
+        std::fs::remove_file(&wal).unwrap();
+        assert_eq!(all(&open().unwrap()), entries);
     }
 
     /// A manager that cannot reach its peers relies on the committed state, for example to issue its own certificate

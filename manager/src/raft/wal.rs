@@ -7,6 +7,9 @@
 //! Each frame starts at a block boundary and contains: the CRC-32 of the rest of the frame, the generation, the body
 //! length and the body. Each entry in the body consists of its index, its length and its encrypted record. Numbers are
 //! little-endian. Generations and indexes take eight bytes, and all other numbers four.
+//!
+//! The file ends with a trailer that is written only once. It distinguishes a truncated or overwritten file from one
+//! whose first frame is torn.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -17,7 +20,8 @@ use crate::error::{DecryptError, Error};
 
 /// The version of the WAL file format.
 pub const FORMAT: u32 = 1;
-/// Size of the WAL file in bytes. The records in the file are also held in memory.
+const TRAILER: &[u8] = b"orca-raft-wal";
+/// Size of the WAL file in bytes, without the trailer. The records in the file are also held in memory.
 const FILE_SIZE: usize = 1 << 20;
 /// Frame alignment in bytes. Alignment keeps a write from touching an earlier frame's block, which a power failure
 /// could otherwise corrupt.
@@ -46,6 +50,18 @@ impl Wal {
         self.offset > 0
     }
 
+    /// Creates the file unless it is open, and then calls `register`, which must durably record that the file exists.
+    /// If the file cannot be created, the next append fails.
+    pub fn open<E>(&mut self, register: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        if self.file.is_none()
+            && let Ok(file) = create(&self.path)
+        {
+            register()?;
+            self.file = Some(file);
+        }
+        Ok(())
+    }
+
     /// Tries to make the records durable, and returns `false` if the WAL is full or the write fails. The caller must
     /// then write them to the database, which reports any disk error.
     pub fn try_append<'a>(&mut self, records: impl Iterator<Item = &'a Record> + Clone) -> bool {
@@ -58,10 +74,7 @@ impl Wal {
     }
 
     fn write(&mut self, frame: &[u8]) -> io::Result<()> {
-        let file = match &mut self.file {
-            Some(file) => file,
-            none => none.insert(create(&self.path)?),
-        };
+        let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
         file.write_all_at(frame, self.offset as u64)?;
         file.sync_data()
     }
@@ -84,6 +97,7 @@ fn create(path: &Path) -> io::Result<File> {
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     // Write one block at a time. Otherwise the page cache would use large folios and write each back in full.
     (0..FILE_SIZE / BLOCK_SIZE).try_for_each(|_| file.write_all(&[0; BLOCK_SIZE]))?;
+    file.write_all(TRAILER)?;
     file.sync_all()?;
     path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())?;
     Ok(file)
@@ -102,12 +116,16 @@ fn encode_frame<'a>(generation: u64, records: impl Iterator<Item = &'a Record>) 
     frame
 }
 
-/// Reads the records of the given generation from the WAL file at `path`.
-pub fn read(path: &Path, generation: u64) -> Result<Vec<Record>, Error> {
+/// Reads the records of the given generation from the WAL file at `path`. If the file `is_registered` in the database,
+/// it may hold acknowledged entries, and so must be intact.
+pub fn read(path: &Path, generation: u64, is_registered: bool) -> Result<Vec<Record>, Error> {
     let bytes = match std::fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         read => read.map_err(|source| Error::file("read", path, source))?,
     };
+    if is_registered && bytes.get(FILE_SIZE..) != Some(TRAILER) {
+        return Err(Error::Record { path: path.into(), record: "the newest entries".into(), flaw: DecryptError::Lost });
+    }
     parse_frames(&bytes, generation).map_err(|at| {
         let (path, record) = (path.to_owned(), format!("the frame at byte {at}"));
         Error::Record { path, record, flaw: DecryptError::Missing }
@@ -188,12 +206,13 @@ mod tests {
         let path = dir.path().join("intake");
         let mut wal = Wal::new(path.clone(), 1);
         assert!(!wal.try_append(batch(0..1, FILE_SIZE).iter()) && !wal.is_used() && !path.exists());
+        wal.open(|| Ok::<(), ()>(())).unwrap();
         let taken = (0..).take_while(|&index| wal.try_append(batch(index..index + 1, FILE_SIZE / 8).iter())).count();
-        assert_eq!((taken, read(&path, 1).unwrap()), (7, batch(0..7, FILE_SIZE / 8)));
+        assert_eq!((taken, read(&path, 1, true).unwrap()), (7, batch(0..7, FILE_SIZE / 8)));
         let generation = wal.end_generation();
         assert!(!wal.try_append(batch(7..8, 1).iter()));
         wal.start_generation(generation);
         assert!(wal.try_append(batch(7..8, 1).iter()));
-        assert_eq!(read(&path, generation).unwrap(), batch(7..8, 1));
+        assert_eq!(read(&path, generation, true).unwrap(), batch(7..8, 1));
     }
 }
