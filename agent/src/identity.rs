@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Result, random};
 
-const FILE: &str = "node.json";
+/// Name of the identity file in the data directory.
+pub const FILE: &str = "node.json";
 const LOCK: &str = "daemon.lock";
 /// The format version of `node.json`.
 pub(crate) const FORMAT: u32 = 1;

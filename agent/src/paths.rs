@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 
 use model::ContainerId;
 
+/// Name of the agent's database in the data directory.
+pub const DATABASE: &str = "agent.db";
+
 /// Paths inside the daemon's data and run directories.
 #[derive(Debug, Clone)]
 pub struct Paths {
@@ -102,7 +105,7 @@ impl Paths {
 
     /// Returns the path of the agent's database.
     pub fn database(&self) -> PathBuf {
-        self.data.join("agent.db")
+        self.data.join(DATABASE)
     }
 
     /// Returns the directory in which network namespaces are bind-mounted.

@@ -1,7 +1,6 @@
 //! Assembles a node from an agent and a manager, which communicate only through the API. [`run`] is the entry point.
 //!
 //! - `serve`: startup, wiring and shutdown
-//! - `damage`: detects damaged state files at startup
 //! - `node`: cluster membership, role changes and certificates
 //! - `router`, `caller`: route each request to the local manager or to the node's services
 //! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
@@ -15,7 +14,6 @@ pub mod backup;
 mod caller;
 mod conditions;
 mod config;
-mod damage;
 mod demo_image;
 mod error;
 mod grpc;

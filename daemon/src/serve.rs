@@ -17,11 +17,10 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 
 use crate::config::Config;
-use crate::damage;
 use crate::error::{Error, Result, failed};
 use crate::grpc::{Servers, server};
 use crate::metrics::Metrics;
-use crate::node::{self, ClusterNode, NodeConfig, SwarmApi};
+use crate::node::{self, ClusterNode, NodeConfig, SwarmApi, damage};
 use crate::reexec::SelfExec;
 use crate::socket::{Access, listen};
 use crate::upgrade::{self, DaemonApi};

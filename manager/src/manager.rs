@@ -143,6 +143,14 @@ impl Manager {
         key.cipher().and_then(|cipher| cipher.decrypt(RecordAad::NodeKey, encrypted)).map_err(Error::NodeKey)
     }
 
+    /// Checks that the state in `data_dir` really belongs to the cluster that [`Self::cluster_in`] returns.
+    ///
+    /// # Errors
+    /// Returns [`Error::Key`] if the key file is locked or does not decrypt the log.
+    pub async fn verify_cluster_in(data_dir: &Path) -> Result<(), Error> {
+        crate::raft::verify_key(&data_dir.join(RAFT_DIR)).await
+    }
+
     /// Deletes the manager state from `data_dir`. No manager may be running on that directory.
     pub fn wipe(data_dir: &Path) -> Result<(), Error> {
         crate::recovery::remove_raft_dir(data_dir)

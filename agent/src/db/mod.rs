@@ -27,6 +27,7 @@ use assignments::{ASSIGNED, StoredAssignments};
 use writer::{Change, Key, Writer};
 
 pub use assignments::startable_assignments;
+pub use secret_store::KEY_FILE;
 
 /// The format version of the database file.
 pub(crate) const FORMAT: u64 = 1;

@@ -12,7 +12,7 @@ use crate::identity::write_durably;
 use crate::{Error, Result};
 
 /// The name of the key file, which is in the same directory as the database.
-const KEY_FILE: &str = "contents.key";
+pub const KEY_FILE: &str = "contents.key";
 const KEY_FILE_HEADER: &str = "orca-contents-key 1";
 
 /// Encrypts and decrypts secret and config payloads. The key is created on first use.

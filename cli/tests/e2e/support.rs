@@ -280,6 +280,11 @@ impl Drop for Node {
             let _ = daemon.kill();
             let _ = daemon.wait();
         }
+        // netd outlives a daemon that was not reset. A new thread is needed because the test may have its own runtime.
+        let run_dir = self.run_dir();
+        let stop_netd = async move { net::netd::Client::connect(&run_dir).await?.shutdown().await };
+        let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let _ = std::thread::spawn(move || runtime().block_on(stop_netd).is_ok()).join();
         if self.has_disk {
             let _ = Command::new("umount").arg("-l").arg(self.data_dir()).status();
         }

@@ -75,6 +75,13 @@ impl ClusterNode {
         let is_locked = manager.unlock_key().borrow().is_some();
         let is_encrypted = self.files.encrypted_key().map_err(internal)?.is_some();
         if !is_locked {
+            // The agent key is deleted next, so autolock needs a new certificate if it is enabled again.
+            if membership.for_agent.is_some() {
+                let mut membership = membership.clone();
+                membership.for_agent = None;
+                self.files.save(&membership).map_err(internal)?;
+                self.activate(&membership).map_err(internal)?;
+            }
             self.store_key_unencrypted().map_err(internal)?;
             return Ok(true);
         }

@@ -2,6 +2,7 @@
 //! identity. All of these can change while containers keep running.
 //!
 //! - `state_file`: the persisted membership
+//! - `damage`: detects damaged state files at startup
 //! - `key`: the node's private key, including while its manager is locked
 //! - `address`: listen and advertise addresses
 //! - `certificate`: first issue and renewal of the node certificate
@@ -15,6 +16,7 @@
 mod address;
 mod certificate;
 mod cfssl;
+pub mod damage;
 mod key;
 mod port;
 mod reconcile;
@@ -180,9 +182,14 @@ impl ClusterNode {
 
     async fn resume(&self, running: &mut Components, membership: MembershipState) -> Result<()> {
         // An interrupted join may have left the state of the previous cluster behind.
-        if membership.role == NodeRole::Worker
-            || Manager::cluster_in(&self.data_dir).map_err(failed("start its manager"))? != Some(membership.cluster)
-        {
+        let stored = match membership.role {
+            NodeRole::Worker => None,
+            NodeRole::Manager => Manager::cluster_in(&self.data_dir).map_err(failed("start its manager"))?,
+        };
+        if stored != Some(membership.cluster) {
+            if stored.is_some() {
+                Manager::verify_cluster_in(&self.data_dir).await.map_err(failed("start its manager"))?;
+            }
             Manager::wipe(&self.data_dir).map_err(failed("remove its previous cluster state"))?;
         }
         // Treat the manager as locked if the node key is encrypted but the manager state that is needed to decrypt it

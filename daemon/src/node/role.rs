@@ -278,7 +278,7 @@ impl ClusterNode {
         let mut running = self.running.lock().await;
         let membership = self.membership().filter(|membership| *self.locked.borrow() && !membership.removed);
         let membership = membership.ok_or_else(|| Status::failed_precondition("swarm is not locked"))?;
-        self.decrypt_key(Some(&key)).map_err(|error| control::to_status(&error))?;
+        self.decrypt_key(Some(&key)).map_err(|error| super::damage::unlock_status(&self.data_dir, &error))?;
         let membership = self.renew_after_unlock((*membership).clone()).await;
         // Switch to the manager's identity now, because a connection keeps the identity that it was opened with.
         self.locked.send_replace(false);
@@ -288,7 +288,7 @@ impl ClusterNode {
             Err(error) => {
                 self.locked.send_replace(true);
                 self.activate(&membership).map_err(internal)?;
-                return Err(control::to_status(&error));
+                return Err(super::damage::unlock_status(&self.data_dir, &error));
             }
         }
         self.ensure_manager(&mut running, &membership).await

@@ -15,16 +15,16 @@ use serde::{Deserialize, Serialize};
 use super::address::{AddressSpec, Addresses};
 use crate::error::{Error, Result};
 
-const DIR: &str = "swarm";
-const FILE: &str = "node.json";
+pub(super) const DIR: &str = "swarm";
+pub(super) const FILE: &str = "node.json";
 /// The name of an empty file that distinguishes a lost membership file from a node that is in no cluster.
-const MARKER: &str = "member";
-const KEY: &str = "key.pem";
+pub(super) const MARKER: &str = "member";
+pub(super) const KEY: &str = "key.pem";
 /// The name of the file that holds the node key while autolock is enabled. The node key is encrypted with the same key
 /// as the manager's state.
-const ENCRYPTED_KEY: &str = "key.sealed";
+pub(super) const ENCRYPTED_KEY: &str = "key.sealed";
 /// The name of the file that holds the key that the agent uses while the manager is locked.
-const AGENT_KEY: &str = "agent.pem";
+pub(super) const AGENT_KEY: &str = "agent.pem";
 /// The version of the membership file format.
 pub const FORMAT: u32 = 1;
 

@@ -55,6 +55,14 @@ use crate::reference::Reference;
 use crate::rootfs::MergedRoot;
 use crate::snapshot::{Layer, Snapshots, UnpackStats, Unpacker, remove_tree};
 
+/// Name of the store's directory in the data directory.
+pub const DIR: &str = "image";
+/// Name of the catalog file in [`DIR`].
+pub const CATALOG_FILE: &str = "index.json";
+/// Name of the empty file in [`DIR`] that exists once the catalog does. Without the catalog, garbage collection would
+/// delete every layer, so the daemon must be able to detect its loss.
+pub const CATALOG_MARKER: &str = "index.created";
+
 /// The images of one node. All methods are thread-safe.
 pub struct Store {
     root: PathBuf,
@@ -102,7 +110,7 @@ impl Store {
 
     /// Like [`Store::open`], but with custom limits for the archives that the store accepts.
     pub fn open_with(data_dir: &Path, limits: Limits) -> Result<Store> {
-        let root = data_dir.join("image");
+        let root = data_dir.join(DIR);
         crate::permissions::ensure_dir(&root, 0o700).map_err(|error| Error::io("create", root.display(), error))?;
         let lock_path = root.join("lock");
         let lock = File::options().create(true).truncate(false).write(true).open(&lock_path);
@@ -117,7 +125,7 @@ impl Store {
         remove_tree(&staging)?;
         let content = Arc::new(ContentStore::open(&root, &staging)?);
         let snapshots = Snapshots::open(root.join("snapshots"), staging)?;
-        let index = root.join("index.json");
+        let index = root.join(CATALOG_FILE);
         let catalog = match fs::read(&index) {
             Ok(bytes) => Catalog::parse(&index, &bytes)?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Catalog::default(),
@@ -363,12 +371,15 @@ impl Store {
     }
 
     fn write_catalog(&self, bytes: &[u8]) -> Result<()> {
-        let path = self.root.join("index.json");
+        let path = self.root.join(CATALOG_FILE);
         let staged = self.root.join("staging/index.json");
         let failed = |error| Error::io("write", path.display(), error);
         let mut file = File::create(&staged).map_err(failed)?;
         file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed)?;
         fs::rename(&staged, &path).map_err(failed)?;
-        sync_dir(&self.root)
+        sync_dir(&self.root)?;
+        // The change is durable and must not fail now. The next change retries the marker.
+        let _ = File::create(self.root.join(CATALOG_MARKER));
+        Ok(())
     }
 }

@@ -166,6 +166,10 @@ fn parse(text: &str) -> Result<KeyFile, String> {
             ));
         }
     };
+    // A shortened wrapped key would otherwise be reported as a wrong unlock key.
+    if is_wrapped && !text.ends_with('\n') {
+        return Err("it is truncated; restore it from a backup".into());
+    }
     let cluster = field("cluster")?.parse().map_err(|error| format!("{error}"))?;
     let bytes = parse_hex(field("key")?).filter(|bytes| is_wrapped || bytes.len() == KEY_LEN);
     let bytes = bytes.ok_or("its key is not 64 hex digits; restore it from a backup")?;

@@ -43,12 +43,15 @@ mod writer;
 
 use std::sync::Arc;
 
-pub use dek::{FORMAT as KEY_FORMAT, RaftKey};
+pub use dek::{FILE as KEY_FILE, FORMAT as KEY_FORMAT, RaftKey};
 pub use leadership::Leadership;
+pub use log::FILE as LOG_FILE;
 pub use membership::missing_for_quorum;
 pub use network::PeerConfig;
-pub use node::{Member, Raft, RaftConfig, RaftStatus};
+pub(crate) use node::verify_key;
+pub use node::{LOG_MARKER, Member, Raft, RaftConfig, RaftStatus};
 pub use service::PeerApi;
+pub use snapshot::FILE as SNAPSHOT_FILE;
 pub use wal::FORMAT as INTAKE_FORMAT;
 pub use wire::FORMAT as MESSAGE_FORMAT;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use model::{ClusterId, NodeId, UnlockKey};
 use openraft::async_runtime::{Instant, WatchReceiver};
+use openraft::storage::RaftLogStorage;
 use openraft::{Config, LinearizerOption, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -404,6 +405,18 @@ pub(super) fn linearizer_options() -> LinearizerOption {
     LinearizerOption::new(None, true)
 }
 
+/// Name of the empty file in the Raft directory that exists once the log does.
+pub const LOG_MARKER: &str = "log.created";
+
+/// Checks that the key in `dir` is unlocked and decrypts the log. This also authenticates the key's cluster ID.
+pub(crate) async fn verify_key(dir: &Path) -> Result<(), Error> {
+    let opened = RaftKey::load_or_create(dir, true, None, None)
+        .and_then(|key| Log::open(dir, Arc::new(key.cipher().map_err(Error::NodeKey)?)));
+    let reason = "it names another cluster than this node's, and does not decrypt the raft log".into();
+    opened.map_err(|_| Error::Key { path: dir.join(super::dek::FILE), reason })?.close().await;
+    Ok(())
+}
+
 type Started = (OpenRaft, Log, Arc<SnapshotStore>, Arc<AddressBook>, RaftKey, watch::Receiver<Leadership>);
 
 async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Started, Error> {
@@ -415,11 +428,15 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
     let cipher = Arc::new(key.cipher().map_err(flaw)?);
     let snapshots = Arc::new(SnapshotStore::new(&dir, cipher.clone())?);
     // Report a corrupt snapshot before Raft starts.
-    snapshots.current()?;
-    let log = Log::open(&dir, cipher)?;
+    let has_snapshot = snapshots.current()?.map(|(_, file)| file.read()).transpose()?.is_some();
+    let mut log = Log::open(&dir, cipher)?;
+    if !has_snapshot && log.get_log_state().await.is_ok_and(|state| state.last_purged_log_id.is_some()) {
+        log.close().await;
+        return Err(Error::Snapshot { path: dir.join(super::snapshot::FILE), flaw: DecryptError::Lost });
+    }
     let id = member_id(&log, &log_path, node).await?;
     // The marker only helps the daemon to detect a lost log, so a full disk must not prevent the start.
-    if let Err(error) = std::fs::File::create(log_path.with_extension("created")) {
+    if let Err(error) = std::fs::File::create(dir.join(LOG_MARKER)) {
         tracing::warn!(%error, "failed to mark the Raft log as created");
     }
     let address_book = Arc::new(AddressBook::new(peers.level()));

@@ -22,7 +22,7 @@ pub use proposal_metrics::ProposalMetrics;
 use replica::{PublishedState, StateReplica};
 
 /// The subdirectory of the data directory that holds the manager's state.
-pub(crate) const RAFT_DIR: &str = "raft";
+pub const RAFT_DIR: &str = "raft";
 
 /// The actor and request ID of a proposed change.
 #[derive(Debug, Clone, Default)]
