@@ -41,8 +41,9 @@ fn backup_is_verified_and_restored_on_another_machine() {
     let key = first.ok(&["swarm", "backup", "-q", &backup]);
     assert!(key.starts_with("ORCAKEY-1-"), "{key}");
     std::fs::write(&key_file, &key).unwrap();
+    assert!(first.fails(&["swarm", "backup", &backup]).contains("already exists"));
     // Overwrite the backup, reusing the same key.
-    first.ok(&["swarm", "backup", "--key-file", &key_file, &backup]);
+    first.ok(&["swarm", "backup", "--force", "--key-file", &key_file, &backup]);
     let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(&backup).unwrap().permissions());
     assert_eq!(mode & 0o777, 0o600);
     let bytes = std::fs::read(&backup).unwrap();
@@ -89,7 +90,7 @@ fn backup_is_verified_and_restored_on_another_machine() {
     cluster.start_daemon(3);
     let third = cluster.host(3);
     third.ok(&["node", "update", "--label-add", "a=b", "host2"]);
-    assert!(third.ok(&["swarm", "backup", "--key-file", &key_file, &backup]).contains("Nodes:    2"));
+    assert!(third.ok(&["swarm", "backup", "--force", "--key-file", &key_file, &backup]).contains("Nodes:    2"));
     // Rotate back to a built-in CA. The external CA cross-signs the new CA and is not needed afterwards.
     let builtin_cert = third.ok(&["swarm", "ca", "--rotate"]);
     assert!(builtin_cert.starts_with("-----BEGIN CERTIFICATE") && builtin_cert != external_cert);

@@ -30,6 +30,9 @@ pub struct BackupArgs {
     /// Only print the generated key, or nothing if a key was provided
     #[arg(short, long, conflicts_with = "verify")]
     quiet: bool,
+    /// Overwrite the file if it exists
+    #[arg(short, long, conflicts_with = "verify")]
+    force: bool,
     /// Path of the backup file
     file: PathBuf,
 }
@@ -40,6 +43,7 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
         let key = read_key::read(args.key_file.as_deref(), "--key-file", KEY_PROMPT)?;
         return format::write(&describe(&args.file, &read(&args.file, &key)?));
     }
+    check_overwrite(&args)?;
     let given =
         args.key_file.as_deref().map(|path| read_key::read(Some(path), "--key-file", KEY_PROMPT)).transpose()?;
     let is_new = given.is_none();
@@ -61,6 +65,8 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
         file.sync_all().map_err(failed)?;
         // Verify that the backup can be read before moving it into place.
         let backup = read(&staged, &key)?;
+        // Another backup may have finished in the meantime.
+        check_overwrite(&args)?;
         std::fs::rename(&staged, &args.file).map_err(failed)?;
         let dir = args.file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
@@ -82,6 +88,14 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
         (false, false) => describe(&args.file, &backup),
     };
     format::write(&text)
+}
+
+fn check_overwrite(args: &BackupArgs) -> Result<()> {
+    if args.force || args.file.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    let reason = format!("{} already exists: choose another name, or use --force to overwrite it", args.file.display());
+    Err(Error::Local { action: "write the backup", reason })
 }
 
 /// Returns a temporary path next to `path`. Writing there first ensures that `path` only ever holds a complete backup.
