@@ -82,3 +82,13 @@ fn nodes_reconnect_after_address_change() {
     cluster.wait_for("all nodes are ready", || all_are_ready(&cluster, 1));
     assert!(cluster.host(3).ok(&["ps", "-q"]).contains(before.trim()), "the worker's container was not restarted");
 }
+
+#[test]
+fn foreign_advertise_address_needs_a_local_address_and_causes_a_warning() {
+    let node = crate::support::Node::start();
+    let init = ["swarm", "init", "--advertise-addr=192.0.2.9", "--listen-addr=127.0.0.1"];
+    assert!(node.fails(1, &init[..3]).contains("must specify a listening address"));
+    let output = node.orca(&init);
+    let warning = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && warning.contains("192.0.2.9 is not an address of this machine"), "{warning}");
+}

@@ -115,6 +115,29 @@ impl AddressSpec {
     }
 }
 
+impl Addresses {
+    /// Returns a warning if this machine lacks the advertised address, as it does behind NAT, or else an empty string.
+    ///
+    /// # Errors
+    /// As in Docker, such an address needs a listen address, unless the machine has only one address.
+    pub(super) fn check_advertised(&self) -> Result<String, Status> {
+        let ip = self.advertised.ip();
+        if ip.is_loopback() || is_local_address(ip) {
+            return Ok(String::new());
+        }
+        let physical = net::netlink::physical_addresses().map_err(|error| Status::internal(error.to_string()))?;
+        let own = if physical.is_empty() { default_route_source() } else { interface_address(&physical).ok() };
+        match Some(self.listen.ip()).filter(|ip| !ip.is_unspecified()).or(own) {
+            Some(own) => Ok(format!(
+                "{ip} is not an address of this machine: other nodes can join only if it is forwarded to {own}"
+            )),
+            None => Err(Status::invalid_argument(format!(
+                "must specify a listening address because the address to advertise, {ip}, is not an address of this machine: correct --advertise-addr, or add --listen-addr if the machine is behind NAT"
+            ))),
+        }
+    }
+}
+
 /// Parses a manager's `ADDRESS[:PORT]`. The CLI has already resolved host names.
 pub fn parse_manager(text: &str) -> Result<SocketAddr, Status> {
     let bare = || text.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| SocketAddr::new(ip, PORT));

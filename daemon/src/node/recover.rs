@@ -232,6 +232,7 @@ impl ClusterNode {
             address_flags.advertise.clear();
             addresses = address_flags.resolve(&[], None)?;
         }
+        let warning = addresses.check_advertised()?;
         let mut membership = before.with_addresses(address_flags, addresses);
         // The log of a removed manager may be the only one left.
         membership.removed = false;
@@ -255,6 +256,6 @@ impl ClusterNode {
         let identity = identity.ok_or_else(|| internal("the cluster has no identity"))?;
         let token = control::token(&identity, NodeRole::Worker).map_err(|error| to_status(&error))?;
         let (node, address) = (self.node_id().to_string(), membership.address.to_string());
-        Ok(InitResponse { node, worker_token: token.to_string(), address })
+        Ok(InitResponse { node, worker_token: token.to_string(), address, warning })
     }
 }

@@ -98,6 +98,7 @@ impl ClusterNode {
             AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
         let addresses = address_flags.resolve(&[], None)?;
+        let warning = addresses.check_advertised()?;
         let advertised = addresses.advertised;
         let spec = request.spec.map(ClusterSpec::try_from).transpose()?.unwrap_or_default();
         control::validate_cluster_spec(&spec)?;
@@ -139,7 +140,7 @@ impl ClusterNode {
         }
         self.listen(&mut running, listener, &membership, &key).map_err(internal)?;
         let (node, address) = (self.node_id().to_string(), advertised.to_string());
-        Ok(InitResponse { node, worker_token: token.to_string(), address })
+        Ok(InitResponse { node, worker_token: token.to_string(), address, warning })
     }
 
     /// Fails if the node has local state that would be lost, unless `discard` is set. `instead` is inserted into the

@@ -235,6 +235,18 @@ pub fn local_addresses() -> Result<BTreeSet<IpAddr>, Error> {
     Ok(all)
 }
 
+/// Returns the addresses of the physical interfaces that are up, except link-local addresses.
+///
+/// # Errors
+/// Fails if the kernel cannot be queried.
+pub fn physical_addresses() -> Result<Vec<IpAddr>, Error> {
+    let (socket, mut physical, mut all) = (Netlink::route()?, BTreeSet::new(), Vec::new());
+    devices(&socket, |it| physical.extend((it.is_up && !it.is_virtual && it.index != LOOPBACK).then_some(it.index)))?;
+    addresses(&socket, |found| all.extend(physical.contains(&found.index).then_some(found.address)))?;
+    all.retain(|address| !is_link_local(*address));
+    Ok(all)
+}
+
 fn header<const LEN: usize>(family: Family) -> [u8; LEN] {
     let mut header = [0; LEN];
     if let Some(first) = header.first_mut() {
@@ -251,6 +263,8 @@ pub(super) struct Device {
     pub(super) is_up: bool,
     /// Whether the interface is a point-to-point link, as VPN interfaces are.
     is_point_to_point: bool,
+    /// Whether the interface has a link type such as `bridge` or `veth`.
+    is_virtual: bool,
     /// The index of the bridge that the interface is a port of.
     master: Option<u32>,
 }
@@ -277,6 +291,8 @@ pub(super) fn devices(socket: &Netlink, mut each: impl FnMut(Device)) -> Result<
                     alias: text(IFLA_IFALIAS),
                     is_up: flags & IFF_UP != 0,
                     is_point_to_point,
+                    is_virtual: attribute(attributes, libc::IFLA_LINKINFO)
+                        .is_some_and(|info| attribute(info, libc::IFLA_INFO_KIND).is_some()),
                     master,
                 });
             }

@@ -64,6 +64,9 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
     };
     let rotation = args.external_ca.as_ref().map(|other| external_ca::rotation_request(Some(other))).transpose()?;
     let mut reply = client.swarm.init(request).await?.into_inner();
+    if !reply.warning.is_empty() {
+        crate::output::options::warn(&reply.warning);
+    }
     // The swarm already exists at this point. Even if the CA rotation fails, finish the other steps and print their
     // output.
     let rotated = match rotation {
