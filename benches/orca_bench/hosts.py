@@ -1,5 +1,6 @@
 """Simulated hosts: network namespaces connected by veth pairs."""
 
+import ctypes
 import json
 import os
 import subprocess
@@ -15,6 +16,13 @@ READY_TIMEOUT = 30
 def enter(pid, argv):
     """Wraps a command so that it runs in the network namespace of `pid`."""
     return ["nsenter", "--net", "--target", str(pid), "--", *map(str, argv)]
+
+
+def enter_thread(pid):
+    """Moves this thread, and the threads and processes that it starts later, to the network namespace of `pid`."""
+    with open(f"/proc/{pid}/ns/net") as namespace:
+        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0) != 0:
+            raise Failed(f"cannot enter {namespace.name}: {os.strerror(ctypes.get_errno())}")
 
 
 def run(pid, *argv):

@@ -38,11 +38,32 @@ def cpu_utilization():
     return 100 - 100 * (idle_after - idle_before) // max(all_after - all_before, 1)
 
 
+def cgroup_dirs(names):
+    """Returns the directories of top-level cgroups in every hierarchy."""
+    roots = [CGROUPS, *(path for path in CGROUPS.iterdir() if path.is_dir() and not path.is_symlink())]
+    return [root / name for root in roots for name in names if (root / name).is_dir()]
+
+
+def remove_cgroups(names):
+    """Removes top-level cgroups and their descendants. Their processes must have been killed."""
+    deadline = time.monotonic() + 5
+    for cgroup in cgroup_dirs(names):
+        for path in [*sorted(filter(Path.is_dir, cgroup.rglob("*")), reverse=True), cgroup]:
+            while path.is_dir():
+                try:
+                    path.rmdir()
+                except OSError:  # The cgroup stays busy briefly after its last process exits.
+                    if time.monotonic() > deadline:
+                        raise
+                    time.sleep(0.02)
+
+
 class Sandbox:
     """The directory and cgroups of one run. On exit, kills the processes that use them and removes them."""
 
-    def __init__(self):
-        self.prefix = f"orca-bench-{os.getpid()}"
+    def __init__(self, name="bench"):
+        self.name = name
+        self.prefix = f"orca-{name}-{os.getpid()}"
         self.dir = Path(tempfile.mkdtemp(prefix=f"{self.prefix}-"))
         self.stops = []
         self.cgroups = {self.prefix}
@@ -52,7 +73,7 @@ class Sandbox:
 
     def __enter__(self):
         for number in (signal.SIGTERM, signal.SIGHUP):
-            signal.signal(number, lambda *_: sys.exit("bench: terminated by a signal"))
+            signal.signal(number, lambda *_: sys.exit(f"{self.name}: terminated by a signal"))
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", self.run_dir], check=True)
         return self
 
@@ -62,7 +83,7 @@ class Sandbox:
                 with timeout(CLEANUP_TIMEOUT, "cleanup"):
                     step()
             except (OSError, Failed, subprocess.SubprocessError) as error:
-                print(f"bench: cleanup failed: {error}", file=sys.stderr)
+                print(f"{self.name}: cleanup failed: {error}", file=sys.stderr)
 
     def at_exit(self, stop):
         """Registers a cleanup function. These run first, in reverse order of registration."""
@@ -86,16 +107,12 @@ class Sandbox:
         """Registers a top-level cgroup for removal from every hierarchy."""
         self.cgroups.add(name)
 
-    def _cgroup_dirs(self):
-        roots = [CGROUPS, *(path for path in CGROUPS.iterdir() if path.is_dir() and not path.is_symlink())]
-        return [root / name for root in roots for name in self.cgroups if (root / name).is_dir()]
-
     def kill_processes(self):
         """Kills everything that runs in the sandbox."""
 
         def remaining():
             pids = {pid for pid, _ in self.processes()}
-            for cgroup in self._cgroup_dirs():
+            for cgroup in cgroup_dirs(self.cgroups):
                 # A cgroup may be removed concurrently. Unlike `rglob`, `os.walk` then skips it.
                 for directory, _, _ in os.walk(cgroup):
                     with contextlib.suppress(OSError):
@@ -121,16 +138,7 @@ class Sandbox:
             subprocess.run(["umount", "--lazy", point], check=True)
 
     def _remove_cgroups(self):
-        deadline = time.monotonic() + 5
-        for cgroup in self._cgroup_dirs():
-            for path in [*sorted(filter(Path.is_dir, cgroup.rglob("*")), reverse=True), cgroup]:
-                while path.is_dir():
-                    try:
-                        path.rmdir()
-                    except OSError:  # The cgroup stays busy briefly after its last process exits.
-                        if time.monotonic() > deadline:
-                            raise
-                        time.sleep(0.02)
+        remove_cgroups(self.cgroups)
 
     def _remove_dir(self):
         shutil.rmtree(self.dir)
