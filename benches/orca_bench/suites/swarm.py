@@ -10,7 +10,7 @@ import socket
 import subprocess
 import time
 
-from .. import engines
+from .. import engines, volumes
 from ..measure import Failed, bench_binary, rounded, timeout
 from ..hosts import Switch
 from ..sandbox import busybox
@@ -335,4 +335,9 @@ def idle(suite):
     return {**compare(suite.each(measure, managers=NODES), None, "percent"), "target_percent": 1}
 
 
-MEASUREMENTS = [create, leader_loss, worker_loss, rolling, job, commits, idle]
+def volume_move(suite):
+    """Rate, memory and downtime of moving the idle volume of a running service, against rsync."""
+    return suite.each(lambda cluster: volumes.measure(suite.sandbox, cluster), names=["orca"])["orca"]
+
+
+MEASUREMENTS = [create, leader_loss, worker_loss, rolling, job, commits, idle, volume_move]
