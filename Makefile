@@ -19,7 +19,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help build install dist quick demo demo-down check test test-external record-docker test-all sim sim-scale fuzz mutate \
-	bench bench-net bench-swarm bench-images leaks partition faults man deny
+	bench bench-net bench-swarm bench-images leaks partition faults chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -61,6 +61,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of compat/ (ne
 	compat/run --record $(ARGS)
 
 test-all: record-docker test test-external ## Refresh Docker's recorded behaviour, then run every test
+	$(MAKE) chaos MINUTES=0 SEED=1
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n]
 	cargo run $(if $(NODES),--release) --locked -q -p chaos-tests --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES))
@@ -92,7 +93,7 @@ bench-net: build ## Benchmark networking against wireguard-go, VXLAN and Docker 
 	@benches/run net $(ORCA) $(ARGS)
 
 bench-swarm: build ## Benchmark a cluster against Docker Swarm (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io openssh-server rsync
 	$(BUILD_BENCHES) --bin commits
 	@benches/run swarm $(ORCA) $(ARGS)
 
@@ -110,6 +111,10 @@ partition: ## Ping across WireGuard rekeying, then partition a node for an hour:
 
 faults: ## Kill the daemon, netd and shims at each step of create, start, stop and rm: make faults [FAULTS=n] [SEED=n]
 	ORCA_FAULTS=$(or $(FAULTS),all) ORCA_SEED=$(or $(SEED),1) cargo test --locked -q -p orca --test e2e -- --nocapture faults::
+
+chaos: quick ## Run PostgreSQL and Redis Cluster on five nodes under random faults (needs root): make chaos [MINUTES=n] [SEED=n]
+	@scripts/need e2fsprogs iproute2 mount nftables python3 util-linux
+	@chaos-tests/run $(QUICK_ORCA) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) $(CHAOS_ARGS)
 
 man: build ## Write man pages into target/man
 	$(ORCA) man target/man

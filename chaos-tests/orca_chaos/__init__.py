@@ -1,0 +1,1 @@
+"""Runs real databases on a cluster under random faults, and checks that no acknowledged write is lost."""

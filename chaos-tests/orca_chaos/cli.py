@@ -1,0 +1,121 @@
+"""Parses the arguments, runs the trials and writes the report."""
+
+import argparse
+import contextlib
+import itertools
+import os
+import random
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from pathlib import Path
+
+from orca_bench.measure import Failed
+from orca_bench.sandbox import Sandbox, enter_mount_namespace
+
+from . import faults, report, sabotage, volume_faults, waiting
+from .client import Client
+from .cluster import IMAGES, Cluster
+from .databases import DATABASES
+from .trial import Trial
+
+ROOT = Path(__file__).resolve().parents[2]
+OUTPUT = ROOT / "target/chaos"
+FAULTS = {fault.__name__: fault for fault in faults.FAULTS + volume_faults.FAULTS}
+SABOTAGE = {fault.__name__: fault for fault in sabotage.FAULTS}
+# Seconds of undisturbed writes before each fault.
+QUIET_SECONDS = 2
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(description="Run PostgreSQL and Redis Cluster on five nodes under random faults.")
+    parser.add_argument("orca", type=Path, help="the binary to test")
+    parser.add_argument("--minutes", type=float, default=10, help="duration; 0 runs each fault once (default: 10)")
+    parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="default: random")
+    parser.add_argument("--faults", default=",".join(FAULTS), help=f"a comma-separated subset of: {', '.join(FAULTS)}")
+    parser.add_argument("--sabotage", choices=SABOTAGE, help="cause damage that must make the run fail")
+    options = parser.parse_args()
+    options.faults = options.faults.split(",")
+    if unknown := set(options.faults) - set(FAULTS):
+        parser.error(f"unknown fault {min(unknown)!r}; see --help")
+    if not options.orca.is_file():
+        parser.error(f"{options.orca} does not exist; run: make quick")
+    if os.geteuid() != 0:
+        parser.error("the chaos test creates containers and needs root; use sudo")
+    return options
+
+
+def build_images():
+    """Builds the root file systems that are missing or older than their script, and returns their directory."""
+    script, directory = ROOT / "scripts/rootfs", OUTPUT / "images"
+    directory.mkdir(parents=True, exist_ok=True)
+    for name in IMAGES:
+        archive = directory / f"{name}.tar"
+        if not archive.exists() or archive.stat().st_mtime < script.stat().st_mtime:
+            with tempfile.TemporaryDirectory(dir=directory) as partial:
+                subprocess.run([script, partial, name], check=True, env={**os.environ, "TMPDIR": partial})
+                Path(partial, archive.name).rename(archive)
+    return directory
+
+
+def schedule(options):
+    """Yields faults in shuffled rounds, so that every kind occurs equally often."""
+    if options.sabotage:
+        yield SABOTAGE[options.sabotage]
+        return
+    generator, end = random.Random(options.seed), time.monotonic() + options.minutes * 60
+    for _ in itertools.count() if options.minutes else range(1):
+        for name in generator.sample(options.faults, len(options.faults)):
+            yield FAULTS[name]
+            if options.minutes and time.monotonic() > end:
+                return
+
+
+def run_trials(options, cluster, result):
+    clients = {database: Client(database, cluster.nodes) for database in DATABASES}
+    for client in clients.values():
+        waiting.eventually(f"{client.database} to start", client.prepare)
+    try:
+        for client in clients.values():
+            client.start()
+        Trial("start", options.seed, cluster, clients).check()
+        result.clients, result.began = list(clients.values()), time.monotonic()
+        for number, fault in enumerate(schedule(options)):
+            waiting.sleep(QUIET_SECONDS)
+            trial = Trial(fault.__name__, f"{options.seed}/{number}", cluster, clients)
+            result.trials.append(trial)
+            trial.run(fault)
+    finally:
+        result.ended = time.monotonic()
+        for client in clients.values():
+            client.stopped.set()
+
+
+def main():
+    options = parse_arguments()
+    enter_mount_namespace()
+    output = OUTPUT / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
+    output.mkdir(parents=True)
+    print(f"chaos: seed {options.seed}, logs in {output}", flush=True)
+    result, cluster = report.Result(options.seed), None
+    with Sandbox("chaos") as sandbox:
+        waiting.catch_signals()
+        try:
+            images = build_images()
+            cluster = Cluster(sandbox, options.orca, output)
+            cluster.deploy(images)
+            run_trials(options, cluster, result)
+            result.verdict = "passed"
+        except Exception as error:
+            # Ctrl-C also kills helper processes, so an interruption can cause any error.
+            if not waiting.signals:
+                result.verdict = "failed"
+                result.error = str(error) if isinstance(error, (Failed, waiting.Violation)) else traceback.format_exc()
+        (output / "report.html").write_text(report.page(result), encoding="utf-8")
+        if result.error and cluster:
+            with contextlib.suppress(waiting.Interrupted):
+                cluster.write_diagnostics(output / "diagnostics.txt")
+    print(f"\n{report.summary(result)}\nReport: {output / 'report.html'}")
+    sys.exit(128 + waiting.signals[0] if result.verdict == "interrupted" else int(result.verdict == "failed"))

@@ -1,0 +1,125 @@
+"""Five nodes on a private switch, and the stack that they run."""
+
+import contextlib
+import shutil
+from pathlib import Path
+
+from orca_bench import hosts
+from orca_bench.measure import Failed
+
+from .node import Command, Node
+from .waiting import eventually, require
+
+NODES, MANAGERS = 5, 3
+IMAGES = ["postgres", "redis"]
+STACK = "chaos"
+SERVICES = [f"{STACK}_{name}" for name in IMAGES]
+# Timeout for each command that collects diagnostics, in seconds.
+DIAGNOSTICS_TIMEOUT = 15
+
+
+class Cluster:
+    def __init__(self, sandbox, program, output):
+        # A build may replace the original during the run.
+        program = shutil.copy(program, sandbox.dir / "orca")
+        self.switch = hosts.Switch(sandbox)
+        # The clients run on the switch, so no packet reaches the host's network.
+        self.switch.run("ip", "link", "set", "switch", "address", "02:00:00:00:00:fe")
+        self.switch.run("ip", "address", "add", "10.98.0.254/24", "dev", "switch")
+        hosts.enter_thread(self.switch.pid)
+        self.nodes = [Node(sandbox, self.switch, number, program, output) for number in range(1, NODES + 1)]
+        self.managers = self.nodes[:MANAGERS]
+        self.by_name = {node.name: node for node in self.nodes}
+
+    def deploy(self, images):
+        """Forms the cluster and deploys the stack. The other nodes fetch PostgreSQL's image from their peers."""
+        first = self.nodes[0]
+        for node in self.nodes:
+            node.start()
+        for node in self.nodes:
+            node.wait_for_daemon()
+            node.orca("import", images / "redis.tar", "redis")
+            node.find_cgroups("redis")
+        first.orca("import", images / "postgres.tar", "postgres")
+        first.orca("swarm", "init", "--advertise-addr", first.address)
+        for node in self.nodes[1:]:
+            token = first.orca("swarm", "join-token", "-q", "manager" if node in self.managers else "worker")
+            node.orca("swarm", "join", "--token", token.strip(), first.address)
+        first.orca("stack", "deploy", "--quiet", "-c", Path(__file__).with_name("stack.yml"), STACK)
+
+    def leader(self):
+        def find():
+            roles = dict(self.managers[0].table("node", "ls", fields="ManagerStatus Hostname"))
+            require("Leader" in roles, "no manager is the leader")
+            return self.by_name[roles["Leader"]]
+
+        return eventually("a leader", find)
+
+    def volumes(self):
+        """Maps the name of each volume in use to its node. Raises Failed unless one available copy is in use."""
+        nodes = {}
+        rows = self.managers[0].table("volume", "ls", "--cluster", fields="Name Node Status Users")
+        for name, node, status, users in rows:
+            if users:
+                require(name not in nodes, f"volume {name} is in use on {node} and {nodes.get(name)}")
+                require(status == "available", f"volume {name} on {node} has the status {status!r}")
+                nodes[name] = self.by_name[node]
+        return nodes
+
+    def node_of(self, database):
+        """Returns the node that has a database's volume."""
+        return eventually("the list of volumes", self.volumes)[database.name]
+
+    def require_converged(self, databases):
+        """Raises Failed unless every node is ready, and each database runs once, on the node that has its volume."""
+        for manager in self.managers:
+            for name, status, role in manager.table("node", "ls", fields="Hostname Status ManagerStatus"):
+                require(status == "Ready" and role in ("", "Leader", "Reachable"), f"{name} is {status} {role}")
+        for name, replicas in self.managers[0].table("service", "ls", fields="Name Replicas"):
+            running, desired = replicas.split()[0].split("/")
+            require(running == desired, f"{name} has {replicas} replicas")
+        volumes = self.volumes()
+        containers = [(node, name) for node in self.nodes for [name] in node.table("ps", fields="Names")]
+        for database in databases:
+            found, expected = [str(node) for node, name in containers if database.task in name], volumes.get(database.name)
+            require(found == [str(expected)], f"{database} runs on {found}, and its volume is on {expected}")
+
+    @contextlib.contextmanager
+    def stopped(self, database):
+        """Scales a database's service down until the `with` block ends. Replicas in lower slots keep running."""
+        node, (service, slot) = self.node_of(database), database.task.split(".")
+
+        def scale(replicas):
+            command = ["service", "scale", "--detach", f"{service}={replicas}"]
+            eventually(f"{service} to scale", lambda: self.managers[0].orca(*command))
+
+        scale(int(slot) - 1)
+        eventually(f"{database} to stop", lambda: require(database.task not in node.orca("ps"), "it is running"))
+        yield
+        scale(database.replicas)
+
+    @contextlib.contextmanager
+    def partition(self, minority, one_way):
+        """Drops packets from `minority` to the other nodes and, unless `one_way`, back. Clients reach both sides."""
+        majority = [node for node in self.nodes if node not in minority]
+        sides = [",".join(node.port for node in side) for side in (minority, majority)]
+        directions = [sides] if one_way else [sides, sides[::-1]]
+        rules = "".join(f"iifname {{ {source} }} oifname {{ {target} }} drop; " for source, target in directions)
+        self.switch.run("nft", f"table bridge faults {{ chain lost {{ type filter hook forward priority 0; {rules}}}; }}")
+        yield
+        self.switch.run("nft", "delete table bridge faults")
+
+    def write_diagnostics(self, path):
+        """Saves the state of the cluster, as far as the daemons still respond."""
+        running = [node for node in self.nodes if node.init and node.daemon and node.daemon.poll() is None]
+        queries = ["node ls", "service ls", "volume ls --cluster", f"stack ps --no-trunc {STACK}"]
+        queries += [f"why {name}" for name in [*SERVICES, *self.nodes]]
+        queries += [f"service logs --tail 60 {name}" for name in SERVICES]
+        commands = [(node, query) for node in running[:1] for query in queries]
+        commands += [(node, query) for node in running for query in ("ps -a", "volume ls", "network doctor")]
+        with path.open("w") as file:
+            for node, query in commands:
+                command = Command(node, *query.split())
+                with contextlib.suppress(Failed):
+                    command.wait(DIAGNOSTICS_TIMEOUT)
+                print(f"### {command.title}\n{command.stdout}{command.stderr}", file=file)
