@@ -10,6 +10,7 @@ services:
     container_name: member
     depends_on: [elsewhere]
     hostname: "member-{{.Task.Slot}}"
+    volumes: ["data:/data"]
     env_file: app.env
     environment: {STACK: '{{index .Service.Labels "com.docker.stack.namespace"}}'}
     deploy:
@@ -20,6 +21,8 @@ services:
     networks: [outside]
 networks:
   outside: {external: true, name: host}
+volumes:
+  data: {name: "data-{{.Task.Slot}}"}
 "#;
 
 #[test]
@@ -38,6 +41,7 @@ fn swarm_stack_file_runs_unchanged() {
     node.wait_for("the other member's hostname resolves", || {
         node.orca(&["exec", "MyShop_member.1", "ping", "-c1", "member-2"]).status.success()
     });
+    node.ok(&["volume", "inspect", "data-1", "data-2"]);
     let labelled = |label: &str| node.ok(&["ps", "-q", "-f", &format!("label=com.docker.{label}")]);
     for label in ["stack.namespace=MyShop", "swarm.node.id", "swarm.service.id", "swarm.task.id", "swarm.task.name"] {
         assert_eq!(labelled(label).lines().count(), 3, "{label}");

@@ -100,7 +100,9 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, diagnostics: &
 /// Translates the top-level volume `key`, and adds the Compose labels unless the volume is external.
 pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut Diagnostics) -> VolumeSpec {
     let fields = Fields::new(node, format!("volumes.{key}"));
-    if let Some(Err(error)) = fields.text("name").map(|name| model::check_object_name("volume", &name)) {
+    // The node validates a templated name after it has rendered the template.
+    let literal_name = fields.text("name").filter(|name| !name.contains("{{"));
+    if let Some(Err(error)) = literal_name.map(|name| model::check_object_name("volume", &name)) {
         fields.invalid("name", error.to_string(), diagnostics);
     }
     if fields.text("driver").is_some_and(|driver| driver != "local") {
