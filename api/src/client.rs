@@ -291,6 +291,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.node.v1.Node/InspectImage",
     "orca.node.v1.Node/MissingImages",
     "orca.node.v1.Node/ListVolumes",
+    "orca.node.v1.Node/ListVolumeSnapshots",
     "orca.node.v1.Node/InspectVolume",
 ];
 

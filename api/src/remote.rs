@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint as Target, Uri};
 use crate::Error;
 use crate::client::{CONNECTION_WINDOW, FRAME_MAX, STREAM_WINDOW};
 use crate::identity::MANAGER_NAME;
-use crate::tls::{ALPN_H2, Identity, explain};
+use crate::tls::{ALPN_H2, ALPN_VOLUME, Identity, explain};
 
 pub use rustls::ClientConfig;
 
@@ -76,6 +76,34 @@ pub fn lazy_manager(address: SocketAddr, config: watch::Receiver<Option<Arc<Clie
         .http2_keep_alive_interval(MANAGER_TIMEOUT)
         .keep_alive_timeout(MANAGER_TIMEOUT);
     target.connect_with_connector_lazy(connector)
+}
+
+/// Connects to the cluster port of `node` to copy volumes. Reads and writes fail if the node stops responding.
+///
+/// # Errors
+/// Fails if the node is unreachable, or if either side's certificate is rejected.
+pub async fn connect_for_volumes(
+    address: SocketAddr,
+    node: model::NodeId,
+    identity: &Identity,
+) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
+    use rustix::net::sockopt;
+    const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+    const SILENCE_TIMEOUT_MS: u32 = 20_000;
+
+    let mut config = identity.client_for_node(node).map_err(io::Error::other)?;
+    config.alpn_protocols = vec![ALPN_VOLUME.to_vec()];
+    let connect = async {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        // A read timeout would not do, because the other node may wait for its disk for a long time.
+        sockopt::set_socket_keepalive(&stream, true)?;
+        sockopt::set_tcp_keepidle(&stream, PROBE_INTERVAL)?;
+        sockopt::set_tcp_keepintvl(&stream, PROBE_INTERVAL)?;
+        sockopt::set_tcp_user_timeout(&stream, SILENCE_TIMEOUT_MS)?;
+        TlsConnector::from(Arc::new(config)).connect(ServerName::from(address.ip()), stream).await
+    };
+    tokio::time::timeout(2 * PROBE_INTERVAL, connect).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
 async fn connect_as(

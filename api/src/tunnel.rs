@@ -24,14 +24,20 @@ pub const QUEUED_CHUNKS: usize = 4;
 /// for a client that stops reading.
 pub const WINDOW: u32 = 1 << 20;
 
-/// The RPCs that managers may proxy to a node: inspection, I/O with existing containers, and image copies. Containers
-/// are created, stopped and removed only through desired state or by the node's local clients.
+/// The RPCs that managers may proxy to a node: inspection, I/O with existing containers, image copies and volume
+/// backups. Containers are created, stopped and removed only through desired state or by the node's local clients.
 const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/TopContainer",
     "/orca.node.v1.Node/Stats",
     "/orca.node.v1.Node/Events",
     "/orca.node.v1.Node/ListContainers",
     "/orca.node.v1.Node/ListVolumes",
+    "/orca.node.v1.Node/CreateVolumeSnapshot",
+    "/orca.node.v1.Node/ListVolumeSnapshots",
+    "/orca.node.v1.Node/RestoreVolumeSnapshot",
+    "/orca.node.v1.Node/RemoveVolumeSnapshot",
+    "/orca.node.v1.Node/ExportVolume",
+    "/orca.node.v1.Node/ImportVolume",
     "/orca.node.v1.Node/InspectContainer",
     "/orca.node.v1.Node/WaitContainer",
     "/orca.node.v1.Node/ResizeContainer",

@@ -40,6 +40,7 @@ pub fn assignments(state: &State, node: NodeId) -> Assignments {
         configs,
         peers,
         peer_endpoints,
+        moves: state.moves.iter().filter(|it| it.involves(node)).map(|it| model::VolumeMove::clone(it)).collect(),
         data_path_port: data_path_port(state),
         firewall: state.cluster.as_ref().map(|cluster| cluster.firewall.for_node(node)).unwrap_or_default(),
         ..partial_assignments(state, node, networks(), &known.collect(), |service| own.contains(service))

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AddressClaim, Attachment, ConfigId, ContainerPhase, EndpointMode, Firewall, IpSubnet, LoadBalancingPolicy,
     NetworkId, NodeId, PortSpec, SecretData, SecretId, ServiceId, StackMember, StandaloneEndpoint, Task, TaskId,
-    TaskState, WireGuardEndpoint,
+    TaskState, VolumeMove, WireGuardEndpoint,
 };
 
 /// The tasks that one node must run, and the cluster state that it needs to run them.
@@ -33,6 +33,8 @@ pub struct Assignments {
     pub firewall: Firewall,
     /// The standalone containers of other nodes that are attached to this node's networks.
     pub peer_endpoints: BTreeMap<NodeId, Vec<StandaloneEndpoint>>,
+    /// The moves of volumes from or to this node.
+    pub moves: Vec<VolumeMove>,
 }
 
 /// The configuration that a node needs to set up a cluster network.
@@ -188,13 +190,25 @@ pub struct AssignmentsDiff {
     pub data_path_port: Option<Option<u16>>,
     /// The new firewall rules, if they changed.
     pub firewall: Option<Firewall>,
+    /// The new list of volume moves, if it changed.
+    pub moves: Option<Vec<VolumeMove>>,
 }
 
 impl Assignments {
     /// Returns the diff that turns `self` into `next`.
     pub fn diff(&self, next: &Self) -> AssignmentsDiff {
-        let Self { tasks, networks, endpoints, secrets, configs, peers, data_path_port, firewall, peer_endpoints } =
-            self;
+        let Self {
+            tasks,
+            networks,
+            endpoints,
+            secrets,
+            configs,
+            peers,
+            data_path_port,
+            firewall,
+            peer_endpoints,
+            moves,
+        } = self;
         AssignmentsDiff {
             upserts: Self {
                 tasks: upserts(tasks, &next.tasks),
@@ -206,6 +220,7 @@ impl Assignments {
                 data_path_port: None,
                 firewall: Firewall::default(),
                 peer_endpoints: upserts(peer_endpoints, &next.peer_endpoints),
+                moves: Vec::new(),
             },
             removed_tasks: removed(tasks, &next.tasks),
             removed_networks: removed(networks, &next.networks),
@@ -216,6 +231,7 @@ impl Assignments {
             removed_peer_endpoints: removed(peer_endpoints, &next.peer_endpoints),
             data_path_port: (data_path_port != &next.data_path_port).then_some(next.data_path_port),
             firewall: (firewall != &next.firewall).then(|| next.firewall.clone()),
+            moves: (moves != &next.moves).then(|| next.moves.clone()),
         }
     }
 
@@ -232,6 +248,7 @@ impl Assignments {
             removed_peer_endpoints,
             data_path_port,
             firewall,
+            moves,
         } = diff;
         apply_changes(&mut self.tasks, upserts.tasks, &removed_tasks);
         apply_changes(&mut self.networks, upserts.networks, &removed_networks);
@@ -243,6 +260,9 @@ impl Assignments {
         self.data_path_port = data_path_port.unwrap_or(self.data_path_port);
         if let Some(firewall) = firewall {
             self.firewall = firewall;
+        }
+        if let Some(moves) = moves {
+            self.moves = moves;
         }
     }
 }

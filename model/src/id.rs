@@ -125,6 +125,8 @@ object_id!(/// The id of a config.
     ConfigId, "a config");
 object_id!(/// The identity of the data in a volume, chosen by the node that first stored it.
     VolumeId, "a volume");
+object_id!(/// The id of a move of volumes to another node.
+    MoveId, "a volume move");
 
 /// The id of a container: 64 hex digits, of which the first 12 are the short id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -68,6 +68,7 @@ mod unlock_key;
 mod update_config;
 pub mod user;
 mod volume;
+mod volume_move;
 
 pub use address::*;
 pub use address_reservation::*;
@@ -106,3 +107,4 @@ pub use time::*;
 pub use unlock_key::*;
 pub use update_config::*;
 pub use volume::*;
+pub use volume_move::*;

@@ -252,6 +252,9 @@ pub struct NodeDescription {
     /// The services that cannot publish a port on the node, each with the reason.
     #[serde(skip)]
     pub port_conflicts: BTreeMap<crate::ServiceId, String>,
+    /// The node's progress in the volume moves that it works on.
+    #[serde(skip)]
+    pub move_reports: Vec<crate::MoveReport>,
     /// Subnets that are in use on the node and that the managers do not control. Each maps to a description of its
     /// owner, such as `device eth0` or `network front`.
     pub subnets: BTreeMap<IpSubnet, String>,

@@ -329,6 +329,8 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         data_path_port,
         firewall,
         peer_endpoints,
+        // A node acts only on moves that a manager has just sent.
+        moves: _,
     } = assignments.clone();
     let kept =
         Assignments { networks, endpoints, peers, data_path_port, firewall, peer_endpoints, ..Assignments::default() };

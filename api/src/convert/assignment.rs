@@ -202,8 +202,9 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_peer_endpoints,
             data_path_port,
             firewall,
+            moves,
         } = diff;
-        // The data path port and the firewall rules come from the diff's own fields, not from `upserts`.
+        // The data path port, the firewall rules and the moves come from the diff's own fields, not from `upserts`.
         let model::Assignments {
             tasks,
             networks,
@@ -213,6 +214,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             peers,
             data_path_port: _,
             firewall: _,
+            moves: _,
             peer_endpoints,
         } = upserts;
         Self {
@@ -239,6 +241,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
                 })
                 .collect(),
             removed_peer_endpoints: strings(removed_peer_endpoints),
+            moves: moves.map(|moves| types::VolumeMoves { moves: to_wire_list(moves) }),
             data_path_port: data_path_port.map(|port| port.unwrap_or_default().into()),
             firewall: firewall
                 .map(|firewall| types::FirewallRules { rules: to_wire_list(firewall.rules().iter().copied()) }),
@@ -267,6 +270,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             firewall,
             peer_endpoints,
             removed_peer_endpoints,
+            moves,
         } = diff;
         let rules = |firewall: types::FirewallRules| {
             Ok::<_, Error>(from_wire_list::<_, model::FirewallRule>(firewall.rules)?.into_iter().collect())
@@ -297,6 +301,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             .collect(),
             data_path_port: None,
             firewall: model::Firewall::default(),
+            moves: Vec::new(),
             peer_endpoints: index_by_id(
                 "assignments.peer_endpoints",
                 peer_endpoints.into_iter().map(node_endpoints).collect::<Result<_, _>>()?,
@@ -317,6 +322,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_peer_endpoints: parse_list("assignments.removed_peer_endpoints", removed_peer_endpoints)?,
             data_path_port: data_path_port.map(port).transpose()?,
             firewall: firewall.map(rules).transpose()?,
+            moves: moves.map(|list| from_wire_list(list.moves)).transpose()?,
         })
     }
 }

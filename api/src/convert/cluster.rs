@@ -170,6 +170,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             volumes,
             volume_ids,
             port_conflicts,
+            move_reports,
             subnets,
             attached,
             images,
@@ -190,6 +191,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             volumes: volumes.into_iter().collect(),
             volume_ids: ids_to_wire(volume_ids),
             port_conflicts: port_conflicts.into_iter().map(|(id, reason)| (id.to_string(), reason)).collect(),
+            move_reports: to_wire_list(move_reports),
             subnets: subnets.into_iter().map(|(subnet, holder)| (subnet.to_string(), holder)).collect(),
             attached: to_wire_list(attached),
             claims: to_wire_list(claims),
@@ -217,6 +219,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             volumes,
             volume_ids,
             port_conflicts,
+            move_reports,
             subnets,
             attached,
             images,
@@ -242,6 +245,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
                 .into_iter()
                 .map(|(id, reason)| Ok((parse_field("node_description.port_conflicts", id)?, reason)))
                 .collect::<Result<_, Error>>()?,
+            move_reports: from_wire_list(move_reports)?,
             subnets: subnets.collect::<Result<_, Error>>()?,
             attached: from_wire_list(attached)?,
             claims: from_wire_list(claims)?,

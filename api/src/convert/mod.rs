@@ -146,6 +146,8 @@ enums! {
     RestartCondition { No, OnFailure, Always, UnlessStopped }
     LogDriver { JsonFile, Local, None, Journald, Syslog, Default, Fluentd, Gelf }
     Protocol { Tcp, Udp, Sctp }
+    MovePhase { Copying, Stopping, Verifying, Releasing, Activating, Cleaning, Complete, Failed }
+    MoveOutcome { Working, Retrying, Done, Failed }
     PublishMode { Ingress, Host }
     EndpointMode { Vip, Dnsrr, Container }
     DependencyCondition { ServiceStarted, ServiceHealthy, ServiceCompletedSuccessfully }

@@ -92,6 +92,7 @@ impl fmt::Debug for types::AssignmentsDiff {
             firewall,
             peer_endpoints,
             removed_peer_endpoints,
+            moves,
         } = self;
         let secrets: Vec<_> = secrets.iter().map(|(id, data)| (id, Redacted(data))).collect();
         f.debug_struct("AssignmentsDiff")
@@ -111,6 +112,7 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("firewall", firewall)
             .field("peer_endpoints", peer_endpoints)
             .field("removed_peer_endpoints", removed_peer_endpoints)
+            .field("moves", moves)
             .finish()
     }
 }

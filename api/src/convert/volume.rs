@@ -1,10 +1,10 @@
-//! Conversions for cluster volumes and their IDs.
+//! Conversions for cluster volumes, their IDs and their moves.
 
 use std::collections::BTreeMap;
 
 use model::{VolumeClaims, VolumeId};
 
-use super::{from_wire_list, parse_field, parse_optional, to_wire_list};
+use super::{WireEnum, from_wire_list, parse_field, parse_optional, to_wire_list};
 use crate::{Error, types};
 
 type Strings = BTreeMap<String, String>;
@@ -41,5 +41,54 @@ impl TryFrom<types::ClusterVolume> for model::ClusterVolume {
         let types::ClusterVolume { name, node, hostname, id, may_have_data, users } = volume;
         let (node, id) = (parse_field("cluster_volume.node", node)?, parse_optional("cluster_volume.id", id)?);
         Ok(Self { name, node, hostname, id, may_have_data, users: from_wire_list(users)?.into_iter().collect() })
+    }
+}
+
+impl From<model::VolumeMove> for types::VolumeMove {
+    fn from(value: model::VolumeMove) -> Self {
+        let model::VolumeMove { id, source, target, volumes, images, phase, step, error } = value;
+        Self {
+            id: id.to_string(),
+            source: source.to_string(),
+            target: target.to_string(),
+            volumes: claims_to_wire(volumes),
+            images: images.into_iter().collect(),
+            phase: phase.number(),
+            step,
+            error,
+        }
+    }
+}
+
+impl TryFrom<types::VolumeMove> for model::VolumeMove {
+    type Error = Error;
+
+    fn try_from(value: types::VolumeMove) -> Result<Self, Error> {
+        let types::VolumeMove { id, source, target, volumes, images, phase, step, error } = value;
+        Ok(Self {
+            id: parse_field("volume_move.id", id)?,
+            source: parse_field("volume_move.source", source)?,
+            target: parse_field("volume_move.target", target)?,
+            volumes: claims_from_wire(volumes)?,
+            images: images.into_iter().collect(),
+            phase: WireEnum::from_number("volume_move.phase", phase)?,
+            step,
+            error,
+        })
+    }
+}
+
+impl From<model::MoveReport> for types::MoveReport {
+    fn from(model::MoveReport { id, step, outcome, bytes, error }: model::MoveReport) -> Self {
+        Self { id: id.to_string(), step, outcome: outcome.number(), bytes, error }
+    }
+}
+
+impl TryFrom<types::MoveReport> for model::MoveReport {
+    type Error = Error;
+
+    fn try_from(types::MoveReport { id, step, outcome, bytes, error }: types::MoveReport) -> Result<Self, Error> {
+        let outcome = WireEnum::from_number("move_report.outcome", outcome)?;
+        Ok(Self { id: parse_field("move_report.id", id)?, step, outcome, bytes, error })
     }
 }

@@ -22,7 +22,7 @@ use super::fair_queue::FairQueue;
 use super::socket::Socket;
 use super::stage::Stage;
 use super::throttle::Throttle;
-use crate::tls::ALPN_H2;
+use crate::tls::{ALPN_H2, ALPN_VOLUME};
 
 /// The address and certificate of a TLS client.
 #[derive(Debug, Clone)]
@@ -116,6 +116,11 @@ impl Client {
     /// Returns whether the client negotiated HTTP/2 through ALPN, as all gRPC clients do.
     pub fn speaks_grpc(&self) -> bool {
         self.stream.get_ref().1.alpn_protocol() == Some(ALPN_H2)
+    }
+
+    /// Returns whether the client is a node that wants to copy volumes.
+    pub fn copies_volumes(&self) -> bool {
+        self.stream.get_ref().1.alpn_protocol() == Some(ALPN_VOLUME)
     }
 
     /// Returns the connection's [`Slot`], which callers use to move it to another stage.

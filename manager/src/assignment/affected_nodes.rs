@@ -153,6 +153,11 @@ impl AffectedNodes {
                 affected.add_service(after, service);
             }
         }
+        // A move that has changed is last in the list.
+        for changed in after.moves.iter().rev().take_while(|it| before.volume_move(it.id) != Some(it)) {
+            affected.nodes.extend([changed.source, changed.target]);
+            affected.changes.everything = true;
+        }
         affected.changes.collapse_if_large();
         affected
     }

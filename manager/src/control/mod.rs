@@ -24,7 +24,8 @@ use std::sync::Arc;
 
 use api::control::control_server::Control;
 use api::control::{
-    AbandonVolumeRequest, AbandonVolumeResponse, ListClusterVolumesRequest, ListClusterVolumesResponse,
+    AbandonVolumeRequest, AbandonVolumeResponse, CancelVolumeMoveRequest, CancelVolumeMoveResponse,
+    ListClusterVolumesRequest, ListClusterVolumesResponse, MoveVolumeRequest,
 };
 use api::control::{
     ApplyPlanRequest, ApplyPlanResponse, ApplyStackRequest, ApplyStackResponse, BackupRequest, ControlTasksRequest,
@@ -204,6 +205,20 @@ impl Control for ControlApi {
         request: Request<AbandonVolumeRequest>,
     ) -> Result<Response<AbandonVolumeResponse>, Status> {
         volumes::abandon(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn move_volume(
+        &self,
+        request: Request<MoveVolumeRequest>,
+    ) -> Result<Response<api::types::VolumeMove>, Status> {
+        volumes::start_move(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn cancel_volume_move(
+        &self,
+        request: Request<CancelVolumeMoveRequest>,
+    ) -> Result<Response<CancelVolumeMoveResponse>, Status> {
+        volumes::cancel_move(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn list_imports(

@@ -1,11 +1,17 @@
 //! Handlers for the cluster's volume records.
 
-use api::control::{AbandonVolumeRequest, AbandonVolumeResponse, ListClusterVolumesResponse};
-use model::ClusterVolume;
+use api::control::{
+    AbandonVolumeRequest, AbandonVolumeResponse, CancelVolumeMoveRequest, CancelVolumeMoveResponse,
+    ListClusterVolumesResponse, MoveVolumeRequest,
+};
+use model::{ClusterVolume, MoveId, MovePhase, VolumeMove};
 use tonic::Status;
 
 use super::{ControlApi, parse};
+use crate::grpc_status::to_status;
+use crate::scheduler::volume_move::prepare;
 use crate::state::{Command, State};
+use crate::store::id_source;
 
 /// Lists the recorded volumes, without the users whose service has been removed.
 pub fn list(state: &State) -> ListClusterVolumesResponse {
@@ -13,10 +19,43 @@ pub fn list(state: &State) -> ListClusterVolumesResponse {
         volume.users.retain(|user| state.service_named(&user.service).is_some());
         volume.into()
     };
-    ListClusterVolumesResponse { volumes: state.volumes.values().cloned().map(current).collect() }
+    ListClusterVolumesResponse {
+        volumes: state.volumes.values().cloned().map(current).collect(),
+        moves: state.moves.iter().map(|it| VolumeMove::clone(it).into()).collect(),
+    }
 }
 
 pub async fn abandon(api: &ControlApi, request: AbandonVolumeRequest) -> Result<AbandonVolumeResponse, Status> {
     api.propose(Command::AbandonVolume { name: request.name, node: parse(&request.node)? }).await?;
     Ok(AbandonVolumeResponse {})
+}
+
+pub async fn start_move(api: &ControlApi, request: MoveVolumeRequest) -> Result<api::types::VolumeMove, Status> {
+    let MoveVolumeRequest { name, source, target } = request;
+    let (state, source, target) = (api.store.snapshot(), parse(&source)?, target.as_deref().map(parse).transpose()?);
+    if let Some(started) = state.move_of(&name, source).filter(|it| target.is_none_or(|target| target == it.target)) {
+        return Ok(started.clone().into());
+    }
+    let id = MoveId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
+    let refused = |reason| Status::failed_precondition(format!("cannot move volume {name}: {reason}"));
+    let new = prepare(&state, id, &name, source, target).map_err(refused)?;
+    api.propose(Command::PutMove(Box::new(new.clone()))).await?;
+    Ok(new.into())
+}
+
+pub async fn cancel_move(
+    api: &ControlApi,
+    request: CancelVolumeMoveRequest,
+) -> Result<CancelVolumeMoveResponse, Status> {
+    let state = api.store.snapshot();
+    let current = state.volume_move(parse(&request.id)?).ok_or_else(|| Status::not_found("no such volume move"))?;
+    if current.phase < MovePhase::Releasing {
+        api.propose(Command::PutMove(Box::new(current.failed("the move was cancelled".into())))).await?;
+    } else if current.phase != MovePhase::Failed {
+        return Err(Status::failed_precondition(format!(
+            "cannot cancel the move of volume {}: the copy is already verified. Let it finish, then move the volume back",
+            current.names()
+        )));
+    }
+    Ok(CancelVolumeMoveResponse {})
 }

@@ -6,6 +6,7 @@
 mod capacity;
 pub mod dependencies;
 pub mod jobs;
+mod moves;
 pub mod orphaned;
 mod reaper;
 mod rebalance;
@@ -96,6 +97,7 @@ pub fn reconcile_some(
         }
     }
     rebalance::reconcile(state, now, ids, &mut plan);
+    moves::reconcile(state, now, ids, &mut plan);
     if scope.needs_gc() {
         match plan.is_full() {
             true => plan.remaining.request_gc(),

@@ -53,6 +53,9 @@ pub fn rejection_reason(
         let (os, architecture) = (&node.description.os, &node.description.architecture);
         return Some(format!("image supports {}, not {os}/{architecture}", placement.platforms.join(", ")));
     }
+    if let Some(moving) = state.blocking_move(task, node.id) {
+        return Some(format!("volume {} is being moved", moving.names()));
+    }
     let max_replicas = placement.map_or(0, |placement| placement.max_replicas) as usize;
     if max_replicas > 0 && service_tasks >= max_replicas && task.pinned_node.is_none() {
         return Some(format!("max replicas per node ({max_replicas}) reached"));

@@ -5,6 +5,7 @@ mod image_locality;
 mod node_info;
 pub mod rebalance;
 mod volume_affinity;
+pub mod volume_move;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -286,6 +287,10 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     /// Finds the best node among those that the task's volumes allow. Returns `None` if the volumes do not matter.
     fn find_near_volumes(&self, service: &Service, task: &Task) -> Option<Result<NodeId, String>> {
         let Nodes { state, volumes, .. } = &*self.nodes;
+        let mut bound = SlotVolume::all(service, &task.spec.container, task.slot).filter_map(|it| volumes.bound(&it));
+        if let Some(moving) = bound.find_map(|volume| state.blocking_move(task, volume.node)) {
+            return Some(Err(format!("volume {} is being moved: see `orca volume ls --cluster`", moving.names())));
+        }
         let Some(affinity) = volume_affinity::required(state, volumes, service, task) else {
             return self.best_of(task, volume_affinity::preferred(state, volumes, service, task)?).map(Ok);
         };

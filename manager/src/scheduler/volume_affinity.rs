@@ -15,8 +15,8 @@ pub struct VolumeAffinity {
 }
 
 /// The operator's choices for a task that cannot run on the node with its data.
-pub const CHOICES: &str = "make that node available to the task, or start without the data: \
-    `orca volume rm --cluster --accept-data-loss VOLUME`";
+pub const CHOICES: &str = "make that node available to the task, move the data with `orca volume move`, \
+    or start without the data: `orca volume rm --cluster --accept-data-loss VOLUME`";
 
 /// Returns the nodes that the task's volumes allow, or `None` if they allow all nodes. `volumes` includes the bindings
 /// of the current scheduling pass.

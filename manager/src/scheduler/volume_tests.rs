@@ -1,5 +1,7 @@
 //! Tests that each slot stays with its data.
 
+mod moves;
+
 use model::{
     Attribute, CACHE_VOLUME_LABEL, Constraint, Mount, MountSource, NodeDescription, NodeId, NodeState, ServiceSpec,
     TaskState,

@@ -87,6 +87,7 @@ pub fn derive_events(
             ),
             Event::Task(_) => return None,
             Event::VolumesAbandoned(id) => ("volume", id.to_string(), abandoned_volumes(before, after, *id)),
+            Event::Move(id) => ("volume", id.to_string(), volume_move(after, *id)),
             Event::Network(id) => {
                 let spec = |state: &State| state.networks.get(id).map(|network| network.spec.clone());
                 ("network", id.to_string(), simple_change(spec(before), spec(after), |spec| spec.name.clone()))
@@ -205,6 +206,21 @@ fn abandoned_volumes(before: &State, after: &State, node: model::NodeId) -> Obje
     let attributes = [("node".to_owned(), gone.first()?.hostname.clone())];
     let names: Vec<&str> = gone.iter().map(|volume| volume.name.as_str()).collect();
     Some(("abandon", names.join(", "), Changes(attributes.into())))
+}
+
+/// Returns the start or the result of a volume move.
+fn volume_move(state: &State, id: model::MoveId) -> ObjectChange {
+    let current = state.volume_move(id)?;
+    let action = match current.phase {
+        _ if current.step == 0 => "move-start",
+        model::MovePhase::Cleaning => "move",
+        model::MovePhase::Failed => "move-fail",
+        _ => return None,
+    };
+    let name = |id: &model::NodeId| state.nodes.get(id).map_or_else(|| id.to_string(), model::Node::name);
+    let attributes = [("from", name(&current.source)), ("to", name(&current.target)), ("error", current.error.clone())];
+    let attributes = attributes.into_iter().filter(|(_, value)| !value.is_empty());
+    Some((action, current.names(), Changes(attributes.map(|(key, value)| (key.to_owned(), value)).collect())))
 }
 
 /// Returns the start, stop or restart that a user requested for a task's container.

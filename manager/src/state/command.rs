@@ -167,6 +167,8 @@ pub enum Command {
     },
     /// Unbinds all service slots from the copy of a volume on `node`, so that they may start without its data.
     AbandonVolume { name: String, node: NodeId },
+    /// Starts a volume move (step 0), or takes its next step.
+    PutMove(Box<model::VolumeMove>),
     /// Records that a node has joined or left the Raft group.
     SetManager {
         node: NodeId,

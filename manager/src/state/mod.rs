@@ -20,8 +20,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 use model::{
-    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, DependencyCondition, LocalState, Network,
-    NetworkId, Node, NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, Task, TaskId,
+    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, DependencyCondition, LocalState, MoveId,
+    Network, NetworkId, Node, NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, SlotVolume,
+    Task, TaskId, VolumeMove,
 };
 
 pub use apply::{ApplyError, BRIDGE, StackChanges, apply, changed_services, next_state};
@@ -50,6 +51,8 @@ pub struct State {
     pub secrets: OrdMap<SecretId, Arc<Secret>>,
     pub configs: OrdMap<ConfigId, Arc<Config>>,
     pub volumes: Volumes,
+    /// The volume moves in progress and the most recently finished ones, oldest first.
+    pub moves: Vector<Arc<VolumeMove>>,
     /// The audit log of changes and who made them.
     pub audit_log: AuditLog,
     /// The release history of each stack, by stack name, oldest first.
@@ -80,6 +83,8 @@ pub enum Event {
     Config(ConfigId),
     /// A user has given up the data of volumes on this node.
     VolumesAbandoned(NodeId),
+    /// A volume move has started or changed its phase.
+    Move(MoveId),
 }
 
 impl State {
@@ -182,6 +187,26 @@ impl State {
     /// Returns whether `node` is a member that last reported data with the identity of `volume`.
     pub fn holds_volume(&self, node: &Node, volume: &ClusterVolume) -> bool {
         !self.has_left(node) && volume.id.is_some_and(|id| node.description.volume_ids.get(&volume.name) == Some(&id))
+    }
+
+    /// Looks up a volume move by ID.
+    pub fn volume_move(&self, id: MoveId) -> Option<&VolumeMove> {
+        self.moves.iter().map(Arc::as_ref).find(|it| it.id == id)
+    }
+
+    /// Returns the unfinished move of the volume `name` from or to `node`.
+    pub fn move_of(&self, name: &str, node: NodeId) -> Option<&VolumeMove> {
+        self.moves.iter().map(Arc::as_ref).find(|it| it.involves(node) && it.volumes.contains_key(name))
+    }
+
+    /// Returns the move that keeps `task` from starting on `node`.
+    pub fn blocking_move(&self, task: &Task, node: NodeId) -> Option<&VolumeMove> {
+        if task.spec.container.mounts.is_empty() {
+            return None;
+        }
+        let (service, hostname) = (self.services.get(&task.service)?, &self.nodes.get(&node)?.description.hostname);
+        let mut names = SlotVolume::all(service, &task.spec.container, task.slot).map(|it| it.name_on(node, hostname));
+        names.find_map(|name| self.move_of(&name, node).filter(|it| it.blocks(&name, node)))
     }
 
     /// Returns whether `node` has left the swarm. It is listed until an operator removes it.

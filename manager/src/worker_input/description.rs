@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use model::{
-    AddressClaim, Network, Node, NodeDescription, NodeId, NodeState, ReservationStatus, StandaloneEndpoint,
+    AddressClaim, MoveReport, Network, Node, NodeDescription, NodeId, NodeState, ReservationStatus, StandaloneEndpoint,
     WireGuardEndpoint,
 };
 
@@ -17,6 +17,7 @@ const NAME_MAX: usize = 255;
 /// Maximum bytes in an architecture, operating system, version or digest prefix.
 const SHORT_FIELD_MAX: usize = 64;
 const LABEL_VALUE_MAX: usize = 4 << 10;
+const MOVE_ERROR_MAX: usize = 512;
 // Maximum total bytes per list. Together they limit a description to about 1.5 MiB.
 const LABELS_MAX: usize = 64 << 10;
 const GENERIC_MAX: usize = 16 << 10;
@@ -33,6 +34,7 @@ const DIVISOR_MAX: usize = 16;
 const SUBNETS_MAX: usize = 1024;
 const IMAGES_MAX: usize = 64;
 const PORT_CONFLICTS_MAX: usize = 64;
+const MOVES_MAX: usize = 64;
 const ALIASES_MAX: usize = 128;
 /// Length of the CA's SHA-256 digest in bytes.
 const CA_DIGEST_LEN: usize = 32;
@@ -83,6 +85,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         volumes,
         volume_ids,
         port_conflicts,
+        move_reports,
         subnets,
         attached,
         images,
@@ -116,6 +119,11 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
             .iter()
             .take(PORT_CONFLICTS_MAX / divisor)
             .map(|(service, reason)| (*service, sanitize_line(reason, NAME_MAX)))
+            .collect(),
+        move_reports: move_reports
+            .into_iter()
+            .take(MOVES_MAX)
+            .map(|report| MoveReport { error: sanitize_line(&report.error, MOVE_ERROR_MAX), ..report })
             .collect(),
         subnets: subnets
             .iter()

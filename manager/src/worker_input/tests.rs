@@ -126,6 +126,16 @@ fn every_node_description_field_is_size_limited_and_printable() {
         authority: long.into_bytes(),
         port_conflicts: (0..5_000).map(|number| (model::ServiceId::from_random(number), "x".repeat(1000))).collect(),
         volume_ids: (0..50_000).map(|number| (number.to_string(), model::VolumeId::from_random(number))).collect(),
+        move_reports: vec![
+            model::MoveReport {
+                id: model::MoveId::from_random(1),
+                step: 0,
+                outcome: model::MoveOutcome::Failed,
+                bytes: 0,
+                error: "\x1b".repeat(4096)
+            };
+            1000
+        ],
         volumes: texts().chain((0..9_000).map(|number| format!("{number:0200}"))).collect(),
         subnets: (0..).map(subnet).zip(texts()).collect(),
         attached: texts()

@@ -164,13 +164,14 @@ prop_compose! {
         (mesh, conditions) in (maybe(mesh_end()), conditions().boxed()),
         (labels, generic) in (labels(), btree_map(text(), any::<u64>(), 0..3)),
         authority in proptest::collection::vec(any::<u8>(), 0..3),
-        volume_ids in btree_map(text(), super::id(model::VolumeId::from_random), 0..3).boxed(),
+        (volume_ids, move_reports) in
+            (btree_map(text(), super::id(model::VolumeId::from_random), 0..3), few(move_report())).boxed(),
         (volumes, subnets) in (proptest::collection::btree_set(text(), 0..3), btree_map(subnet(), text(), 0..3)),
         (attached, claims, images) in (few(attached()), few(claim()), proptest::collection::btree_set(text(), 0..3)),
     ) -> NodeDescription {
         NodeDescription {
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
-            volume_ids, conditions, port_conflicts, subnets, attached, images, claims,
+            volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
         }
     }
 }
@@ -352,6 +353,25 @@ prop_compose! {
     }
 }
 
+prop_compose! {
+    fn move_report()(id in id(model::MoveId::from_random), step in 0u32.., bytes in 0u64.., error in text())
+    -> model::MoveReport {
+        model::MoveReport { id, step, outcome: model::MoveOutcome::Retrying, bytes, error }
+    }
+}
+
+prop_compose! {
+    fn volume_move()(
+        (source, target) in (id(NodeId::from_random), id(NodeId::from_random)),
+        volumes in btree_map(text(), maybe(id(model::VolumeId::from_random)), 0..3),
+        image in text(),
+        report in move_report(),
+    ) -> model::VolumeMove {
+        let (model::MoveReport { id, step, error, .. }, phase) = (report, model::MovePhase::Releasing);
+        model::VolumeMove { id, source, target, volumes, images: [image].into(), phase, step, error }
+    }
+}
+
 fn by_id<K: Ord, V>(values: Vec<V>, key: impl Fn(&V) -> K) -> BTreeMap<K, V> {
     values.into_iter().map(|value| (key(&value), value)).collect()
 }
@@ -376,6 +396,7 @@ prop_compose! {
             data_path_port: None,
             firewall: Firewall::default(),
             peer_endpoints,
+            moves: Vec::new(),
         }
     }
 }
@@ -390,11 +411,11 @@ prop_compose! {
         removed_configs in few(id(ConfigId::from_random)),
         (removed_peers, removed_peer_endpoints) in (few(id(NodeId::from_random)), few(id(NodeId::from_random))),
         port in maybe(maybe(1u16..)),
-        firewall in maybe(firewall()),
+        (firewall, moves) in (maybe(firewall()), maybe(few(volume_move()))).boxed(),
     ) -> AssignmentsDiff {
         AssignmentsDiff {
             upserts, removed_tasks, removed_networks, removed_endpoints, removed_secrets, removed_configs,
-            removed_peers, removed_peer_endpoints, data_path_port: port, firewall,
+            removed_peers, removed_peer_endpoints, data_path_port: port, firewall, moves,
         }
     }
 }

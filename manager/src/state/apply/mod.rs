@@ -6,6 +6,7 @@ mod conflicts;
 mod error;
 mod import;
 mod ipam;
+mod moves;
 mod networks;
 mod objects;
 mod releases;
@@ -137,6 +138,7 @@ impl Draft<'_> {
             Command::UpdateNode { node, spec, expected_version } => self.update_node(*node, spec, *expected_version),
             Command::RemoveNode { node, force, volumes } => self.remove_node_and_volumes(*node, *force, *volumes),
             Command::AbandonVolume { name, node } => self.abandon_volume(name, *node),
+            Command::PutMove(next) => self.put_move(next),
             Command::SetManager { node, manager } => self.set_manager(*node, manager.as_ref()),
             Command::CreateService { spec, ids } => {
                 self.within_cluster_limit([&**spec], |draft| draft.create_service(spec, *ids))

@@ -16,16 +16,12 @@ impl Draft<'_> {
         let mut claims = VolumeClaims::new();
         let service = self.state.services.get(&task.service).filter(|_| self.state.has_feature_level(FEATURE_LEVEL));
         let (Some(service), Some(node)) = (service, self.state.nodes.get(&node)) else { return Ok(claims) };
+        let is_moving = self.state.blocking_move(task, node.id).is_some();
         for wanted in SlotVolume::all(service, &task.spec.container, task.slot) {
-            // The volume may have changed nodes since the scheduler decided.
-            if let Some(moved) = self.state.volumes.bound(&wanted).filter(|volume| volume.node != node.id) {
+            // The volume may have changed nodes, or begun to, since the scheduler decided.
+            if is_moving || self.state.volumes.bound(&wanted).is_some_and(|volume| volume.node != node.id) {
                 let (expected_version, current_version) = (task.meta.version, self.state.version);
-                return Err(ApplyError::Stale {
-                    kind: "volume",
-                    id: moved.name.clone(),
-                    expected_version,
-                    current_version,
-                });
+                return Err(ApplyError::Stale { kind: "volume", id: wanted.name(), expected_version, current_version });
             }
             let volume = self.state.volumes.bind(&wanted, node);
             claims.insert(volume.name.clone(), volume.id);
@@ -80,6 +76,9 @@ impl Draft<'_> {
 
     /// Returns the current claims of a terminated task, or `None` if one of its volumes is no longer on its node.
     pub(super) fn renewed_claims(&self, task: &Task) -> Option<VolumeClaims> {
+        if task.node.is_some_and(|node| self.state.blocking_move(task, node).is_some()) {
+            return None;
+        }
         let wanted = SlotVolume::all(self.state.services.get(&task.service)?, &task.spec.container, task.slot);
         let renew = |wanted: SlotVolume<'_>| {
             let volume = self.state.volumes.bound(&wanted).filter(|volume| Some(volume.node) == task.node)?;
@@ -93,7 +92,8 @@ impl Draft<'_> {
         let before = self.state.clone();
         let Some(node) = before.nodes.get(&node) else { return };
         let reported = &node.description;
-        for volume in before.volumes.on(node.id).filter(|volume| volume.id.is_none()) {
+        let is_arriving = |name: &str| before.move_of(name, node.id).is_some_and(|it| it.target == node.id);
+        for volume in before.volumes.on(node.id).filter(|volume| volume.id.is_none() && !is_arriving(&volume.name)) {
             if !volume.may_have_data && reported.volume_ids.contains_key(&volume.name) {
                 self.state.volumes.insert(ClusterVolume { may_have_data: true, ..volume.clone() });
             } else if !reported.volumes.contains(&volume.name) && !before.is_volume_in_use(volume) {
@@ -106,10 +106,13 @@ impl Draft<'_> {
     }
 
     /// Moves a record to the node that now has its data, such as a removed machine that has joined again. A worker
-    /// cannot abuse this, because it learns no IDs of other nodes' volumes.
+    /// can claim only data that it has had, because it learns no other IDs.
     fn follow_data(&mut self, volume: &ClusterVolume) {
         let state = &self.state;
         if volume.id.is_none() || state.nodes.get(&volume.node).is_some_and(|node| state.holds_volume(node, volume)) {
+            return;
+        }
+        if state.move_of(&volume.name, volume.node).is_some_and(|it| it.phase >= model::MovePhase::Releasing) {
             return;
         }
         let is_new_home =
@@ -152,6 +155,7 @@ impl Draft<'_> {
             self.put_node(node);
         }
         self.events.insert(Event::VolumesAbandoned(id));
+        self.abandon_move(name, id)?;
         self.drop_volume(name, id);
         Ok(())
     }
@@ -165,6 +169,7 @@ impl Draft<'_> {
     ) -> Result<(), ApplyError> {
         let node = self.state.nodes.get(&id).map(Node::name).unwrap_or_default();
         self.remove_node(id, force)?;
+        self.fail_moves_to(id)?;
         let volumes: Vec<String> = self.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
         match policy {
             NodeVolumes::Protect if !volumes.is_empty() => Err(ApplyError::NodeHasVolumes { node, volumes }),

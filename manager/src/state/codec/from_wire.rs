@@ -193,6 +193,7 @@ impl TryFrom<wire::Command> for Command {
                 force,
                 volumes: NodeVolumes::from_flags(keep_volumes, accept_data_loss),
             },
+            Wire::PutMove(next) => Self::PutMove(Box::new(next.try_into()?)),
             Wire::AbandonVolume(wire::AbandonVolume { name, node }) => Self::AbandonVolume { name, node: parse(node)? },
             Wire::SetManager(wire::SetManager { node, manager }) => {
                 Self::SetManager { node: parse(node)?, manager: manager.map(TryInto::try_into).transpose()? }
@@ -337,6 +338,7 @@ impl TryFrom<wire::State> for State {
             requests,
             import_approvals,
             volumes,
+            moves,
         } = state;
         check_format(format)?;
         let cluster = cluster.map(model::Cluster::try_from).transpose()?.map(Into::into);
@@ -359,6 +361,9 @@ impl TryFrom<wire::State> for State {
         }
         for config in configs {
             state.put_config(config.try_into()?);
+        }
+        for volume_move in moves {
+            state.moves.push_back(model::VolumeMove::try_from(volume_move)?.into());
         }
         for volume in volumes {
             state.volumes.insert(volume.try_into()?);

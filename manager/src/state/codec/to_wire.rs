@@ -111,6 +111,7 @@ impl From<Command> for wire::Command {
                 accept_data_loss: volumes == NodeVolumes::Abandon,
                 keep_volumes: volumes == NodeVolumes::Keep,
             }),
+            Command::PutMove(next) => Wire::PutMove((*next).into()),
             Command::AbandonVolume { name, node } => {
                 Wire::AbandonVolume(wire::AbandonVolume { name, node: node.to_string() })
             }
@@ -273,6 +274,7 @@ impl From<State> for wire::State {
             requests,
             import_approvals,
             volumes,
+            moves,
             index: _,
         } = state;
         let approval = |(id, approval): (String, crate::state::ImportApproval)| wire::ImportApproval {
@@ -293,6 +295,7 @@ impl From<State> for wire::State {
             secrets: secrets.into_iter().map(|(_, secret)| Arc::unwrap_or_clone(secret).into()).collect(),
             configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),
             volumes: volumes.values().cloned().map(Into::into).collect(),
+            moves: moves.iter().map(|it| model::VolumeMove::clone(it).into()).collect(),
             audit_log: audit_log.events().cloned().map(Into::into).collect(),
             releases: releases.map(|release| (*release).clone().into()).collect(),
             requests: requests.ids().collect(),

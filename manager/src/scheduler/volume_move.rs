@@ -1,0 +1,156 @@
+//! Decides which volumes move together, and whether a node can take them and their tasks (ADR 61).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{
+    Availability, MoveId, MovePhase, Node, NodeId, NodeState, SlotVolume, Task, VolumeClaims, VolumeMove, VolumeUser,
+};
+
+use super::filter::rejection_reason;
+use super::node_info::AvailableResources;
+use crate::state::State;
+
+/// Builds a move of the volume `name` away from `source`. Without a `target`, it chooses the suitable node with the
+/// fewest tasks, and avoids nodes with conditions.
+///
+/// # Errors
+/// Returns the reason why the volume cannot move.
+pub fn prepare(
+    state: &State,
+    id: MoveId,
+    name: &str,
+    source: NodeId,
+    target: Option<NodeId>,
+) -> Result<VolumeMove, String> {
+    let source =
+        state.nodes.get(&source).filter(|node| !state.has_left(node)).ok_or("its node has left the cluster")?;
+    if source.state == NodeState::Down {
+        return Err(format!("its node {} is down", source.name()));
+    }
+    let volumes = group(state, name, source);
+    for (name, id) in &volumes {
+        let reported = &source.description;
+        // The names come from a worker, and become paths on the target.
+        model::check_object_name("volume", name).map_err(|error| error.to_string())?;
+        if state.move_of(name, source.id).is_some() {
+            return Err(format!("{name} is already being moved: wait, or run `orca volume move --cancel {name}`"));
+        } else if !reported.volumes.contains(name) || reported.volume_ids.get(name) != id.as_ref() {
+            return Err(format!("{name} is missing on {}", source.name()));
+        }
+    }
+    let is_wanted = |node: &&Node| node.id != source.id && target.is_none_or(|target| target == node.id);
+    let mut candidates: Vec<&Node> = state.nodes.values().filter(is_wanted).collect();
+    candidates.sort_by_cached_key(|node| {
+        // A node whose volumes are leaving is probably about to be drained.
+        let is_emptying = state.moves.iter().any(|it| it.source == node.id && it.involves(node.id));
+        (is_emptying, !node.description.conditions.is_empty(), AvailableResources::new(state, node).tasks())
+    });
+    let mut reasons = BTreeMap::new();
+    for node in candidates {
+        let reason = match check_target(state, &volumes, source, node) {
+            Err(reason) => reason,
+            Ok(()) => {
+                let images = tasks(state, &volumes, source).map(|task| task.spec.container.image.clone()).collect();
+                let (source, target, phase) = (source.id, node.id, MovePhase::Copying);
+                return Ok(VolumeMove { id, source, target, volumes, images, phase, step: 0, error: String::new() });
+            }
+        };
+        if target.is_some() {
+            return Err(format!("node {} is not suitable: {reason}", node.name()));
+        }
+        *reasons.entry(reason).or_default() += 1;
+    }
+    Err(if reasons.is_empty() { "there is no other node to move it to".into() } else { super::explain(&reasons) })
+}
+
+/// Checks that a move would still be accepted. The cluster may have changed while the files were copied.
+///
+/// # Errors
+/// Returns the reason why the move must not continue.
+pub fn revalidate(state: &State, current: &VolumeMove, source: &Node, target: &Node) -> Result<(), String> {
+    let mut needed = current.volumes.keys().flat_map(|name| group(state, name, source).into_keys());
+    if let Some(added) = needed.find(|name| !current.volumes.contains_key(name)) {
+        return Err(format!("its tasks now also use volume {added}: run the command again"));
+    }
+    let mut without = state.clone();
+    without.moves.retain(|other| other.id != current.id);
+    check_target(&without, &current.volumes, source, target)
+        .map_err(|reason| format!("node {} is no longer suitable: {reason}", target.name()))
+}
+
+/// Returns the identity that the data of a volume on `node` has, as far as the managers know.
+pub fn identity(state: &State, name: &str, node: &Node) -> Option<model::VolumeId> {
+    let recorded = state.volumes.get(name, node.id).and_then(|volume| volume.id);
+    recorded.or(node.description.volume_ids.get(name).copied())
+}
+
+/// Returns `name` and the volumes that share a slot with it, directly or through other volumes.
+fn group(state: &State, name: &str, node: &Node) -> VolumeClaims {
+    let overlaps = |one: &VolumeUser, other: &VolumeUser| {
+        one.service == other.service && (one.slot == other.slot || one.slot.min(other.slot) == 0)
+    };
+    let (mut found, mut pending) = (VolumeClaims::new(), vec![name]);
+    while let Some(name) = pending.pop() {
+        if found.insert(name.to_owned(), identity(state, name, node)).is_none() {
+            let users = state.volumes.get(name, node.id).into_iter().flat_map(|volume| &volume.users);
+            let is_user = |other: &VolumeUser| users.clone().any(|user| overlaps(user, other));
+            let related = state.volumes.on(node.id).filter(|other| other.users.iter().any(is_user));
+            pending.extend(related.map(|other| other.name.as_str()));
+        }
+    }
+    found
+}
+
+/// Returns one task for each slot that is bound to the volumes and should run.
+fn tasks<'a>(state: &'a State, volumes: &VolumeClaims, node: &Node) -> impl Iterator<Item = &'a Task> + use<'a> {
+    let users = volumes.keys().filter_map(|name| state.volumes.get(name, node.id)).flat_map(|volume| &volume.users);
+    let services: BTreeSet<&str> = users.map(|user| user.service.as_str()).collect();
+    let mut slots = BTreeMap::new();
+    for service in services.into_iter().filter_map(|name| state.service_named(name)) {
+        for task in state.tasks_of(service.id).filter(|task| task.is_live() && !task.status.state.is_terminal()) {
+            let mut bound =
+                SlotVolume::all(service, &task.spec.container, task.slot).filter_map(|it| state.volumes.bound(&it));
+            if bound.any(|volume| volume.node == node.id && volumes.contains_key(&volume.name)) {
+                slots.insert((service.id, task.slot), task);
+            }
+        }
+    }
+    slots.into_values()
+}
+
+fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &Node) -> Result<(), String> {
+    if target.state != NodeState::Ready {
+        return Err("down".into());
+    } else if target.spec.availability != Availability::Active {
+        return Err(format!("availability is {}", target.spec.availability));
+    }
+    for name in volumes.keys() {
+        if state.move_of(name, target.id).is_some() {
+            return Err(format!("another move of {name} has not finished there"));
+        } else if target.description.volumes.contains(name) || state.volumes.get(name, target.id).is_some() {
+            return Err(format!("it already has a volume named {name}"));
+        }
+        for user in state.volumes.get(name, source.id).into_iter().flat_map(|volume| &volume.users) {
+            let Some(service) = state.service_named(&user.service) else { continue };
+            let is_renamed = |wanted: SlotVolume<'_>| {
+                let [before, after] = [source, target].map(|node| wanted.name_on(node.id, &node.description.hostname));
+                before == *name && after != *name
+            };
+            if SlotVolume::all(service, &service.spec.container, user.slot).any(is_renamed) {
+                return Err(format!("service {} names the volume after its node", user.service));
+            }
+        }
+    }
+    let (mut free, mut placed) = (AvailableResources::new(state, target), Vec::new());
+    placed.extend(state.tasks_on(target.id).filter(|it| !it.status.state.is_terminal()).map(|it| it.service));
+    for task in tasks(state, volumes, source) {
+        let replicas = placed.iter().filter(|service| **service == task.service).count();
+        if let Some(reason) = rejection_reason(state, task, target.id, Some(&free), replicas) {
+            let service = state.services.get(&task.service).map_or("", |service| &service.spec.name);
+            return Err(format!("{reason} for service {service}"));
+        }
+        free.reserve(task);
+        placed.push(task.service);
+    }
+    Ok(())
+}

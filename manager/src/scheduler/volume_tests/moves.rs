@@ -1,0 +1,131 @@
+//! Tests the managers' part of volume moves.
+
+use model::{MoveId, MoveOutcome, MovePhase, MoveReport, ServiceMode, VolumeMove};
+
+use super::*;
+use crate::scheduler::volume_move::prepare;
+
+const ID: MoveId = MoveId::from_random(7);
+
+fn start(world: &mut TestCluster, name: &str) -> Result<(), String> {
+    let new = prepare(&world.state, ID, name, node(1), Some(node(2)))?;
+    run(world, Command::PutMove(Box::new(new)));
+    Ok(())
+}
+
+fn current(world: &TestCluster) -> VolumeMove {
+    world.state.volume_move(ID).unwrap().clone()
+}
+
+/// Reports the outcome of the current step as its node would, and returns the phase that follows.
+fn report(world: &mut TestCluster, outcome: MoveOutcome) -> MovePhase {
+    let moving = current(world);
+    let node = moving.actor().unwrap();
+    let mut description = world.state.nodes[&node].description.clone();
+    description.move_reports = vec![MoveReport { id: ID, step: moving.step, outcome, bytes: 0, error: "cause".into() }];
+    match moving.phase {
+        MovePhase::Releasing => description.volume_ids.clear(),
+        MovePhase::Activating => {
+            description.volume_ids.extend(moving.volumes.into_iter().map(|(name, id)| (name, id.unwrap())))
+        }
+        _ => {}
+    }
+    run(world, Command::RegisterNode { node, description });
+    current(world).phase
+}
+
+fn advance_to(world: &mut TestCluster, phase: MovePhase) {
+    assert!((0..6).any(|_| report(world, MoveOutcome::Done) == phase));
+}
+
+fn database_in(phase: MovePhase) -> TestCluster {
+    let mut world = with_database();
+    start(&mut world, "data").unwrap();
+    advance_to(&mut world, phase);
+    world
+}
+
+#[test]
+fn volumes_of_one_task_move_together_with_all_their_users() {
+    let mut world = cluster();
+    deploy(&mut world, [with_volumes("db", 1, &["data", "wal"]), with_volumes("backup", 1, &["wal"])]);
+    let placed = |world: &TestCluster| ["db", "backup"].map(|key| nodes(world, key)).concat();
+    start(&mut world, "data").unwrap();
+    assert_eq!((current(&world).names(), placed(&world)), ("data, wal".into(), vec![Some(node(1)); 2]));
+    for phase in [MovePhase::Verifying, MovePhase::Releasing, MovePhase::Activating] {
+        assert_eq!((report(&mut world, MoveOutcome::Done), placed(&world)), (phase, vec![None; 2]));
+        assert!(reason(&world).contains("is being moved"), "{}", reason(&world));
+        assert_eq!(decode_state(&encode_state(&world.state)).unwrap().moves, world.state.moves);
+    }
+    advance_to(&mut world, MovePhase::Complete);
+    assert_eq!(placed(&world), [Some(node(2)); 2]);
+}
+
+#[test]
+fn task_returns_to_the_source_if_the_final_copy_does_not_finish() {
+    let mut world = database_in(MovePhase::Verifying);
+    let late = Command::PutMove(Box::new(current(&world).next(MovePhase::Releasing)));
+    set_state(&mut world, 2, NodeState::Down);
+    assert_eq!((current(&world).phase, nodes(&world, "db")), (MovePhase::Copying, vec![Some(node(1))]));
+    assert!(matches!(world.try_apply([late]), Err(ApplyError::Stale { .. })));
+    let gives_up = (0..5).any(|_| {
+        advance_to(&mut world, MovePhase::Verifying);
+        report(&mut world, MoveOutcome::Retrying) == MovePhase::Failed
+    });
+    assert!(gives_up && nodes(&world, "db") == [Some(node(1))]);
+}
+
+#[test]
+fn verified_copy_takes_over_from_a_removed_source_with_a_new_identity() {
+    let mut world = database_in(MovePhase::Releasing);
+    let before = current(&world).volumes;
+    run(&mut world, Command::RemoveNode { node: node(1), force: true, volumes: NodeVolumes::Keep });
+    advance_to(&mut world, MovePhase::Complete);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+    assert_ne!(world.live("db")[0].volumes, before);
+}
+
+#[test]
+fn slot_returns_to_the_source_if_the_target_is_removed_after_the_verification() {
+    for phase in [MovePhase::Releasing, MovePhase::Activating] {
+        let mut world = database_in(phase);
+        set_state(&mut world, 1, NodeState::Down);
+        report_volumes(&mut world, 3, &["data"]);
+        run(&mut world, Command::RemoveNode { node: node(2), force: true, volumes: NodeVolumes::Protect });
+        set_state(&mut world, 1, NodeState::Ready);
+        assert_eq!((current(&world).phase, nodes(&world, "db")), (MovePhase::Failed, vec![Some(node(1))]));
+    }
+}
+
+#[test]
+fn unsuitable_target_is_rejected_before_a_task_stops() {
+    let mut world = with_database();
+    report_volumes(&mut world, 2, &["data"]);
+    assert!(start(&mut world, "data").unwrap_err().contains("already has a volume named data"));
+    assert_eq!(prepare(&world.state, ID, "data", node(1), None).unwrap().target, node(3));
+    report_volumes(&mut world, 2, &[]);
+    start(&mut world, "data").unwrap();
+    let excluded = Constraint { attribute: Attribute::Hostname, equal: false, value: "n2".into() };
+    world.update("db", |spec| spec.placement.constraints = vec![excluded]);
+    world.finish();
+    let running = world.live("db");
+    assert_eq!((report(&mut world, MoveOutcome::Done), world.live("db")), (MovePhase::Failed, running));
+
+    let mut world = cluster();
+    deploy(&mut world, [with_volumes("db", 1, &["data-{{.Node.Hostname}}"])]);
+    assert!(start(&mut world, "data-n1").unwrap_err().contains("names the volume after its node"));
+}
+
+#[test]
+fn move_waits_for_a_running_job() {
+    let mut world = cluster();
+    let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    let mut job = ServiceSpec { mode, ..with_volumes("job", 1, &["data"]) };
+    job.container.restart.condition = model::RestartCondition::OnFailure;
+    deploy(&mut world, [job]);
+    start(&mut world, "data").unwrap();
+    assert_eq!(report(&mut world, MoveOutcome::Done), MovePhase::Copying);
+    world.exit(&world.task("job"), TaskState::Complete, 0);
+    world.finish();
+    assert_eq!(current(&world).phase, MovePhase::Verifying);
+}

@@ -1,0 +1,77 @@
+//! Records the steps of volume moves (ADR 61).
+
+use model::{ClusterVolume, MovePhase, NodeId, VolumeId, VolumeMove};
+
+use super::{ApplyError, Draft};
+use crate::state::Event;
+
+/// The number of finished moves that are kept, so that clients can read their results.
+const HISTORY: usize = 32;
+
+impl Draft<'_> {
+    /// Starts a move or takes its next step. Rejects a step that was decided before the previous one was applied.
+    pub(super) fn put_move(&mut self, next: &VolumeMove) -> Result<(), ApplyError> {
+        let step = self.state.volume_move(next.id).map_or(0, |current| current.step + 1);
+        let is_busy =
+            |name: &String| [next.source, next.target].iter().any(|at| self.state.move_of(name, *at).is_some());
+        let is_on_target = |name: &String| self.state.volumes.get(name, next.target).is_some();
+        if next.step != step || step == 0 && next.volumes.keys().any(|name| is_busy(name) || is_on_target(name)) {
+            let (expected_version, current_version) = (next.step.into(), step.into());
+            return Err(ApplyError::Stale { kind: "volume", id: next.names(), expected_version, current_version });
+        }
+        match (self.state.volume_move(next.id).map(|current| current.phase), next.phase) {
+            (_, MovePhase::Activating) => {
+                next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.source, next.target, *id))
+            }
+            (Some(MovePhase::Releasing | MovePhase::Activating), MovePhase::Failed) => self.return_to_source(next),
+            _ => {}
+        }
+        self.events.insert(Event::Move(next.id));
+        let moves = &mut self.state.moves;
+        moves.retain(|other| other.id != next.id);
+        moves.push_back(next.clone().into());
+        let finished = moves.iter().enumerate().rev().filter(|(_, it)| it.phase > MovePhase::Cleaning);
+        if let Some(oldest) = finished.map(|(index, _)| index).nth(HISTORY) {
+            moves.remove(oldest);
+        }
+        Ok(())
+    }
+
+    /// Moves a volume's record to the node `to`, where its data has the identity `id`.
+    fn rebind(&mut self, name: &str, from: NodeId, to: NodeId, id: Option<VolumeId>) {
+        let Some(volume) = self.state.volumes.get(name, from).cloned() else { return };
+        let hostname = self.state.nodes.get(&to).map_or_else(|| to.to_string(), |it| it.description.hostname.clone());
+        self.state.volumes.remove(name, from);
+        self.state.volumes.insert(ClusterVolume { node: to, hostname, id: volume.id.and(id), ..volume });
+    }
+
+    /// Binds the slots to the source again. No task has run on the target, so the source's copy is current. It may have
+    /// lost its identity, and then gets a new one.
+    fn return_to_source(&mut self, failed: &VolumeMove) {
+        let source = self.state.nodes.get(&failed.source).filter(|node| !self.state.has_left(node));
+        let is_there = |name: &&String| source.is_some_and(|node| node.description.volumes.contains(*name));
+        for name in Vec::from_iter(failed.volumes.keys().filter(is_there)) {
+            [failed.target, failed.source].into_iter().for_each(|from| self.rebind(name, from, failed.source, None));
+        }
+    }
+
+    /// Ends the moves to a node that is being removed, so that their volumes do not count as lost with it.
+    pub(super) fn fail_moves_to(&mut self, node: NodeId) -> Result<(), ApplyError> {
+        let moves = self.state.moves.clone();
+        let mut incoming = moves.iter().filter(|it| it.target == node && it.involves(node));
+        incoming.try_for_each(|it| self.put_move(&it.failed("the target was removed from the cluster".into())))
+    }
+
+    /// Ends the move of a copy that an operator has given up. The source then keeps its files.
+    pub(super) fn abandon_move(&mut self, name: &str, node: NodeId) -> Result<(), ApplyError> {
+        let is_affected = |it: &&std::sync::Arc<VolumeMove>| {
+            let is_needed = it.target == node || it.source == node && it.phase != MovePhase::Activating;
+            is_needed && it.phase <= MovePhase::Cleaning && it.volumes.contains_key(name)
+        };
+        let moves = self.state.moves.clone();
+        moves
+            .iter()
+            .filter(is_affected)
+            .try_for_each(|it| self.put_move(&it.failed(format!("volume {name} was abandoned"))))
+    }
+}

@@ -1,0 +1,110 @@
+//! Moves of local volumes between nodes (ADR 61).
+
+use std::collections::BTreeSet;
+
+use crate::{MoveId, Node, NodeId, VolumeClaims};
+
+/// A move of volumes from one node to another. Volumes that one task mounts move together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeMove {
+    pub id: MoveId,
+    pub source: NodeId,
+    pub target: NodeId,
+    /// The volumes, each with the identity that its data has on both nodes.
+    pub volumes: VolumeClaims,
+    /// The images that the target fetches before the tasks stop.
+    pub images: BTreeSet<String>,
+    pub phase: MovePhase,
+    /// The number of phase changes so far. A phase can repeat, so reports refer to this number.
+    pub step: u32,
+    /// Why the move failed. Empty in all other phases.
+    pub error: String,
+}
+
+/// The phases of a move, in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MovePhase {
+    /// The target copies the files while the tasks run.
+    Copying,
+    /// The tasks stop.
+    Stopping,
+    /// The target copies the remaining changes and verifies its copy.
+    Verifying,
+    /// The source removes the identity from its copy. From now on, the move cannot be cancelled.
+    Releasing,
+    /// The target turns its copy into volumes.
+    Activating,
+    /// The tasks start on the target, and the source deletes its copy.
+    Cleaning,
+    Complete,
+    /// The move was cancelled or has failed. The source keeps its files.
+    Failed,
+}
+
+impl VolumeMove {
+    /// Returns the move after a step to `phase`.
+    pub fn next(&self, phase: MovePhase) -> Self {
+        Self { phase, step: self.step + 1, ..self.clone() }
+    }
+
+    /// Returns the move after it has failed with `error`.
+    pub fn failed(&self, error: String) -> Self {
+        Self { error, ..self.next(MovePhase::Failed) }
+    }
+
+    /// Returns the node that has to work for the move to continue.
+    pub fn actor(&self) -> Option<NodeId> {
+        match self.phase {
+            MovePhase::Copying | MovePhase::Verifying | MovePhase::Activating => Some(self.target),
+            MovePhase::Releasing | MovePhase::Cleaning => Some(self.source),
+            MovePhase::Stopping | MovePhase::Complete | MovePhase::Failed => None,
+        }
+    }
+
+    /// Returns whether `node` still takes part in the move.
+    pub fn involves(&self, node: NodeId) -> bool {
+        node == self.source && self.phase <= MovePhase::Cleaning
+            || node == self.target && self.phase <= MovePhase::Activating
+    }
+
+    /// Returns whether no task may start on the volume `name` on `node`.
+    pub fn blocks(&self, name: &str, node: NodeId) -> bool {
+        let is_live_copy = node == self.source && self.phase == MovePhase::Copying;
+        self.involves(node) && !is_live_copy && self.volumes.contains_key(name)
+    }
+
+    /// Returns what `node` has reported about the current step, if it is the [`actor`](Self::actor).
+    pub fn report_of<'a>(&self, node: &'a Node) -> Option<&'a MoveReport> {
+        let mut reports = node.description.move_reports.iter().filter(|_| self.actor() == Some(node.id));
+        reports.find(|report| (report.id, report.step) == (self.id, self.step))
+    }
+
+    /// Returns the names of the volumes, separated by commas.
+    pub fn names(&self) -> String {
+        Vec::from_iter(self.volumes.keys().map(String::as_str)).join(", ")
+    }
+}
+
+/// A node's progress in one step of a move.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MoveReport {
+    pub id: MoveId,
+    /// The value of [`VolumeMove::step`] that the report is about.
+    pub step: u32,
+    pub outcome: MoveOutcome,
+    /// The number of bytes received in this step.
+    pub bytes: u64,
+    /// The error, if the outcome is `Retrying` or `Failed`.
+    pub error: String,
+}
+
+/// The state of a node's work on a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MoveOutcome {
+    Working,
+    /// The last attempt failed for a reason that may pass, such as a lost connection.
+    Retrying,
+    Done,
+    /// Another attempt would fail too, for example because the disk is full.
+    Failed,
+}
