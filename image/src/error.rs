@@ -80,6 +80,8 @@ pub enum Error {
         "cannot write {path}: the disk is full (the last {reserved_mib} MiB are reserved for running containers); run 'orca system prune' to remove unused data"
     )]
     DiskFull { path: PathBuf, reserved_mib: u64 },
+    #[error("on the other node: {0}")]
+    Peer(String),
     #[error("cannot {action} {what}: {source}")]
     Io { action: &'static str, what: String, source: io::Error },
 }

@@ -17,6 +17,7 @@ pub(super) struct Extensions {
     pub(super) mtime: Option<(i64, u32)>,
     pub(super) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
     pub(super) sparse: bool,
+    pub(super) has_text_acl: bool,
 }
 
 impl Extensions {
@@ -46,6 +47,9 @@ impl Extensions {
             b"uid" => self.uid = Some(number(value).ok_or_else(malformed)?),
             b"gid" => self.gid = Some(number(value).ok_or_else(malformed)?),
             b"mtime" => self.mtime = Some(timestamp(value).ok_or_else(malformed)?),
+            // Only an access ACL with a mask says more than the mode does.
+            b"SCHILY.acl.access" => self.has_text_acl |= value.windows(5).any(|word| word == b"mask:"),
+            b"SCHILY.acl.default" => self.has_text_acl |= !value.is_empty(),
             _ if key.starts_with(b"GNU.sparse.") => self.sparse = true,
             _ => {
                 if let Some(name) = key.strip_prefix(XATTR_PREFIX) {

@@ -22,11 +22,13 @@ pub struct TarReader<R> {
     /// Number of unread bytes in the current entry's content, not counting the `padding` that follows.
     content_left: u64,
     padding: u64,
+    /// Whether the current entry has an ACL in the format of `tar --acls`, which is not decoded.
+    pub(crate) has_text_acl: bool,
 }
 
 impl<R: Read> TarReader<R> {
     pub fn new(inner: R, limits: Limits) -> TarReader<R> {
-        TarReader { inner, limits, entries: 0, total_bytes: 0, content_left: 0, padding: 0 }
+        TarReader { inner, limits, entries: 0, total_bytes: 0, content_left: 0, padding: 0, has_text_acl: false }
     }
 
     /// Returns the number of entries read so far, excluding extension headers.
@@ -76,6 +78,7 @@ impl<R: Read> TarReader<R> {
     fn entry(&mut self, header: &Header, header_size: u64, extensions: Extensions) -> Result<Entry> {
         let path = extensions.path.unwrap_or_else(|| header.path_bytes().into_owned());
         self.entries += 1;
+        self.has_text_acl = extensions.has_text_acl;
         if self.entries > self.limits.entries {
             return Err(Error::LimitExceeded { what: "entries", limit: self.limits.entries });
         }

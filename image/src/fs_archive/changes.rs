@@ -162,7 +162,8 @@ fn differs(old: &MergedEntry, new: &Node, path: &str) -> Result<bool> {
     if new.kind() != FileType::RegularFile {
         return Ok(false);
     }
-    let read = |fd: &OwnedFd| xattr::read(fd).map_err(|error| read_error(path.as_bytes(), error));
+    let read =
+        |fd: &OwnedFd| xattr::read(fd, xattr::belongs_to_file).map_err(|error| read_error(path.as_bytes(), error));
     Ok(read(&fd)? != read(&new.fd)?)
 }
 

@@ -425,17 +425,17 @@ impl<'a> Extraction<'a> {
     }
 }
 
-fn times((seconds, nanos): (i64, u32)) -> Timestamps {
+pub(super) fn times((seconds, nanos): (i64, u32)) -> Timestamps {
     let time = Timespec { tv_sec: seconds, tv_nsec: nanos.into() };
     Timestamps { last_access: time, last_modification: time }
 }
 
-fn write_error(entry: &Entry, error: impl Into<io::Error>) -> Error {
+pub(super) fn write_error(entry: &Entry, error: impl Into<io::Error>) -> Error {
     Error::io("write", String::from_utf8_lossy(&entry.path), error)
 }
 
 /// Converts a failure to open an entry's directory into an error.
-fn parent_error(entry: &Entry, error: Errno) -> Error {
+pub(super) fn parent_error(entry: &Entry, error: Errno) -> Error {
     let reason = match error {
         Errno::NOTDIR => "a parent is not a directory",
         Errno::LOOP => "a parent is a symlink",

@@ -11,8 +11,10 @@
 //! - [`layer`]: converts an overlayfs upper directory to an image layer
 //! - [`changes`]: lists the differences from the lower layers
 //! - [`dir_size`]: computes the size of a directory
+//! - [`exact`]: copies, synchronizes and archives a tree without losing anything, for volumes
 
 mod changes;
+pub mod exact;
 mod extract;
 mod idmap;
 mod layer;

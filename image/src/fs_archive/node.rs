@@ -71,13 +71,32 @@ impl Node {
 
     /// Opens this regular file for reading. Opens the original inode even if another file has since taken its name.
     pub(super) fn content(&self) -> Result<File, Errno> {
-        let path = format!("/proc/self/fd/{}", self.fd.as_raw_fd());
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        rustix::fs::open(path.as_str(), flags, Mode::empty()).map(File::from)
+        self.reopen(OFlags::RDONLY)
+    }
+
+    /// Opens this regular file or directory with the given access mode.
+    pub(super) fn reopen(&self, access: OFlags) -> Result<File, Errno> {
+        let flags = access | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+        rustix::fs::open(self.proc_path(), flags, Mode::empty()).map(File::from)
+    }
+
+    /// Returns a path that refers to exactly this file, for system calls that reject an `O_PATH` descriptor.
+    pub(super) fn proc_path(&self) -> String {
+        format!("/proc/self/fd/{}", self.fd.as_raw_fd())
     }
 
     /// Builds an archive entry named `path` for this file. Returns `None` for sockets, which tar cannot represent.
     pub(super) fn entry(&self, path: &[u8], ids: &IdMap) -> Result<Option<Entry>, Errno> {
+        self.entry_with(path, ids, xattr::belongs_to_file)
+    }
+
+    /// Like [`entry`](Self::entry), with the xattrs whose names `is_wanted` accepts.
+    pub(super) fn entry_with(
+        &self,
+        path: &[u8],
+        ids: &IdMap,
+        is_wanted: fn(&[u8]) -> bool,
+    ) -> Result<Option<Entry>, Errno> {
         let stat = &self.stat;
         let device = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
         let kind = match self.kind() {
@@ -95,7 +114,7 @@ impl Node {
         }
         let (uid, gid) = ids.to_container((stat.st_uid, stat.st_gid));
         // Skip the xattrs of a symlink, which are only relevant to the host.
-        let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { xattr::read(&self.fd)? };
+        let xattrs = if matches!(kind, Kind::Symlink(_)) { Vec::new() } else { xattr::read(&self.fd, is_wanted)? };
         Ok(Some(Entry { path, kind, mode: stat.st_mode & 0o7777, uid, gid, mtime: (stat.st_mtime, 0), xattrs }))
     }
 }

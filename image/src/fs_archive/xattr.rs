@@ -8,7 +8,7 @@ use rustix::io::Errno;
 const VALUE_LIMIT: usize = 64 << 10;
 
 /// Returns whether an xattr belongs to the file itself, rather than to the host (labels, signatures) or to overlayfs.
-fn belongs_to_file(name: &[u8]) -> bool {
+pub(super) fn belongs_to_file(name: &[u8]) -> bool {
     let starts = |prefix: &[u8]| name.starts_with(prefix);
     name == b"security.capability"
         || starts(b"system.posix_acl_")
@@ -19,12 +19,12 @@ fn belongs_to_file(name: &[u8]) -> bool {
 /// An xattr's name and value.
 type Attribute = (Vec<u8>, Vec<u8>);
 
-/// Reads the xattrs of a file opened with `O_PATH`, sorted by name.
-pub(super) fn read(node: &OwnedFd) -> Result<Vec<Attribute>, Errno> {
+/// Reads the wanted xattrs of a file opened with `O_PATH`, sorted by name.
+pub(super) fn read(node: &OwnedFd, is_wanted: fn(&[u8]) -> bool) -> Result<Vec<Attribute>, Errno> {
     // xattr calls do not work on an `O_PATH` descriptor, but its link in `/proc` refers to exactly the same file.
     let path = format!("/proc/self/fd/{}", node.as_raw_fd());
     let names = read_value(|buffer| rustix::fs::listxattr(path.as_str(), buffer))?.unwrap_or_default();
-    let mut names: Vec<&[u8]> = names.split(|&b| b == 0).filter(|name| belongs_to_file(name)).collect();
+    let mut names: Vec<&[u8]> = names.split(|&b| b == 0).filter(|name| is_wanted(name)).collect();
     names.sort_unstable();
     let mut found = Vec::with_capacity(names.len());
     for name in names {

@@ -1,0 +1,203 @@
+//! Tar archives of a whole tree.
+//!
+//! Tar has no checksum for file contents. An exported archive therefore starts with a PAX comment that announces one,
+//! and has a block with its SHA-256 digest after the end-of-archive marker. Other tar programs ignore both.
+
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use rustix::fs::{FileType, OFlags};
+use rustix::io::Errno;
+
+use super::chunks::{Content, is_zero};
+use super::inode::{create, mtime, open_beneath, open_root, set_metadata, set_mtime};
+use super::walk::walk;
+use crate::archive::{self, Decoder, Entry, Kind, Limits, TarReader, TarWriter};
+use crate::content::DiskBudget;
+use crate::digest::Hasher;
+use crate::error::{Error, Result};
+use crate::fs_archive::extract::{parent_error, write_error};
+use crate::fs_archive::node::Node;
+use crate::snapshot::{c_string, components, remove_at};
+
+const BLOCK: usize = 512;
+const ANNOUNCEMENT: &[u8] = b"25 comment=orca-volume/1\n";
+/// An aligned run of this many zero bytes becomes a hole.
+const HOLE: usize = 64 << 10;
+
+fn padded(bytes: &[u8]) -> Vec<u8> {
+    let mut block = bytes.to_vec();
+    block.resize(BLOCK, 0);
+    block
+}
+
+/// A reader or writer that hashes the bytes that pass through it.
+struct Hashed<T>(T, Hasher);
+
+impl<T> Hashed<T> {
+    /// Returns the stream, and the block that holds the digest.
+    fn finish(self) -> (T, Vec<u8>) {
+        (self.0, padded(self.1.finish().to_string().as_bytes()))
+    }
+}
+
+impl<T: Read> Read for Hashed<T> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).inspect(|count| self.1.update(&buffer[..*count]))
+    }
+}
+
+impl<T: Write> Write for Hashed<T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes).inspect(|count| self.1.update(&bytes[..*count]))
+    }
+
+    /// Does nothing, so that the digest is sent with the end-of-archive marker. `tar` closes its input after that.
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes the tree at `root` as a tar archive. The archive gets its end only if `validate` succeeds after the last
+/// file, so that [`import`] rejects it otherwise.
+///
+/// # Errors
+/// Returns [`Error::Io`] or the error of `validate`, or fails if the tree exceeds a limit.
+pub fn export<E: From<Error>>(root: &Path, out: impl Write, validate: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+    let failed = |error| Error::io("write", "the archive", error);
+    let mut header = archive::header(tar::EntryType::XGlobalHeader, 0o644, ANNOUNCEMENT.len() as u64);
+    header.set_path("pax_global_header").map_err(failed)?;
+    header.set_cksum();
+    let mut out = Hashed(out, Hasher::new());
+    out.write_all(&[padded(header.as_bytes()), padded(ANNOUNCEMENT)].concat()).map_err(failed)?;
+    let mut tar = TarWriter::new(out);
+    walk(
+        root,
+        |_| true,
+        |mut entry, node| {
+            // Fail now rather than write an archive that cannot be imported.
+            components(&entry.path)?;
+            match &mut entry.kind {
+                Kind::Directory if !entry.path.is_empty() => entry.path.push(b'/'),
+                Kind::HardLink(first) => drop(first.splice(..0, *b"./")),
+                _ => {}
+            }
+            entry.path.splice(..0, *b"./");
+            translate_names(&mut entry, [("%", "%25"), ("=", "%3D")]);
+            tar.entry(&entry)?;
+            let Kind::File(size) = entry.kind else { return Ok(()) };
+            tar.content(&entry.path, &mut Content::open(node, &entry.path, OFlags::RDONLY)?.file, size)
+        },
+    )?;
+    validate()?;
+    let (mut out, digest) = tar.finish()?.finish();
+    Ok(out.write_all(&digest).and_then(|()| out.flush()).map_err(failed)?)
+}
+
+/// Extracts a tar archive (uncompressed, gzip or zstd) into the empty directory `root`. The files are not flushed to
+/// disk.
+///
+/// # Errors
+/// Returns [`Error::InvalidArchive`] if the archive is truncated or corrupt, [`Error::InvalidEntry`] if a path leaves
+/// `root`, [`Error::DiskFull`] or [`Error::Io`].
+pub fn import(source: impl Read, root: &Path) -> Result<()> {
+    let failed = |error| Error::io("read", "the archive", error);
+    let next = |source: &mut dyn Read, blocks: usize| {
+        let mut bytes = Vec::new();
+        source.take((blocks * BLOCK) as u64).read_to_end(&mut bytes).map(|_| bytes).map_err(failed)
+    };
+    let mut source = Decoder::detect(source).map_err(failed)?;
+    let head = next(&mut source, 2)?;
+    if head.starts_with(b"\xfd7zXZ\0") || head.starts_with(b"BZh") && head.get(4..10) == Some(b"1AY&SY") {
+        return Err(Error::archive("it is compressed with xz or bzip2: decompress it first"));
+    }
+    let limits = Limits { entries: u64::MAX, bytes: u64::MAX };
+    let mut tar = TarReader::new(Hashed(head.as_slice().chain(source), Hasher::new()), limits);
+    let (root, mut budget, mut buffer) = (open_root(root)?, DiskBudget::default(), vec![0; HOLE]);
+    let disk = Content::open(&root, b"the files", OFlags::RDONLY)?;
+    while let Some(mut entry) = tar.next_entry()? {
+        disk.reserve(4096, &mut budget)?;
+        translate_names(&mut entry, [("%25", "%"), ("%3D", "=")]);
+        // Without its ACL, a file would grant its group the permissions of the mask.
+        if tar.has_text_acl && !entry.xattrs.iter().any(|(name, _)| name.starts_with(b"system.posix_acl_")) {
+            return Err(Error::entry(
+                &entry.path,
+                "its ACL is stored only as text: create the archive with `tar --xattrs` instead of `--acls`",
+            ));
+        }
+        if let Kind::HardLink(first) = &mut entry.kind {
+            *first = components(first)?.join(&b'/');
+        }
+        let node = place(&root, &components(&entry.path)?, &entry.kind).map_err(|error| parent_error(&entry, error))?;
+        if let Kind::File(size) = entry.kind {
+            let content = Content::open(&node, &entry.path, OFlags::WRONLY)?;
+            content.set_len(size)?;
+            for offset in (0..size).step_by(HOLE) {
+                let chunk = &mut buffer[..(size - offset).min(HOLE as u64) as usize];
+                tar.read_exact(chunk).map_err(|error| write_error(&entry, error))?;
+                if !is_zero(chunk) {
+                    content.write(offset, chunk, &mut budget)?;
+                }
+            }
+        }
+        if !matches!(entry, Entry { kind: Kind::HardLink(_), .. }) {
+            set_metadata(node, &entry)?;
+        }
+    }
+    let (has_entries, mut source) = (tar.entries() > 0, tar.into_inner());
+    if next(&mut source, 1)? != [0; BLOCK] {
+        return Err(Error::archive("it is truncated or corrupt: its end-of-archive marker is missing"));
+    }
+    let (mut source, digest) = source.finish();
+    if head.ends_with(&padded(ANNOUNCEMENT)) && next(&mut source, 1)? != digest {
+        return Err(Error::archive("its checksum does not match: it was damaged or changed after the export"));
+    }
+    // Zeroed blocks look like the end of the archive. Reading on also checks the checksum of a compression format.
+    loop {
+        match next(&mut source, 128)? {
+            rest if rest.is_empty() && has_entries => return Ok(()),
+            rest if rest.is_empty() => return Err(Error::archive("it has no entries")),
+            rest if !is_zero(&rest) => {
+                return Err(Error::archive("it is corrupt: data follows its end-of-archive marker"));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Applies GNU tar's escapes to xattr names, or reverses them. An equals sign would end the key of a PAX record.
+fn translate_names(entry: &mut Entry, escapes: [(&str, &str); 2]) {
+    for (name, _) in &mut entry.xattrs {
+        let original = std::mem::take(name);
+        let mut rest = original.as_slice();
+        while !rest.is_empty() {
+            let escape = escapes.iter().find(|(from, _)| rest.starts_with(from.as_bytes()));
+            let (length, bytes) = escape.map_or((1, &rest[..1]), |(from, to)| (from.len(), to.as_bytes()));
+            name.extend_from_slice(bytes);
+            rest = &rest[length..];
+        }
+    }
+}
+
+/// Creates a file and its missing parents. It replaces an existing file, unless both are directories.
+fn place(root: &Node, parts: &[&[u8]], kind: &Kind) -> Result<Node, Errno> {
+    let Some((name, parents)) = parts.split_last() else {
+        return if *kind == Kind::Directory { open_beneath(root, b"") } else { Err(Errno::ISDIR) };
+    };
+    let parent = match open_beneath(root, &parents.join(&b'/')) {
+        Err(Errno::NOENT) => {
+            let parent = place(root, parents, &Kind::Directory)?;
+            rustix::fs::chmod(parent.proc_path(), rustix::fs::Mode::from_raw_mode(0o755)).map(|()| parent)
+        }
+        opened => opened,
+    }?;
+    let name = c_string(name).map_err(|_| Errno::INVAL)?;
+    match parent.child(&name)? {
+        Some(old) if old.kind() == FileType::Directory && *kind == Kind::Directory => return Ok(old),
+        Some(_) => remove_at(&parent.fd, &name)?,
+        None => {}
+    }
+    let node = create(root, &parent, &name, kind)?;
+    // The entry of the parent usually comes first.
+    set_mtime(&parent, mtime(&parent)).map(|()| node)
+}

@@ -1,0 +1,184 @@
+//! The receiving side of a pass.
+//!
+//! A file is verified once a pass has read it on both sides and found equal digests. Later passes skip it for as long
+//! as its stamp stays the same. Writing a file never counts as verifying it.
+
+use std::collections::HashSet;
+use std::io::{Read, Write};
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use rustix::fs::{Advice, OFlags};
+
+use super::chunks::{CHUNK, Content};
+use super::inode::set_metadata;
+use super::mirror::Mirror;
+use super::wire::{BATCH, Connection, RANGES_MAX, Stamp, malformed};
+use crate::archive::Entry;
+use crate::content::DiskBudget;
+use crate::error::{Error, Result};
+use crate::fs_archive::node::Node;
+
+/// Maximum number of stamps that are remembered, which take 13 MiB. Further files are compared in every pass.
+const STAMPS_MAX: usize = 900_000;
+/// The number of written bytes after which their writeback is started.
+const WRITEBACK_BYTES: u64 = 8 << 20;
+
+/// The result of one pass.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pass {
+    /// The number of files whose content differed. If it is 0 and the source was not written to, the copy is exact.
+    pub differing_files: u64,
+    /// The total size of the files that the next pass has to read, even if they do not change.
+    pub unverified_bytes: u64,
+}
+
+/// A copy of a tree on another machine. It continues from whatever its directory contains.
+pub struct Receiver {
+    root: PathBuf,
+    /// The stamps of the files that the latest pass found or left verified.
+    verified: HashSet<Stamp>,
+    is_flushed: bool,
+}
+
+impl Receiver {
+    /// Creates a receiver that writes to the existing directory `root`.
+    pub fn new(root: PathBuf) -> Self {
+        Self { root, verified: HashSet::new(), is_flushed: false }
+    }
+
+    /// Receives one pass from [`send`](super::send). The sender is untrusted.
+    ///
+    /// # Errors
+    /// Returns [`Error::DiskFull`], [`Error::Peer`] or [`Error::Io`], or fails if the sender violates the protocol.
+    pub fn receive(&mut self, connection: &mut Connection<impl Read + Write>) -> Result<Pass> {
+        let (known, was_flushed) = (std::mem::take(&mut self.verified), std::mem::take(&mut self.is_flushed));
+        let (mut mirror, mut buffer, mut pass) = (Mirror::new(&self.root)?, vec![0; CHUNK], Pass::default());
+        while connection.has_item()? {
+            let mut files = Vec::new();
+            while connection.has_item()? {
+                let (entry, stamp) = connection.entry()?;
+                let Some((node, size)) = mirror.put(&entry)? else { continue };
+                if files.len() == BATCH {
+                    return Err(malformed("too many files in a batch"));
+                }
+                files.push(Incoming::new(entry, node, size, stamp, &known)?);
+            }
+            files.iter().try_for_each(|file| connection.put(&[file.wants_digests.into()]))?;
+            for file in files.iter_mut().filter(|file| file.wants_digests) {
+                file.compare(connection, &mut buffer)?;
+            }
+            for file in &files {
+                file.needed.iter().try_for_each(|range| connection.put_item(&[range.start, range.end]))?;
+                connection.put_end()?;
+            }
+            for mut file in files {
+                file.write(connection, &mut buffer, &mut mirror.budget)?;
+                mirror.has_changed |= set_metadata(file.node, &file.entry)? || file.differs;
+                pass.differing_files += u64::from(file.differs);
+                match file.stamp.filter(|_| !file.differs && self.verified.len() < STAMPS_MAX) {
+                    Some(stamp) => drop(self.verified.insert(stamp)),
+                    None => pass.unverified_bytes = pass.unverified_bytes.saturating_add(file.size),
+                }
+            }
+        }
+        self.is_flushed = !mirror.finish()? && was_flushed;
+        Ok(pass)
+    }
+
+    /// Makes the copy durable.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`] if the filesystem cannot write it.
+    pub fn flush(&mut self) -> Result<()> {
+        if !self.is_flushed {
+            let synced = std::fs::File::open(&self.root).and_then(|root| Ok(rustix::fs::syncfs(root)?));
+            synced.map_err(|error| Error::io("flush", self.root.display(), error))?;
+            self.is_flushed = true;
+        }
+        Ok(())
+    }
+}
+
+/// A regular file of the current batch.
+struct Incoming {
+    entry: Entry,
+    node: Node,
+    content: Content,
+    size: u64,
+    stamp: Option<Stamp>,
+    wants_digests: bool,
+    needed: Vec<Range<u64>>,
+    differs: bool,
+}
+
+impl Incoming {
+    fn new(entry: Entry, node: Node, size: u64, stamp: Option<Stamp>, known: &HashSet<Stamp>) -> Result<Self> {
+        let (content, old_size) = (Content::open(&node, &entry.path, OFlags::RDWR)?, node.stat.st_size.cast_unsigned());
+        let differs = old_size != size;
+        if differs {
+            content.set_len(size)?;
+        }
+        let wants_digests = old_size > 0 && (differs || stamp.is_none_or(|stamp| !known.contains(&stamp)));
+        let needed = Vec::from_iter((old_size == 0 && differs).then_some(0..size));
+        Ok(Self { entry, node, content, size, stamp, wants_digests, needed, differs })
+    }
+
+    /// Reads the offset and length of a chunk, which must lie between `from` and the end of the file.
+    fn next_chunk(&self, connection: &mut Connection<impl Read + Write>, from: u64) -> Result<(u64, usize)> {
+        let (offset, length) = (connection.number()?, connection.below(CHUNK as u32 + 1)?);
+        let is_valid = length > 0 && offset >= from && offset.saturating_add(length.into()) <= self.size;
+        if is_valid { Ok((offset, length as usize)) } else { Err(malformed("a chunk is outside its file")) }
+    }
+
+    /// Finds the ranges that differ from the sender's digests, and reproduces the holes between its chunks.
+    fn compare(&mut self, connection: &mut Connection<impl Read + Write>, buffer: &mut [u8]) -> Result<()> {
+        let (mut end, mut expected) = (0, [0; SHA256_OUTPUT_LEN]);
+        while connection.has_item()? {
+            let (offset, length) = self.next_chunk(connection, end)?;
+            connection.fill(&mut expected)?;
+            self.differs |= self.content.clear(end..offset, buffer)?;
+            end = offset + length as u64;
+            self.content.read(offset, &mut buffer[..length])?;
+            if digest(&SHA256, &buffer[..length]).as_ref() != expected {
+                self.differs = true;
+                let is_full = self.needed.len() == RANGES_MAX;
+                match self.needed.last_mut().filter(|last| last.end == offset || is_full) {
+                    Some(last) => last.end = end,
+                    None => self.needed.push(offset..end),
+                }
+            }
+        }
+        self.differs |= self.content.clear(end..self.size, buffer)?;
+        Ok(())
+    }
+
+    fn write(
+        &mut self,
+        connection: &mut Connection<impl Read + Write>,
+        buffer: &mut [u8],
+        budget: &mut DiskBudget,
+    ) -> Result<()> {
+        let (mut end, mut written_back) = (0, 0);
+        while connection.has_item()? {
+            let (offset, length) = self.next_chunk(connection, end)?;
+            connection.fill(&mut buffer[..length])?;
+            self.content.write(offset, &buffer[..length], budget)?;
+            (end, self.differs) = (offset + length as u64, true);
+            if end - written_back >= WRITEBACK_BYTES {
+                // This starts writing dirty pages without waiting for them (posix_fadvise(2)), so that the disk works
+                // during the transfer and not only after it.
+                let _ = rustix::fs::fadvise(
+                    &self.content.file,
+                    written_back,
+                    NonZeroU64::new(end - written_back),
+                    Advice::DontNeed,
+                );
+                written_back = end;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,121 @@
+//! The sending side of a pass.
+
+use std::io::{Read, Write};
+use std::path::Path;
+
+use ring::digest::{Context, SHA256, digest};
+use rustix::fs::{OFlags, Stat};
+use rustix::time::{ClockId, clock_gettime};
+
+use super::chunks::{CHUNK, Content};
+use super::inode::open_root;
+use super::walk::walk;
+use super::wire::{BATCH, Connection, RANGES_MAX, Stamp, malformed};
+use crate::archive::Kind;
+use crate::error::Result;
+
+/// The magic numbers of ext4, XFS, Btrfs and F2FS (statfs(2)). They update a file's ctime when a clean page of a shared
+/// mapping is written. On other filesystems, such as tmpfs, a file can change without any trace in its metadata.
+const TRACKS_MAPPED_WRITES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
+/// How many seconds before a pass a file must have last changed to get a stamp. A second write within the resolution
+/// of the filesystem's clock would not change the ctime.
+const MIN_AGE: i64 = 2;
+
+/// Whether processes may write to a tree while it is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Writers {
+    Running,
+    Stopped,
+}
+
+/// Sends one pass over the tree at `root` to a [`Receiver`](super::Receiver). `is_included` selects the root's children
+/// by name.
+///
+/// # Errors
+/// Fails if the tree cannot be read or the connection is lost. The caller should then [send the
+/// error](Connection::send_error).
+pub fn send(
+    connection: &mut Connection<impl Read + Write>,
+    root: &Path,
+    is_included: fn(&[u8]) -> bool,
+    writers: Writers,
+) -> Result<()> {
+    let started_at = clock_gettime(ClockId::RealtimeCoarse).tv_sec;
+    let top = open_root(root)?;
+    let disk = Content::open(&top, b".", OFlags::RDONLY)?;
+    let has_stamps = rustix::fs::fstatfs(&disk.file).is_ok_and(|it| TRACKS_MAPPED_WRITES.contains(&(it.f_type as u32)));
+    let unsynced = (has_stamps && writers == Writers::Running).then_some(disk);
+    let mut batch = Batch { connection, files: Vec::new(), buffer: vec![0; CHUNK], unsynced };
+    batch.connection.put_item(&[])?;
+    walk(root, is_included, |entry, node| {
+        let Kind::File(size) = entry.kind else { return batch.connection.put_entry(&entry, None) };
+        if batch.files.len() == BATCH {
+            batch.finish()?;
+            batch.connection.put_item(&[])?;
+        }
+        batch.files.push((Content::open(node, &entry.path, OFlags::RDONLY)?, size));
+        let is_settled =
+            has_stamps && node.stat.st_dev == top.stat.st_dev && node.stat.st_ctime <= started_at - MIN_AGE;
+        batch.connection.put_entry(&entry, stamp(&entry.path, &node.stat).filter(|_| is_settled))
+    })?;
+    batch.finish()?;
+    connection.put_end()?;
+    connection.flush()
+}
+
+fn stamp(path: &[u8], stat: &Stat) -> Option<Stamp> {
+    let mut hash = Context::new(&SHA256);
+    for number in [stat.st_ino.cast_signed(), stat.st_size, stat.st_ctime, stat.st_ctime_nsec as i64] {
+        hash.update(&number.to_be_bytes());
+    }
+    hash.update(path);
+    hash.finish().as_ref().first_chunk().copied()
+}
+
+struct Batch<'a, S> {
+    connection: &'a mut Connection<S>,
+    /// The regular files, each with the size in its entry.
+    files: Vec<(Content, u64)>,
+    buffer: Vec<u8>,
+    /// The filesystem, until it has been flushed in this pass.
+    unsynced: Option<Content>,
+}
+
+impl<S: Read + Write> Batch<'_, S> {
+    fn finish(&mut self) -> Result<()> {
+        let Self { connection, files, buffer, unsynced } = self;
+        connection.put_end()?;
+        let wants_digests = files.iter().map(|_| connection.below(2)).collect::<Result<Vec<_>>>()?;
+        for ((file, size), _) in files.iter().zip(wants_digests).filter(|(_, wanted)| *wanted == 1) {
+            // Flushing makes all mapped pages clean, so that any write after the digest changes the stamp.
+            if let Some(disk) = unsynced.take() {
+                rustix::fs::syncfs(&disk.file).map_err(|error| disk.error("flush", error))?;
+            }
+            file.for_each_chunk(0..*size, buffer, |offset, chunk| {
+                connection.put_item(&[offset, chunk.len() as u64])?;
+                connection.put_raw(digest(&SHA256, chunk).as_ref())?;
+                // Let the receiver hash its chunk meanwhile.
+                if chunk.len() == CHUNK { connection.flush() } else { Ok(()) }
+            })?;
+            connection.put_end()?;
+        }
+        let mut requests = vec![Vec::new(); files.len()];
+        for ranges in &mut requests {
+            while connection.has_item()? {
+                if ranges.len() == RANGES_MAX {
+                    return Err(malformed("too many ranges"));
+                }
+                ranges.push(connection.number()?..connection.number()?);
+            }
+        }
+        for ((file, size), ranges) in files.drain(..).zip(requests) {
+            for range in ranges {
+                file.for_each_chunk(range.start..range.end.min(size), buffer, |offset, chunk| {
+                    connection.put_item(&[offset, chunk.len() as u64]).and_then(|()| connection.put_raw(chunk))
+                })?;
+            }
+            connection.put_end()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,192 @@
+//! The protocol between [`send`](super::send) and [`Receiver`](super::Receiver).
+//!
+//! Numbers are 64-bit and big-endian, and byte strings start with their length. Each item of a list starts with the
+//! tag `ITEM`, and `END` follows the last one. The tag `ERROR` and a message may take the place of either.
+//!
+//! A pass is a list of batches. Only one side writes at a time, so neither can block the other:
+//!
+//! 1. Sender: a list of entries, each with a stamp.
+//! 2. Receiver: for each regular file, 1 if it wants digests, and otherwise 0.
+//! 3. Sender: for each such file, a list of chunks as offset, length and SHA-256 digest.
+//! 4. Receiver: for each regular file, a list of the byte ranges that it needs.
+//! 5. Sender: for each regular file, a list of chunks as offset, length and bytes.
+
+use std::io::{self, BufReader, Read, Write};
+
+use crate::archive::{Entry, Kind, PATH_LIMIT};
+use crate::error::{Error, Result};
+
+const END: u64 = 0;
+const ITEM: u64 = 1;
+const ERROR: u64 = 2;
+
+/// Maximum number of regular files in a batch. Both sides keep them open.
+pub(super) const BATCH: usize = 128;
+/// Maximum number of byte ranges that the receiver requests of one file.
+pub(super) const RANGES_MAX: usize = 4096;
+/// Maximum total size of a file's xattrs in bytes.
+const XATTRS_MAX: usize = 128 << 10;
+const MESSAGE_MAX: usize = 1 << 20;
+const BUFFER: usize = 64 << 10;
+
+/// Identifies one version of the file at one path. It changes whenever the file does.
+pub(super) type Stamp = [u8; 12];
+
+/// A buffered connection between the two sides.
+pub struct Connection<S> {
+    stream: BufReader<S>,
+    unsent: Vec<u8>,
+}
+
+fn lost(error: io::Error) -> Error {
+    Error::io("use", "the connection to the other node", error)
+}
+
+pub(super) fn malformed(what: &str) -> Error {
+    Error::document("message from the other node", what)
+}
+
+impl<S: Read + Write> Connection<S> {
+    pub fn new(stream: S) -> Self {
+        Self { stream: BufReader::with_capacity(BUFFER, stream), unsent: Vec::new() }
+    }
+
+    /// Sends a message between two passes.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`] if the connection is lost.
+    pub fn send_message(&mut self, message: &[u8]) -> Result<()> {
+        self.put_item(&[])?;
+        self.put_bytes(message)?;
+        self.flush()
+    }
+
+    /// Receives a message of up to 1 MiB.
+    ///
+    /// # Errors
+    /// Fails if the connection is lost, or if the other side has sent an error.
+    pub fn receive_message(&mut self) -> Result<Vec<u8>> {
+        if self.has_item()? { self.bytes(MESSAGE_MAX) } else { Err(malformed("expected a message")) }
+    }
+
+    /// Makes the receiver fail with `reason`, if it is still connected.
+    pub fn send_error(&mut self, reason: &str) {
+        let _ = self.put(&[ERROR]).and_then(|()| self.put_bytes(reason.as_bytes())).and_then(|()| self.flush());
+    }
+
+    pub(super) fn flush(&mut self) -> Result<()> {
+        if !self.unsent.is_empty() {
+            let stream = self.stream.get_mut();
+            stream.write_all(&self.unsent).and_then(|()| stream.flush()).map_err(lost)?;
+            self.unsent.clear();
+        }
+        Ok(())
+    }
+
+    pub(super) fn put_raw(&mut self, bytes: &[u8]) -> Result<()> {
+        self.unsent.extend_from_slice(bytes);
+        if self.unsent.len() < BUFFER { Ok(()) } else { self.flush() }
+    }
+
+    pub(super) fn put(&mut self, numbers: &[u64]) -> Result<()> {
+        numbers.iter().try_for_each(|number| self.put_raw(&number.to_be_bytes()))
+    }
+
+    fn put_bytes(&mut self, bytes: &[u8]) -> Result<()> {
+        self.put(&[bytes.len() as u64]).and_then(|()| self.put_raw(bytes))
+    }
+
+    pub(super) fn put_item(&mut self, numbers: &[u64]) -> Result<()> {
+        self.put(&[ITEM]).and_then(|()| self.put(numbers))
+    }
+
+    pub(super) fn put_end(&mut self) -> Result<()> {
+        self.put(&[END])
+    }
+
+    pub(super) fn fill(&mut self, buffer: &mut [u8]) -> Result<()> {
+        self.flush()?;
+        self.stream.read_exact(buffer).map_err(lost)
+    }
+
+    pub(super) fn number(&mut self) -> Result<u64> {
+        let mut bytes = [0; 8];
+        self.fill(&mut bytes).map(|()| u64::from_be_bytes(bytes))
+    }
+
+    /// Reads a number that is less than `limit`.
+    pub(super) fn below(&mut self, limit: u32) -> Result<u32> {
+        let number = u32::try_from(self.number()?).ok();
+        number.filter(|number| *number < limit).ok_or_else(|| malformed("a number or a length is too large"))
+    }
+
+    fn bytes(&mut self, limit: usize) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; self.below(limit as u32 + 1)? as usize];
+        self.fill(&mut bytes).map(|()| bytes)
+    }
+
+    /// Reads a tag, and returns whether the current list has another item.
+    pub(super) fn has_item(&mut self) -> Result<bool> {
+        match self.number()? {
+            END => Ok(false),
+            ITEM => Ok(true),
+            ERROR => Err(Error::Peer(String::from_utf8_lossy(&self.bytes(4 * PATH_LIMIT)?).into_owned())),
+            _ => Err(malformed("unknown tag")),
+        }
+    }
+
+    pub(super) fn put_entry(&mut self, entry: &Entry, stamp: Option<Stamp>) -> Result<()> {
+        let Entry { path, kind, mode, uid, gid, mtime, xattrs } = entry;
+        if xattrs.iter().map(xattr_size).sum::<usize>() > XATTRS_MAX {
+            return Err(Error::entry(path, "it has more than 128 KiB of extended attributes"));
+        }
+        match kind {
+            Kind::Directory => self.put_item(&[0]),
+            Kind::File(size) => self.put_item(&[1, *size]),
+            Kind::Symlink(target) => self.put_item(&[2]).and_then(|()| self.put_bytes(target)),
+            Kind::HardLink(first) => self.put_item(&[3]).and_then(|()| self.put_bytes(first)),
+            Kind::Fifo => self.put_item(&[4]),
+            Kind::CharDevice(major, minor) => self.put_item(&[5, (*major).into(), (*minor).into()]),
+            Kind::BlockDevice(major, minor) => self.put_item(&[6, (*major).into(), (*minor).into()]),
+        }?;
+        self.put_bytes(path)?;
+        self.put(&[(*mode).into(), (*uid).into(), (*gid).into(), mtime.0.cast_unsigned(), mtime.1.into()])?;
+        for (name, value) in xattrs {
+            self.put_item(&[])?;
+            self.put_bytes(name)?;
+            self.put_bytes(value)?;
+        }
+        self.put_end()?;
+        self.put_bytes(stamp.as_ref().map_or(&[][..], |stamp| stamp))
+    }
+
+    /// Reads the entry that follows an `ITEM` tag.
+    pub(super) fn entry(&mut self) -> Result<(Entry, Option<Stamp>)> {
+        let kind = match self.number()? {
+            0 => Kind::Directory,
+            1 => Kind::File(self.number()?),
+            2 => Kind::Symlink(self.bytes(PATH_LIMIT)?),
+            3 => Kind::HardLink(self.bytes(PATH_LIMIT)?),
+            4 => Kind::Fifo,
+            5 => Kind::CharDevice(self.below(u32::MAX)?, self.below(u32::MAX)?),
+            6 => Kind::BlockDevice(self.below(u32::MAX)?, self.below(u32::MAX)?),
+            _ => return Err(malformed("unknown file type")),
+        };
+        let (path, mode) = (self.bytes(PATH_LIMIT)?, self.below(0o10000)?);
+        let (uid, gid) = (self.below(u32::MAX)?, self.below(u32::MAX)?);
+        let mtime = (self.number()?.cast_signed(), self.below(1_000_000_000)?);
+        let (mut xattrs, mut room) = (Vec::new(), XATTRS_MAX);
+        while self.has_item()? {
+            let xattr = (self.bytes(room)?, self.bytes(room)?);
+            room = room.checked_sub(xattr_size(&xattr)).ok_or_else(|| malformed("too many extended attributes"))?;
+            xattrs.push(xattr);
+        }
+        let stamp = self.bytes(size_of::<Stamp>())?.try_into().ok();
+        Ok((Entry { path, kind, mode, uid, gid, mtime, xattrs }, stamp))
+    }
+}
+
+/// Returns the memory that an xattr takes, in bytes.
+fn xattr_size(xattr: &(Vec<u8>, Vec<u8>)) -> usize {
+    size_of_val(xattr) + xattr.0.len() + xattr.1.len()
+}
