@@ -31,6 +31,7 @@ use crate::offload::blocking;
 use crate::paths::Paths;
 use crate::record::BUILD_LABEL;
 use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
+use crate::volume_mover::VolumeMover;
 use crate::{Reexec, Result};
 
 /// The configuration for starting an [`Agent`].
@@ -73,6 +74,7 @@ pub struct Agent {
     paths: Paths,
     node: Arc<Node>,
     loops: JoinSet<()>,
+    mover: Arc<VolumeMover>,
     services: watch::Sender<Option<Routes>>,
 }
 
@@ -200,8 +202,10 @@ impl Agent {
         loops.spawn(containers.clone().run_timer());
         loops.spawn(remove_build_containers(containers.clone()));
         loops.spawn(tag_replicator(&node).run_tag_sync());
+        let mover = Arc::new(VolumeMover::new(node.clone(), managers.clone()));
+        loops.spawn(mover.clone().run());
         let ends = (assignments, session.subscribe());
-        loops.spawn(reconcile_loop(node.clone(), db, lease.clone(), ends, contents_sender, handled_tx));
+        loops.spawn(reconcile_loop(node.clone(), mover.clone(), db, lease.clone(), ends, contents_sender, handled_tx));
         let (services, services_rx) = watch::channel(None);
         let session_loop = Session {
             tunnel: ReverseTunnel::new(services_rx),
@@ -213,6 +217,7 @@ impl Agent {
             containers,
             images: node.images.clone(),
             volumes: node.volumes.clone(),
+            move_reports: mover.reports(),
             lease,
             assigned,
             submitted,
@@ -220,7 +225,7 @@ impl Agent {
             mesh: networks.watch_mesh_endpoint(),
         };
         loops.spawn(session_loop.run());
-        Ok(Self { identity, current_id, description, paths: own_paths, node, loops, services })
+        Ok(Self { identity, current_id, description, paths: own_paths, node, loops, mover, services })
     }
 
     /// Returns this node's local ID, which does not change when the node joins a cluster.
@@ -254,6 +259,11 @@ impl Agent {
         PeerImageServer::new(tag_replicator(&self.node))
     }
 
+    /// Returns the server from which other nodes copy the volumes that move to them.
+    pub fn volume_mover(&self) -> Arc<VolumeMover> {
+        self.mover.clone()
+    }
+
     /// Sets the gRPC services that managers can call on this node through the reverse tunnel.
     pub fn set_tunnel_services(&self, services: Routes) {
         self.services.send_replace(Some(services));
@@ -282,6 +292,7 @@ impl Agent {
     /// Returns [`Error::Database`](crate::Error::Database) if the flush fails.
     pub async fn shutdown(mut self) -> Result<()> {
         self.loops.shutdown().await;
+        self.mover.stop();
         self.node.containers.abort_actions().await;
         self.node.containers.flush().await
     }
@@ -343,6 +354,7 @@ fn watch_advertise_addr(
 /// does not reconcile, and each container keeps the desired state in its persisted record.
 async fn reconcile_loop(
     node: Arc<Node>,
+    mover: Arc<VolumeMover>,
     db: Arc<Db>,
     lease: Arc<Lease>,
     (mut assignments, session): (watch::Receiver<Option<ManagerUpdates>>, watch::Receiver<SessionStatus>),
@@ -373,6 +385,10 @@ async fn reconcile_loop(
                     if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
                         containers.on_claims_updated();
                     }
+                }
+                // Only a manager knows whether a fence or a partial copy is still needed.
+                if message != MessageId::default() {
+                    mover.assign(node, &assigned.moves);
                 }
                 handled_tx.send_replace((message, networks.last_request()));
             }

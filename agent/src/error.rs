@@ -97,6 +97,14 @@ pub enum Error {
     NoSuchVolume(String),
     #[error("volume {name} is in use by container {}", .containers.join(", "))]
     VolumeInUse { name: String, containers: Vec<String> },
+    #[error(
+        "volume {name} is in use by running container {container}: stop the container, or scale its service to 0, and try again"
+    )]
+    VolumeMounted { name: String, container: String },
+    #[error("volume {0} is being moved between nodes: try again when the move has finished")]
+    VolumeMoving(String),
+    #[error("volume {volume} has no snapshot named {name}: see `orca volume snapshot ls {volume}`")]
+    NoSuchSnapshot { volume: String, name: String },
     #[error("volume {name}: {reason}")]
     Volume { name: String, reason: String },
     #[error("cannot resolve the volume's file server {host}: {source}")]
@@ -204,6 +212,7 @@ impl Error {
         match self {
             Self::NoSuchContainer(_)
             | Self::NoSuchVolume(_)
+            | Self::NoSuchSnapshot { .. }
             | Self::NoSuchNetwork(_)
             | Self::NetworkNotOnNode(_)
             | Self::NoSuchFile { .. } => ErrorCategory::NotFound,
@@ -225,6 +234,8 @@ impl Error {
             | Self::NetworkInUse { .. }
             | Self::AlreadyConnected { .. }
             | Self::NotConnected { .. }
+            | Self::VolumeMounted { .. }
+            | Self::VolumeMoving(_)
             | Self::VolumeInUse { .. } => ErrorCategory::Conflict,
             Self::AmbiguousContainer { .. }
             | Self::Name(_)

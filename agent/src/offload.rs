@@ -31,3 +31,8 @@ pub(crate) async fn on_dedicated_thread<T: Send + 'static>(
     thread.map_err(|_| Error::Thread(what))?;
     receiver.await.map_err(|_| Error::Thread(what))?
 }
+
+/// Waits for `future` inside the work that was passed to [`blocking`].
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Handle::current().block_on(future)
+}

@@ -118,6 +118,8 @@ pub struct Session {
     pub images: Arc<image::Store>,
     /// The volumes, whose names are part of the node's description.
     pub volumes: Arc<Volumes>,
+    /// The node's progress in volume moves, which is part of its description.
+    pub move_reports: watch::Receiver<BTreeMap<model::MoveId, model::MoveReport>>,
     /// The lease for singleton tasks, which the managers renew through the session.
     pub lease: Arc<crate::lease::Lease>,
     /// Publishes received assignments. Until the first full set arrives, it holds those stored by the previous daemon.
@@ -213,6 +215,8 @@ impl Session {
             (managers.image_addr, managers.issuer_digest.clone(), managers.identity.is_none())
         };
         let mesh = mesh.map(|end| WireGuardEndpoint { images, ..end });
+        // Read the reports first, so that the volumes are at least as new.
+        let move_reports = self.move_reports.borrow().values().cloned().collect();
         // A standalone node omits these lists, because they only matter when there are several nodes.
         let volumes = if is_standalone { BTreeSet::new() } else { self.volumes.node_local_names() };
         let attached = if is_standalone { Vec::new() } else { self.networks.standalone_endpoints() };
@@ -227,6 +231,7 @@ impl Session {
             authority,
             volumes,
             volume_ids,
+            move_reports,
             attached,
             images,
             ..self.description.clone()
@@ -255,6 +260,7 @@ impl Session {
         // An address claim may have been added since the hello.
         containers.mark_changed();
         let mut images = self.images.changes();
+        let mut moves = self.move_reports.clone();
         let mut networks = self.networks.watch_local_networks();
         // A network may have been created since the hello.
         networks.mark_changed();
@@ -265,6 +271,7 @@ impl Session {
                 changed = mesh.changed() => changed,
                 changed = conditions.changed() => changed,
                 changed = managers.changed() => changed,
+                changed = moves.changed() => changed,
                 changed = coalesced(&mut containers) => changed,
                 changed = coalesced(&mut images) => changed,
                 () = self.networks.port_conflicts_changed(&last_sent.port_conflicts) => Ok(()),

@@ -112,6 +112,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         socket: manager_socket.clone(),
         channels,
         images: agent.peer_image_server(),
+        volumes: agent.volume_mover(),
         addresses,
         feature_level,
     })

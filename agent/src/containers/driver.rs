@@ -150,6 +150,8 @@ impl ContainerManagerInner {
 
     /// Runs a health probe. As in Docker, it emits the events of an exec.
     async fn probe(self: &Arc<Self>, id: ContainerId, check: Check) {
+        // A container that is paused for a snapshot would fail the probe.
+        let _not_paused = self.share_volumes(id).await;
         let exec = ("execID", ContainerId::from_random(crate::random::bits256().unwrap_or_default()).to_string());
         for action in ["exec_create", "exec_start"] {
             self.emit_event(id, &format!("{action}: {}", check.args.join(" ")), std::slice::from_ref(&exec));
@@ -264,6 +266,7 @@ impl ContainerManagerInner {
                 return self.dispatch(id, Event::StartFailed { generation, code, error: message });
             }
         };
+        let volumes = self.share_volumes(id).await;
         let attach = self.take_attach_hook(id);
         let started = match self.namespace_owners(&record) {
             Ok(peers) => self.executor.start(&record, peers, generation, attach).await,
@@ -276,6 +279,7 @@ impl ContainerManagerInner {
                 }
                 self.emit_resource_events(&record, "connect", "mount");
                 self.report_started(&record, generation, pid, started_at);
+                drop(volumes);
                 self.restart_sharers();
                 self.supervise(id, generation, child).await;
             }

@@ -103,25 +103,31 @@ impl ContainerManager {
         Ok(self.shared.state.lock().get(id)?.record.clone())
     }
 
-    /// Runs `work` while the container is paused, and unpauses it afterwards even if `work` fails.
+    /// Runs `work` while the containers are paused, and unpauses them afterwards even if `work` fails.
     ///
     /// A container that is already paused stays paused. If the daemon exits in between, the next daemon unpauses the
     /// container.
     ///
     /// # Errors
-    /// Fails if the container cannot be paused or if `work` fails.
-    pub async fn while_paused<T>(&self, id: ContainerId, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let bundle = self.bundle(id);
-        let running = self.pid(id).is_some();
-        let needs_pause = running && shim_client::state(&bundle).await?.status == model::shim::Status::Running;
-        if !needs_pause {
-            return work.await;
+    /// Fails if a container cannot be paused or if `work` fails.
+    pub async fn while_paused<T>(&self, ids: &[ContainerId], work: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut paused = Vec::new();
+        for &id in ids.iter().filter(|id| self.pid(**id).is_some()) {
+            let bundle = self.bundle(id);
+            let is_running = match shim_client::state(&bundle).await {
+                Err(shim_client::ShimClientError::NotRunning { .. }) => false,
+                state => state?.status == model::shim::Status::Running,
+            };
+            if is_running {
+                paused.push((id, PauseGuard::freeze(bundle).await?));
+                self.emit_event(id, "pause", &[]);
+            }
         }
-        let thaw = PauseGuard::freeze(bundle).await?;
-        self.emit_event(id, "pause", &[]);
         let done = work.await;
-        thaw.release().await?;
-        self.emit_event(id, "unpause", &[]);
+        for (id, thaw) in paused {
+            thaw.release().await?;
+            self.emit_event(id, "unpause", &[]);
+        }
         done
     }
 

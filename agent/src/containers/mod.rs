@@ -26,6 +26,7 @@ mod static_ip;
 mod tasks;
 mod update;
 mod view;
+mod volume_access;
 mod volumes_from;
 mod wait;
 
@@ -53,6 +54,7 @@ use crate::{Error, Result, clock, signal};
 pub use create::check_labels;
 pub use files::{FileScope, FileTask};
 pub use update::LimitChange;
+pub use volume_access::{ExclusiveVolume, VolumeStarts};
 pub use wait::{WaitCondition, WaitResult};
 
 use state::State;
@@ -126,6 +128,7 @@ pub(crate) struct ContainerManagerInner {
     work: Mutex<JoinSet<()>>,
     /// The lease that allows singleton tasks to run on this node.
     lease: Arc<Lease>,
+    volume_gates: crate::keyed_lock::KeyedLocks<String, volume_access::Gate>,
 }
 
 impl ContainerManagerInner {
@@ -152,6 +155,7 @@ impl ContainerManager {
             hooks: Mutex::default(),
             closed: AtomicBool::new(false),
             work: Mutex::default(),
+            volume_gates: Default::default(),
         });
         Self { shared }
     }
@@ -391,6 +395,10 @@ impl ContainerManager {
     /// Returns [`Error::VolumeInUse`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`] if the volume does not exist
     /// and `force` is false.
     pub async fn remove_volume(&self, name: &str, force: bool) -> Result<()> {
+        let _not_copied = self.lock_volume(name).await;
+        if !self.shared.closed.load(Ordering::Acquire) {
+            self.shared.executor.volumes().check_not_fenced(name)?;
+        }
         match self.shared.remove_volume(name, None).await {
             Err(Error::NoSuchVolume(_)) if force => return Ok(()),
             done => done?,

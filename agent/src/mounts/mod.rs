@@ -22,6 +22,8 @@ mod spec_mounts;
 mod templated;
 mod user_database;
 mod volume_identity;
+mod volume_moves;
+mod volume_snapshots;
 mod volumes;
 
 pub use init::{INIT, init};
@@ -31,6 +33,8 @@ pub use refcount::RefCountedMounts;
 pub use relabel::{has_selinux, label_layers};
 pub use secrets::{SecretPayloads, mount_secrets};
 pub use user_database::{check_user, resolve_user, user_database};
+pub use volume_moves::is_moved_with_volume;
+pub use volume_snapshots::{Snapshot, Staging};
 pub use volumes::{VolumeRecord, Volumes, anonymous_name};
 
 #[allow(unused_imports)] // used by the doc links above

@@ -10,17 +10,22 @@ use std::path::{Path, PathBuf};
 use model::{Timestamp, VolumeClaims, VolumeId, VolumeSpec};
 
 use super::refcount::is_mounted;
+use super::volumes::sync_dir;
 use super::{VolumeRecord, Volumes};
 use crate::identity::write_durably;
 use crate::{Error, Result, random};
 
-fn id_file(data: &Path) -> PathBuf {
+pub(super) fn id_file(data: &Path) -> PathBuf {
     data.with_file_name("id")
 }
 
 /// Reads the ID of the volume whose files are in `data`. Returns `None` if the ID or the directory is gone.
-fn read_id(data: &Path) -> Option<VolumeId> {
+pub(super) fn read_id(data: &Path) -> Option<VolumeId> {
     fs::read_to_string(id_file(data)).ok()?.trim().parse().ok().filter(|_| data.is_dir())
+}
+
+pub(super) fn write_id(data: &Path, id: VolumeId) -> Result<()> {
+    write_durably(&id_file(data), 0o600, format!("{id}\n").as_bytes()).map_err(Error::io("write", id_file(data)))
 }
 
 impl Volumes {
@@ -67,12 +72,11 @@ impl Volumes {
         self.verify(claims)?;
         for name in claims.keys().filter(|name| self.directory(name).is_some()) {
             self.with_source(name, "identify", |data, _| {
+                self.clear_arrival(name);
                 if self.reload_id(name).is_none() {
-                    let (id, path) = (VolumeId::from_random(random::bits128()?), id_file(data));
-                    write_durably(&path, 0o600, format!("{id}\n").as_bytes()).map_err(Error::io("write", &path))?;
-                    fs::File::open(&self.root)
-                        .and_then(|root| root.sync_all())
-                        .map_err(Error::io("sync", &self.root))?;
+                    let id = VolumeId::from_random(random::bits128()?);
+                    write_id(data, id)?;
+                    sync_dir(&self.root)?;
                     self.ids.lock().insert(name.clone(), id);
                 }
                 Ok(())
@@ -110,6 +114,9 @@ impl Volumes {
                 // Directories that are not volumes, such as those being removed, have invalid names.
                 found.extend(self.ensure(record.clone()).is_ok().then_some(record));
             }
+            if let Err(error) = self.finish_replacements(&name) {
+                tracing::warn!(volume = name, %error, "failed to finish an interrupted restore");
+            }
             self.reload_id(&name);
         }
         found
@@ -120,7 +127,9 @@ impl Volumes {
 /// because containers would then get an empty directory instead of the share.
 fn has_local_data(data: &Path) -> bool {
     let has_files = || fs::read_dir(data).is_ok_and(|mut entries| entries.next().is_some());
-    id_file(data).exists() || is_mounted(data).is_ok_and(|mounted| !mounted) && has_files()
+    id_file(data).exists()
+        || data.with_file_name(super::volume_snapshots::SNAPSHOTS).exists()
+        || is_mounted(data).is_ok_and(|mounted| !mounted) && has_files()
 }
 
 #[cfg(test)]

@@ -15,10 +15,10 @@ use crate::keyed_lock::KeyedLocks;
 use crate::record::{ContainerRecord, VolumeOwner};
 use crate::{Error, Result, random};
 
-const DATA: &str = "_data";
+pub(super) const DATA: &str = "_data";
 const STAGING_DIR: &str = ".filling";
 /// The directory name prefix for a volume that is being removed. No valid volume name starts with it.
-const REMOVED_PREFIX: &str = ".gone-";
+pub(super) const REMOVED_PREFIX: &str = ".gone-";
 
 /// A volume as stored in the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,9 +39,11 @@ pub struct Volumes {
     pub(super) root: PathBuf,
     /// A cache of the ID files, by volume name.
     pub(super) ids: Mutex<BTreeMap<String, model::VolumeId>>,
-    records: Mutex<BTreeMap<String, VolumeRecord>>,
+    /// The names that are reserved for volumes that move to this node.
+    pub(super) incoming: Mutex<BTreeSet<String>>,
+    pub(super) records: Mutex<BTreeMap<String, VolumeRecord>>,
     /// Per-volume locks, held while a volume is mounted and populated.
-    volume_locks: KeyedLocks<String, Mutex<()>>,
+    pub(super) volume_locks: KeyedLocks<String, Mutex<()>>,
     mounts: RefCountedMounts,
 }
 
@@ -51,6 +53,7 @@ impl Volumes {
         Self {
             root,
             ids: Mutex::default(),
+            incoming: Mutex::default(),
             records: Mutex::new(records),
             volume_locks: KeyedLocks::default(),
             mounts: RefCountedMounts::new(mounts),
@@ -166,6 +169,9 @@ impl Volumes {
         if records.contains_key(name) {
             return Ok(false);
         }
+        if self.incoming.lock().contains(name) {
+            return Err(Error::VolumeMoving(name.clone()));
+        }
         if spec.external {
             let reason =
                 "the volume is declared external but does not exist on this node; create it with `orca volume create`";
@@ -217,6 +223,7 @@ impl Volumes {
                 work(&data, None)
             }
             Driver::Directory => {
+                self.check_not_fenced(name)?;
                 self.create_data_dir(name)?;
                 work(&data, Some(&self.root.join(name).join(STAGING_DIR)))
             }
@@ -260,10 +267,8 @@ impl Volumes {
     /// # Errors
     /// Returns [`Error::Io`] if the files cannot be deleted.
     pub async fn discard(&self, detached: DetachedVolume) -> Result<()> {
-        let trash_dir = detached.trash_dir.clone();
-        // Unmount first, so that the contents of mounted filesystems are not deleted.
-        let removed =
-            tokio::task::spawn_blocking(move || unmount_all(&trash_dir).and_then(|()| remove_tree(&trash_dir)));
+        let files = detached.clone();
+        let removed = tokio::task::spawn_blocking(move || files.delete());
         let removed = removed.await.unwrap_or(Err(Error::Thread("removing a volume")));
         if removed.is_err() {
             let mut records = self.records.lock();
@@ -277,10 +282,21 @@ impl Volumes {
 }
 
 /// A volume that has been detached from its name and is waiting to be deleted.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct DetachedVolume {
     record: VolumeRecord,
     trash_dir: PathBuf,
+}
+
+impl DetachedVolume {
+    /// Deletes the files. If that fails, the next daemon tries again.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`].
+    pub fn delete(&self) -> Result<()> {
+        // Unmount first, so that the contents of mounted filesystems are not deleted.
+        unmount_all(&self.trash_dir).and_then(|()| remove_tree(&self.trash_dir))
+    }
 }
 
 /// Generates a name for an anonymous volume: 64 hexadecimal digits, as in Docker.
@@ -290,6 +306,11 @@ pub fn anonymous_name() -> Result<String> {
 
 pub(super) fn make_dir(dir: &Path) -> Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o755).create(dir).map_err(Error::io("create", dir))
+}
+
+/// Makes the names in a directory durable.
+pub(super) fn sync_dir(dir: &Path) -> Result<()> {
+    fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(Error::io("sync", dir))
 }
 
 pub(super) fn remove_tree(dir: &Path) -> Result<()> {

@@ -161,7 +161,7 @@ impl Files for NodeService {
             self.containers().emit_event(id, "commit", &attributes);
             Ok(image)
         };
-        let image = if pause { self.containers().while_paused(id, created).await? } else { created.await? };
+        let image = if pause { self.containers().while_paused(&[id], created).await? } else { created.await? };
         Ok(Response::new(wire::CommitResponse { id: image.to_string() }))
     }
 }

@@ -4,6 +4,7 @@
 //! - [`logs`], [`live_output`], [`attach`], [`exec`]: streams, built on [`session`].
 //! - [`files`]: `orca.files.v1.Files`, built on [`crate::files`].
 //! - [`images`], [`upload`], [`volumes`], [`networks`], [`disk_usage`]: images, volumes, networks and disk usage.
+//! - [`volume_backup`]: snapshots, exports and imports of volumes.
 //! - [`node`], [`preflight`], [`reset`]: operations on the entire node.
 //! - [`status`], [`convert`]: pure conversions of errors to gRPC statuses and of agent state to messages.
 
@@ -26,6 +27,7 @@ mod stats;
 pub mod status;
 mod stdio;
 mod upload;
+mod volume_backup;
 mod volumes;
 
 pub use images::{ImagesService, credentials};
@@ -132,6 +134,7 @@ macro_rules! delegate {
             type AttachStream = ResponseStream<wire::StreamOutput>;
             type ExecStream = ResponseStream<wire::StreamOutput>;
             type StatsStream = ResponseStream<wire::StatsResponse>;
+            type ExportVolumeStream = ResponseStream<wire::VolumeChunk>;
             type EventsStream = ResponseStream<wire::Event>;
 
             $(async fn $name(&self, request: Request<$request>) -> RpcResult<$reply> {
@@ -180,4 +183,10 @@ delegate! {
     volumes::inspect_volume(wire::InspectVolumeRequest) -> wire::Volume;
     volumes::remove_volume(wire::RemoveVolumeRequest) -> wire::RemoveVolumeResponse;
     volumes::prune_volumes(wire::PruneVolumesRequest) -> wire::PruneVolumesResponse;
+    volume_backup::create_volume_snapshot(wire::VolumeSnapshotRequest) -> wire::VolumeSnapshot;
+    volume_backup::list_volume_snapshots(wire::ListVolumeSnapshotsRequest) -> wire::ListVolumeSnapshotsResponse;
+    volume_backup::restore_volume_snapshot(wire::VolumeSnapshotRequest) -> wire::ReplaceVolumeResponse;
+    volume_backup::remove_volume_snapshot(wire::VolumeSnapshotRequest) -> wire::RemoveVolumeResponse;
+    volume_backup::export_volume(wire::ExportVolumeRequest) -> ResponseStream<wire::VolumeChunk>;
+    volume_backup::import_volume(Streaming<wire::ImportVolumeRequest>) -> wire::ReplaceVolumeResponse;
 }

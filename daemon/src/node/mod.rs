@@ -33,6 +33,7 @@ use std::sync::Arc;
 use agent::images::PeerImageServer;
 use agent::managers::ManagerEndpoints;
 use agent::session::SessionStatus;
+use agent::volume_mover::VolumeMover;
 use api::identity::NodeKey;
 use api::remote::ClientConfig;
 use api::tls::{ClientAuth, Identity, ServerConfig};
@@ -85,6 +86,8 @@ pub struct NodeConfig {
     pub channels: Channels,
     /// The server that provides images to other nodes.
     pub images: PeerImageServer,
+    /// The server that provides moving volumes to their targets.
+    pub volumes: Arc<VolumeMover>,
     /// The addresses that the daemon was started with.
     pub addresses: AddressSpec,
     /// The highest feature level that this node's manager supports.
@@ -116,6 +119,7 @@ pub struct ClusterNode {
     locked: watch::Sender<bool>,
     /// The server that provides images to other nodes.
     images: Arc<PeerImageServer>,
+    volumes: Arc<VolumeMover>,
     running: Mutex<Components>,
 }
 
@@ -144,7 +148,8 @@ impl Drop for Listener {
 impl ClusterNode {
     /// Loads the node's membership, and starts a manager unless the node is a worker.
     pub async fn start(config: NodeConfig) -> Result<Arc<Self>> {
-        let NodeConfig { local_id, data_dir, socket, channels, images, addresses: flags, feature_level } = config;
+        let NodeConfig { local_id, data_dir, socket, channels, images, volumes, addresses: flags, feature_level } =
+            config;
         let Channels { managers, status } = channels;
         let files = StateFiles::new(&data_dir);
         let membership = files.load()?;
@@ -167,6 +172,7 @@ impl ClusterNode {
             gate: watch::channel(None).0,
             locked: watch::channel(false).0,
             images: Arc::new(images),
+            volumes,
             running: Mutex::default(),
         });
         let mut running = cluster.running.lock().await;
@@ -336,7 +342,7 @@ impl ClusterNode {
         let router = Router::manager_only(self.gate.subscribe(), self.locked.subscribe());
         let clients = api::listener::accept("cluster port", vec![listener], configs, port::classify);
         tracing::info!(address = %membership.listen, "listening for cluster nodes");
-        let task = tokio::spawn(port::serve(clients, router, self.images.clone()));
+        let task = tokio::spawn(port::serve(clients, router, self.images.clone(), self.volumes.clone()));
         running.listener = Some(Listener { config, task });
         Ok(())
     }

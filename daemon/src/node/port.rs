@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use agent::images::PeerImageServer;
+use agent::volume_mover::VolumeMover;
 use api::listener::{Caller, Client, Stage};
 use model::NodeRole;
 use tokio::sync::mpsc;
@@ -37,7 +38,12 @@ pub fn classify(caller: &Caller) -> Stage {
 }
 
 /// Serves `clients` until the future is dropped.
-pub async fn serve(mut clients: mpsc::Receiver<Client>, router: Router, images: Arc<PeerImageServer>) {
+pub async fn serve(
+    mut clients: mpsc::Receiver<Client>,
+    router: Router,
+    images: Arc<PeerImageServer>,
+    volumes: Arc<VolumeMover>,
+) {
     // Unbounded channels are safe here, because each queued connection still counts against the connection limit of its
     // admission stage.
     let channel = || {
@@ -50,6 +56,7 @@ pub async fn serve(mut clients: mpsc::Receiver<Client>, router: Router, images: 
             // Sending fails only if a server has exited, which also completes this future.
             match client.slot().stage() {
                 None => {}
+                Some(_) if client.copies_volumes() => drop(tokio::spawn(volumes.clone().serve(client))),
                 Some(_) if !client.speaks_grpc() => serve_images(client, images.clone()),
                 Some(Stage::Trusted) => drop(to_managers.send(client)),
                 Some(Stage::Worker(_)) => drop(to_workers.send(client)),

@@ -1,0 +1,149 @@
+//! Coordinates containers with operations on a whole volume: snapshots, restores and moves.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use model::{ContainerId, MoveId};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
+
+use super::state::Entry;
+use super::{ContainerManager, ContainerManagerInner};
+use crate::{Error, Result};
+
+/// The lock of one volume. Container starts and health probes share it.
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    lock: Arc<RwLock<()>>,
+    /// How often the lock has been shared.
+    uses: AtomicU64,
+}
+
+/// Keeps the containers of a volume from starting, until it is dropped.
+pub struct ExclusiveVolume {
+    /// The containers that run with the volume.
+    pub running: Vec<ContainerId>,
+    _guard: OwnedRwLockWriteGuard<()>,
+    gate: Arc<Gate>,
+}
+
+/// Detects whether a container starts with a volume.
+pub struct VolumeStarts(Arc<Gate>, u64);
+
+impl ExclusiveVolume {
+    /// Lets containers start again, and returns a way to find out whether one has.
+    pub fn release(self) -> VolumeStarts {
+        VolumeStarts(self.gate.clone(), self.gate.uses.load(Ordering::Acquire))
+    }
+}
+
+impl VolumeStarts {
+    /// Returns whether a container has started since the volume was released.
+    pub fn has_any(&self) -> bool {
+        self.0.uses.load(Ordering::Acquire) != self.1
+    }
+}
+
+impl ContainerManagerInner {
+    /// Waits until none of a container's volumes is locked, and keeps it so until the result is dropped.
+    pub(super) async fn share_volumes(&self, id: ContainerId) -> Vec<(OwnedRwLockReadGuard<()>, Arc<Gate>)> {
+        // The names are sorted, so that containers with the same volumes cannot deadlock.
+        let names = |entry: &Entry| entry.record.volumes.iter().map(|volume| volume.name.clone()).collect();
+        let names: BTreeSet<String> = self.state.lock().entries.get(&id).map(names).unwrap_or_default();
+        let mut held = Vec::new();
+        for name in names {
+            let gate = self.volume_gates.get(name);
+            let guard = gate.lock.clone().read_owned().await;
+            gate.uses.fetch_add(1, Ordering::AcqRel);
+            held.push((guard, gate));
+        }
+        held
+    }
+}
+
+impl ContainerManager {
+    /// Waits for the starts, health probes and other operations in progress on a volume, and holds back new ones.
+    pub async fn lock_volume(&self, name: &str) -> ExclusiveVolume {
+        let gate = self.shared.volume_gates.get(name.to_owned());
+        let guard = gate.lock.clone().write_owned().await;
+        let mut running = self.users_of_volume(name);
+        running.retain(|id| self.pid(*id).is_some());
+        ExclusiveVolume { running, _guard: guard, gate }
+    }
+
+    /// Locks a volume that no running container uses.
+    ///
+    /// # Errors
+    /// Returns [`Error::VolumeMounted`].
+    pub async fn lock_unmounted_volume(&self, name: &str) -> Result<ExclusiveVolume> {
+        let locked = self.lock_volume(name).await;
+        match locked.running.iter().find_map(|id| self.shared.record(*id)) {
+            Some(record) => Err(Error::VolumeMounted { name: name.into(), container: record.name }),
+            None => Ok(locked),
+        }
+    }
+
+    /// Checks that every container that uses a volume belongs to a task that follows it to another node.
+    ///
+    /// # Errors
+    /// Returns [`Error::Volume`], which names a container that would lose the volume.
+    pub(crate) fn check_movable(&self, name: &str) -> Result<()> {
+        let assigned = self.shared.executor.contents().borrow().clone();
+        let stays = |record: &crate::record::ContainerRecord| match record.task {
+            None => true,
+            Some(owner) => {
+                assigned.tasks.get(&owner.task).is_some_and(|it| it.is_live() && !it.volumes.contains_key(name))
+            }
+        };
+        let mut users = self.users_of_volume(name).into_iter().filter_map(|id| self.shared.record(id));
+        let Some(record) = users.find(stays) else { return Ok(()) };
+        let reason = format!(
+            "container {} uses it and cannot follow it to another node; remove the container or its service first",
+            record.name
+        );
+        Err(Error::Volume { name: name.into(), reason })
+    }
+
+    /// Fetches the image of a task that will run on this node.
+    pub(crate) async fn prefetch_image(&self, reference: &str) -> Result<()> {
+        let on_pulled = |name: &image::Reference| self.shared.event_log.record_image_transfer("pull", name);
+        self.shared.executor.get_or_pull_image(reference, on_pulled).await.map(drop)
+    }
+
+    /// Saves the record of a volume that was created from existing files.
+    ///
+    /// # Errors
+    /// Returns [`Error::Database`].
+    pub async fn save_new_volume(&self, name: &str) -> Result<()> {
+        {
+            let _not_removed = self.shared.state.lock();
+            self.shared.executor.volumes().get(name).iter().for_each(|record| self.shared.db.save_volume(record));
+        }
+        self.shared.emit_volume_events("create", &[name.to_owned()]);
+        self.shared.changes.send_modify(|count| *count += 1);
+        self.shared.db.flush().await
+    }
+
+    /// Deletes the copy that a move has left behind. The containers of ended tasks still refer to it, and stay for
+    /// their logs.
+    pub(crate) async fn remove_moved_volume(&self, name: &str, id: MoveId) -> Result<()> {
+        let volumes = self.shared.executor.volumes();
+        // A crash may have come between the deletion of the files and that of the record.
+        if volumes.get(name).is_none() || volumes.home(name).exists() && volumes.fenced_by(name) != Some(id) {
+            return Ok(());
+        }
+        let detached = {
+            let _not_created = self.shared.state.lock();
+            let detached = volumes.detach(name)?;
+            self.shared.db.delete_volume(name);
+            detached
+        };
+        // Whatever cannot be deleted must not become a volume again.
+        if let Err(error) = crate::offload::blocking("removing a volume", move || detached.delete()).await {
+            tracing::warn!(volume = name, %error, "failed to delete the old copy of a moved volume");
+        }
+        self.shared.emit_volume_events("destroy", &[name.to_owned()]);
+        self.shared.changes.send_modify(|count| *count += 1);
+        self.shared.db.flush().await
+    }
+}

@@ -1,0 +1,254 @@
+//! Snapshots of a volume, in `<NAME>/snapshots/<SNAPSHOT>/_data`, and the atomic replacement of its files.
+//!
+//! New files are written to a staging directory and flushed before a rename makes them visible.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use model::{Timestamp, check_object_name};
+use rustix::fs::{CWD, RenameFlags};
+
+use super::volumes::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
+use super::{VolumeRecord, Volumes};
+use crate::{Error, Result, clock, random};
+
+pub(super) const SNAPSHOTS: &str = "snapshots";
+/// The prefix of a directory `.swap-<INODE>-<SNAPSHOT>` whose files are exchanged with the volume's. If its `_data` has
+/// that inode number, it holds the volume's previous files.
+const SWAP_PREFIX: &str = ".swap-";
+
+/// A copy of a volume's files at one point in time.
+#[derive(Debug, Clone)]
+pub struct Snapshot {
+    pub name: String,
+    pub created_at: Timestamp,
+    /// The directory with the files.
+    pub data: PathBuf,
+}
+
+/// A temporary directory next to the volumes. It is deleted when dropped, which blocks, or else by the next daemon.
+#[derive(Debug)]
+pub struct Staging(PathBuf);
+
+impl Staging {
+    /// Returns the directory to write files to.
+    pub fn data(&self) -> PathBuf {
+        self.0.join(DATA)
+    }
+
+    /// Makes the files durable, and returns the directory to rename.
+    fn flush(&self) -> Result<&Path> {
+        let synced = fs::File::open(&self.0).and_then(|dir| Ok(rustix::fs::syncfs(dir)?));
+        synced.map(|()| self.0.as_path()).map_err(Error::io("sync", &self.0))
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        if let Err(error) = remove_tree(&self.0) {
+            tracing::warn!(%error, "failed to delete temporary files; they stay until the daemon restarts");
+        }
+    }
+}
+
+/// Renames a directory durably. Fails if `to` has files.
+fn rename(from: &Path, to: &Path) -> Result<()> {
+    fs::rename(from, to).map_err(Error::io("create", to))?;
+    to.parent().map_or(Ok(()), sync_dir)
+}
+
+impl Volumes {
+    /// Returns the directory of a volume whose files Orca stores, and creates it if necessary.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoSuchVolume`], [`Error::VolumeMoving`], or [`Error::Volume`] for a volume with driver options.
+    pub fn local_data(&self, name: &str) -> Result<PathBuf> {
+        if self.get(name).is_some() && self.directory(name).is_none() {
+            let reason = "it has driver options, so its files are stored outside Orca; copy them where they are".into();
+            return Err(Error::Volume { name: name.into(), reason });
+        }
+        self.source(name, "copy")
+    }
+
+    fn unused_staging(&self) -> Result<Staging> {
+        Ok(Staging(self.root.join(format!("{REMOVED_PREFIX}{:032x}", random::bits128()?))))
+    }
+
+    /// Creates an empty staging directory.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`].
+    pub fn staging(&self) -> Result<Staging> {
+        let staging = self.unused_staging()?;
+        make_dir(&staging.data()).map(|()| staging)
+    }
+
+    /// Copies the directory `data` to a new staging directory.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be read or the disk is full.
+    pub fn stage_copy(&self, data: &Path) -> Result<Staging> {
+        let staging = self.staging()?;
+        image::fs_archive::exact::copy(data, &staging.data())?;
+        Ok(staging)
+    }
+
+    fn snapshot_dir(&self, volume: &str, name: &str) -> PathBuf {
+        self.root.join(volume).join(SNAPSHOTS).join(name)
+    }
+
+    /// Looks up a snapshot.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoSuchVolume`], [`Error::Name`] or [`Error::NoSuchSnapshot`].
+    pub fn snapshot(&self, volume: &str, name: &str) -> Result<Snapshot> {
+        self.get(volume).ok_or_else(|| Error::NoSuchVolume(volume.into()))?;
+        check_object_name("snapshot", name)?;
+        let dir = self.snapshot_dir(volume, name);
+        // Snapshots may have come from another node, which could have sent symlinks.
+        let directory = |path: &Path| fs::symlink_metadata(path).ok().filter(fs::Metadata::is_dir);
+        let found = directory(&dir).filter(|_| directory(&dir.join(DATA)).is_some());
+        let found = found.ok_or_else(|| Error::NoSuchSnapshot { volume: volume.into(), name: name.into() })?;
+        let created_at = Timestamp(found.mtime().saturating_mul(1_000_000_000).saturating_add(found.mtime_nsec()));
+        Ok(Snapshot { name: name.into(), created_at, data: dir.join(DATA) })
+    }
+
+    /// Returns the snapshots of a volume, oldest first.
+    pub fn snapshots(&self, volume: &str) -> Vec<Snapshot> {
+        let entries = fs::read_dir(self.snapshot_dir(volume, "")).into_iter().flatten().flatten();
+        let mut found: Vec<_> = entries.filter_map(|it| self.snapshot(volume, it.file_name().to_str()?).ok()).collect();
+        found.sort_by_key(|snapshot| snapshot.created_at);
+        found
+    }
+
+    /// Returns an unused snapshot name that consists of `prefix` and the time in UTC, such as `20260131-235959`.
+    pub fn generate_snapshot_name(&self, volume: &str, prefix: &str) -> String {
+        let time: String =
+            clock::wall().to_rfc3339().replace(['-', ':'], "").replace('T', "-").chars().take(15).collect();
+        let suffixes = [String::new()].into_iter().chain((2..u32::MAX).map(|number| format!("-{number}")));
+        let mut names = suffixes.map(|suffix| format!("{prefix}{time}{suffix}"));
+        names.find(|name| !self.snapshot_dir(volume, name).exists()).unwrap_or_default()
+    }
+
+    /// Turns staged files into the snapshot `name`, which must be a valid and unused name.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`].
+    pub fn add_snapshot(&self, volume: &str, name: &str, staging: &Staging) -> Result<Snapshot> {
+        make_dir(&self.snapshot_dir(volume, ""))?;
+        rename(staging.flush()?, &self.snapshot_dir(volume, name))?;
+        self.snapshot(volume, name)
+    }
+
+    /// Removes a snapshot. Its files are deleted when the result is dropped.
+    ///
+    /// # Errors
+    /// Fails like [`snapshot`](Self::snapshot), or with [`Error::VolumeMoving`] or [`Error::Io`].
+    pub fn remove_snapshot(&self, volume: &str, name: &str) -> Result<Staging> {
+        self.snapshot(volume, name)?;
+        self.check_not_fenced(volume)?;
+        let trash = self.unused_staging()?;
+        rename(&self.snapshot_dir(volume, name), &trash.0).map(|()| trash)
+    }
+
+    /// Replaces the files of a volume that no running container uses. The volume keeps its identity. Its previous
+    /// files become a snapshot whose name starts with `prefix` and is returned, unless the volume was empty.
+    ///
+    /// # Errors
+    /// Fails like [`local_data`](Self::local_data), or with [`Error::Io`].
+    pub fn replace(&self, volume: &str, staging: &Staging, prefix: &str) -> Result<Option<String>> {
+        self.local_data(volume)?;
+        let previous = self.generate_snapshot_name(volume, prefix);
+        self.with_source(volume, "copy", |data, _| {
+            make_dir(&self.snapshot_dir(volume, ""))?;
+            let inode = fs::symlink_metadata(data).map_err(Error::io("read", data))?.ino();
+            let swap = data.with_file_name(format!("{SWAP_PREFIX}{inode}-{previous}"));
+            rename(staging.flush()?, &swap)?;
+            let exchanged = rustix::fs::renameat_with(CWD, swap.join(DATA), CWD, data, RenameFlags::EXCHANGE);
+            sync_dir(&self.root.join(volume))?;
+            self.finish_replacements(volume)?;
+            exchanged.map_err(Error::io("replace", data))
+        })?;
+        Ok(self.snapshot_dir(volume, &previous).exists().then_some(previous))
+    }
+
+    /// Keeps the previous files of each replacement that has taken effect, and deletes the new files of any other.
+    pub(super) fn finish_replacements(&self, volume: &str) -> Result<()> {
+        for entry in fs::read_dir(self.root.join(volume)).into_iter().flatten().flatten() {
+            let (name, data) = (entry.file_name(), entry.path().join(DATA));
+            let swap = name.to_str().and_then(|name| name.strip_prefix(SWAP_PREFIX)?.split_once('-'));
+            let Some((inode, snapshot)) = swap else { continue };
+            let current = fs::symlink_metadata(self.mountpoint(volume));
+            let is_unchanged = current.is_ok_and(|current| inode.parse() == Ok(current.ino()));
+            match is_unchanged || !data.exists() || fs::remove_dir(&data).is_ok() {
+                true => remove_tree(&entry.path())?,
+                false => rename(&entry.path(), &self.snapshot_dir(volume, snapshot))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Turns staged files into a new volume. The caller saves the record.
+    ///
+    /// # Errors
+    /// Returns [`Error::Volume`] if the volume exists, [`Error::VolumeMoving`], [`Error::Name`] or [`Error::Io`].
+    pub fn create_from(&self, record: VolumeRecord, staging: &Staging) -> Result<()> {
+        if self.incoming.lock().contains(&record.name) {
+            return Err(Error::VolumeMoving(record.name));
+        }
+        self.install(record, staging.flush()?)
+    }
+
+    /// Makes `dir` the directory of a new volume.
+    pub(super) fn install(&self, record: VolumeRecord, dir: &Path) -> Result<()> {
+        Self::check(&record.name, &record.spec)?;
+        let (mut records, home) = (self.records.lock(), self.root.join(&record.name));
+        if records.contains_key(&record.name) {
+            let reason = "another volume with this name was created meanwhile; remove it with `orca volume rm`".into();
+            return Err(Error::Volume { name: record.name, reason });
+        }
+        // An empty volume is not rediscovered if the database is lost, so its directory may be in the way.
+        let _ = fs::remove_dir(home.join(DATA));
+        fs::rename(dir, &home).map_err(Error::io("create", &home))?;
+        records.insert(record.name.clone(), record);
+        drop(records);
+        sync_dir(&self.root)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn restore_that_is_interrupted_at_any_step_loses_nothing() {
+        for steps in 0..3 {
+            let dir = tempfile::tempdir().unwrap();
+            let open = || Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
+            let volumes = open();
+            volumes.create(Some("data".into()), Default::default(), Timestamp(1)).unwrap();
+            let (data, staging) = (volumes.local_data("data").unwrap(), volumes.staging().unwrap());
+            fs::write(data.join("file"), "old").unwrap();
+            fs::write(staging.data().join("file"), "new").unwrap();
+            make_dir(&volumes.snapshot_dir("data", "")).unwrap();
+            let swap = data.with_file_name(format!("{SWAP_PREFIX}{}-before-1", fs::metadata(&data).unwrap().ino()));
+            if steps > 0 {
+                rename(&staging.0, &swap).unwrap();
+            }
+            if steps > 1 {
+                rustix::fs::renameat_with(CWD, swap.join(DATA), CWD, &data, RenameFlags::EXCHANGE).unwrap();
+            }
+
+            let volumes = open();
+            volumes.rediscover();
+            volumes.clean_up();
+            let all = [data].into_iter().chain(volumes.snapshots("data").into_iter().map(|it| it.data));
+            let contents: Vec<_> = all.map(|data| fs::read_to_string(data.join("file")).unwrap()).collect();
+            assert_eq!(contents, if steps > 1 { &["new", "old"][..] } else { &["old"] });
+            assert!(!swap.exists() && !staging.0.exists());
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! RPC handlers for snapshots, exports and imports of volumes.
+//!
+//! Each operation runs on one blocking thread from start to end. A client that disconnects therefore cannot release the
+//! volume's lock, or unpause its containers, while files are still being copied or renamed.
+
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::MetadataExt;
+
+use api::node as wire;
+use image::fs_archive::{dir_size, exact};
+use model::VolumeSpec;
+use model::event::EventType;
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+use super::{NodeService, ResponseStream, Upload, blocking};
+use crate::containers::ExclusiveVolume;
+use crate::mounts::{Snapshot, Staging, VolumeRecord, Volumes};
+use crate::node::Node;
+use crate::offload::block_on;
+use crate::{Error, Result, clock};
+
+/// The size of the chunks of an export, in bytes.
+const CHUNK: usize = 256 << 10;
+
+async fn run<T: Send + 'static>(
+    service: &NodeService,
+    work: impl FnOnce(&Node) -> Result<T> + Send + 'static,
+) -> Result<T, Status> {
+    let node = service.node().clone();
+    Ok(blocking("copying a volume", move || work(&node)).await?)
+}
+
+fn describe(volume: &str, Snapshot { name, created_at, data }: Snapshot) -> wire::VolumeSnapshot {
+    wire::VolumeSnapshot { volume: volume.into(), name, created_at: created_at.0, size: dir_size(&data) }
+}
+
+/// Copies a volume's files while its containers are paused.
+fn copy_paused(node: &Node, volume: &str, locked: &ExclusiveVolume) -> Result<Staging> {
+    let data = node.volumes.local_data(volume)?;
+    block_on(node.containers.while_paused(&locked.running, async { node.volumes.stage_copy(&data) }))
+}
+
+pub async fn create_volume_snapshot(
+    service: &NodeService,
+    request: wire::VolumeSnapshotRequest,
+) -> Result<wire::VolumeSnapshot, Status> {
+    let wire::VolumeSnapshotRequest { volume, name } = request;
+    run(service, move |node| {
+        let locked = block_on(node.containers.lock_volume(&volume));
+        let name = if name.is_empty() { node.volumes.generate_snapshot_name(&volume, "") } else { name };
+        match node.volumes.snapshot(&volume, &name) {
+            Err(Error::NoSuchSnapshot { .. }) => {}
+            Err(error) => return Err(error),
+            Ok(_) => {
+                let reason = format!("a snapshot named {name} already exists; remove it or choose another name");
+                return Err(Error::Volume { name: volume, reason });
+            }
+        }
+        let snapshot = node.volumes.add_snapshot(&volume, &name, &copy_paused(node, &volume, &locked)?)?;
+        drop(locked);
+        node.events.record(EventType::Volume, "snapshot", &volume, &[("snapshot", name)]);
+        Ok(describe(&volume, snapshot))
+    })
+    .await
+}
+
+pub async fn list_volume_snapshots(
+    service: &NodeService,
+    request: wire::ListVolumeSnapshotsRequest,
+) -> Result<wire::ListVolumeSnapshotsResponse, Status> {
+    run(service, move |node| {
+        let volumes = match request.volume {
+            Some(name) => vec![node.volumes.get(&name).ok_or(Error::NoSuchVolume(name))?],
+            None => node.volumes.list(),
+        };
+        let of_volume = |volume: VolumeRecord| {
+            node.volumes.snapshots(&volume.name).into_iter().map(move |it| describe(&volume.name, it))
+        };
+        Ok(wire::ListVolumeSnapshotsResponse { snapshots: volumes.into_iter().flat_map(of_volume).collect() })
+    })
+    .await
+}
+
+pub async fn restore_volume_snapshot(
+    service: &NodeService,
+    request: wire::VolumeSnapshotRequest,
+) -> Result<wire::ReplaceVolumeResponse, Status> {
+    let wire::VolumeSnapshotRequest { volume, name } = request;
+    run(service, move |node| {
+        // Report a wrong name before asking the user to stop anything.
+        let snapshot = node.volumes.snapshot(&volume, &name)?;
+        let _locked = block_on(node.containers.lock_unmounted_volume(&volume))?;
+        let previous = node.volumes.replace(&volume, &node.volumes.stage_copy(&snapshot.data)?, "before-restore-")?;
+        node.events.record(EventType::Volume, "restore", &volume, &[("snapshot", name)]);
+        Ok(wire::ReplaceVolumeResponse { previous })
+    })
+    .await
+}
+
+pub async fn remove_volume_snapshot(
+    service: &NodeService,
+    request: wire::VolumeSnapshotRequest,
+) -> Result<wire::RemoveVolumeResponse, Status> {
+    run(service, move |node| {
+        let locked = block_on(node.containers.lock_volume(&request.volume));
+        let _files = node.volumes.remove_snapshot(&request.volume, &request.name)?;
+        drop(locked);
+        Ok(wire::RemoveVolumeResponse {})
+    })
+    .await
+}
+
+pub async fn export_volume(
+    service: &NodeService,
+    request: wire::ExportVolumeRequest,
+) -> Result<ResponseStream<wire::VolumeChunk>, Status> {
+    let (node, (sender, receiver)) = (service.node().clone(), mpsc::channel(4));
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = export(&node, request, BufWriter::with_capacity(CHUNK, Download(sender.clone()))) {
+            // The client may have disconnected.
+            let _ = sender.blocking_send(Err(error.into()));
+        }
+    });
+    Ok(receiver.into())
+}
+
+/// Writes the archive. Neither the lock nor a pause lasts while the client reads, because it may be slow.
+fn export(node: &Node, request: wire::ExportVolumeRequest, out: impl Write) -> Result<()> {
+    let wire::ExportVolumeRequest { volume, snapshot, no_pause } = request;
+    let failed = |reason: &str| Error::Volume { name: volume.clone(), reason: reason.into() };
+    let locked = block_on(node.containers.lock_volume(&volume));
+    let must_not_change = snapshot.is_none() && !no_pause;
+    let copy = match (must_not_change && !locked.running.is_empty()).then(|| copy_paused(node, &volume, &locked)) {
+        Some(Err(Error::Image(error))) if error.is_disk_full() => {
+            return Err(failed("the disk has no space for a temporary copy; stop its containers, or use --no-pause"));
+        }
+        copy => copy.transpose()?,
+    };
+    let data = match (&copy, snapshot) {
+        (Some(copy), _) => copy.data(),
+        (None, Some(name)) => node.volumes.snapshot(&volume, &name)?.data,
+        (None, None) => node.volumes.local_data(&volume)?,
+    };
+    // While the directory is open, no other can get its inode number.
+    let opened = std::fs::File::open(&data).map_err(Error::io("open", &data))?;
+    let starts = locked.release();
+    exact::export(&data, out, || {
+        if data.metadata().ok().map(|it| it.ino()) != opened.metadata().ok().map(|it| it.ino()) {
+            Err(failed("the files were removed or replaced during the export"))
+        } else if must_not_change && copy.is_none() && starts.has_any() {
+            Err(failed("a container started during the export; run the command again"))
+        } else {
+            Ok(())
+        }
+    })
+}
+
+/// Sends each write to the client as one chunk.
+struct Download(mpsc::Sender<Result<wire::VolumeChunk, Status>>);
+
+impl Write for Download {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.0.blocking_send(Ok(wire::VolumeChunk { data: bytes.to_vec() }));
+        sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub async fn import_volume(
+    service: &NodeService,
+    mut stream: Streaming<wire::ImportVolumeRequest>,
+) -> Result<wire::ReplaceVolumeResponse, Status> {
+    use wire::import_volume_request::Part;
+    let Some(Part::Volume(name)) = stream.message().await?.and_then(|message| message.part) else {
+        return Err(Status::invalid_argument("invalid upload stream: the first message must name the volume"));
+    };
+    let archive = Upload::from_stream(stream, |message| match message.part? {
+        Part::Chunk(chunk) => Some(chunk),
+        Part::Volume(_) => None,
+    });
+    run(service, move |node| {
+        let (lock, spec) = (|| block_on(node.containers.lock_unmounted_volume(&name)), VolumeSpec::default());
+        // Fail before the upload if possible.
+        Volumes::check(&name, &spec)?;
+        lock()?;
+        // If the volume moves away meanwhile, the import must fail instead of creating another one.
+        let existed = node.volumes.get(&name).is_some();
+        let staging = node.volumes.staging()?;
+        exact::import(archive, &staging.data())?;
+        let _locked = lock()?;
+        let previous = if existed || node.volumes.get(&name).is_some() {
+            node.volumes.replace(&name, &staging, "before-import-")?
+        } else {
+            let record =
+                VolumeRecord { name: name.clone(), spec, created_at: clock::wall(), anonymous: false, owner: None };
+            node.volumes.create_from(record, &staging)?;
+            block_on(node.containers.save_new_volume(&name)).map(|()| None)?
+        };
+        node.events.record(EventType::Volume, "import", &name, &[]);
+        Ok(wire::ReplaceVolumeResponse { previous })
+    })
+    .await
+}

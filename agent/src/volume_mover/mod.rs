@@ -1,0 +1,174 @@
+//! This node's part in moves of volumes (ADR 61).
+//!
+//! The managers decide the phases. The node works on the current step of each move until the step is done or no longer
+//! current, and reports the outcome in its description. After a restart, it repeats the step.
+
+mod source;
+mod stream;
+mod target;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{MoveId, MoveOutcome, MovePhase, MoveReport, NodeId, VolumeMove};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::managers::ManagerEndpoints;
+use crate::node::Node;
+use crate::offload::blocking;
+use crate::{Error, Result};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of characters of a reported error, which may come from the other node.
+const ERROR_MAX: usize = 500;
+
+/// The moves that a manager has last assigned to this node.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Assigned {
+    /// This node's ID. `None` until a manager has responded, and after the agent has stopped.
+    node: Option<NodeId>,
+    moves: Vec<VolumeMove>,
+}
+
+impl Assigned {
+    fn get(&self, id: MoveId) -> Option<&VolumeMove> {
+        self.moves.iter().find(|it| it.id == id)
+    }
+}
+
+/// Why a step is not done.
+enum Setback {
+    Temporary(String),
+    Permanent(String),
+}
+
+impl From<Error> for Setback {
+    fn from(error: Error) -> Self {
+        Self::Temporary(error.to_string())
+    }
+}
+
+/// Sends, receives, activates and deletes the volumes that move from or to this node.
+pub struct VolumeMover {
+    node: Arc<Node>,
+    managers: watch::Receiver<ManagerEndpoints>,
+    assigned: watch::Sender<Assigned>,
+    reports: watch::Sender<BTreeMap<MoveId, MoveReport>>,
+    /// The number of the latest connection of each move's target. A new connection ends the previous one.
+    connections: watch::Sender<BTreeMap<MoveId, u64>>,
+}
+
+impl VolumeMover {
+    pub(crate) fn new(node: Arc<Node>, managers: watch::Receiver<ManagerEndpoints>) -> Self {
+        let (assigned, reports, connections) = Default::default();
+        Self { node, managers, assigned, reports, connections }
+    }
+
+    /// Returns the reports for the node's description.
+    pub(crate) fn reports(&self) -> watch::Receiver<BTreeMap<MoveId, MoveReport>> {
+        self.reports.subscribe()
+    }
+
+    /// Applies the moves that a manager has just sent. Call it before starting the tasks of the same message, which may
+    /// need a volume that was fenced until now.
+    pub(crate) fn assign(&self, node: NodeId, moves: &[VolumeMove]) {
+        let next = Assigned { node: Some(node), moves: moves.to_vec() };
+        if *self.assigned.borrow() != next {
+            self.assigned.send_replace(next);
+            self.node.volumes.set_moves(node, moves);
+        }
+    }
+
+    /// Ends the transfers in progress, and leaves their files for the next daemon.
+    pub(crate) fn stop(&self) {
+        self.assigned.send_replace(Assigned::default());
+    }
+
+    /// Works on the assigned moves until the agent shuts down.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (mut changes, mut workers, mut active) = (self.assigned.subscribe(), JoinSet::new(), Vec::new());
+        loop {
+            let Assigned { node, moves } = changes.borrow_and_update().clone();
+            for id in moves.iter().map(|it| it.id) {
+                if !active.contains(&id) {
+                    active.push(id);
+                    workers.spawn(self.clone().follow(id));
+                }
+            }
+            let (volumes, needed) = (self.node.volumes.clone(), active.clone());
+            let discard = move || volumes.discard_incoming(|id| node.is_none() || needed.contains(&id));
+            if let Err(error) = blocking("deleting a partial copy", discard).await {
+                tracing::warn!(%error, "failed to delete the partial copy of a volume");
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                Some(Ok(ended)) = workers.join_next() => active.retain(|id| *id != ended),
+            }
+        }
+    }
+
+    /// Takes this node's steps of a move, one at a time. Returns `id` when the move is no longer assigned.
+    async fn follow(self: Arc<Self>, id: MoveId) -> MoveId {
+        let copies = target::Copies::default();
+        loop {
+            let assigned = self.assigned.borrow().clone();
+            let Some(step) = assigned.get(id) else { break };
+            if step.actor() == assigned.node {
+                let (outcome, error) = match self.take_step(step, &copies).await {
+                    Ok(()) => (MoveOutcome::Done, String::new()),
+                    Err(Setback::Temporary(error)) => (MoveOutcome::Retrying, error),
+                    Err(Setback::Permanent(error)) => (MoveOutcome::Failed, error),
+                };
+                let error: String = error.chars().take(ERROR_MAX).collect();
+                if self.report(MoveReport { id, step: step.step, outcome, bytes: 0, error: error.clone() }) {
+                    tracing::info!(volume = step.names(), phase = ?step.phase, ?outcome, ?error, "volume move");
+                }
+                if outcome == MoveOutcome::Retrying {
+                    let _ = tokio::time::timeout(RETRY_INTERVAL, self.superseded(step)).await;
+                    continue;
+                }
+            }
+            self.superseded(step).await;
+        }
+        self.reports.send_if_modified(|reports| reports.remove(&id).is_some());
+        self.connections.send_if_modified(|connections| connections.remove(&id).is_some());
+        id
+    }
+
+    /// Returns a future that completes when `step` is no longer the current step of its move.
+    fn superseded(&self, step: &VolumeMove) -> impl Future<Output = ()> + Send + use<> {
+        let (mut changes, step) = (self.assigned.subscribe(), step.clone());
+        async move { drop(changes.wait_for(|assigned| assigned.get(step.id) != Some(&step)).await) }
+    }
+
+    /// Publishes a report, and returns whether it differs from the previous one.
+    fn report(&self, report: MoveReport) -> bool {
+        self.reports.send_if_modified(|reports| reports.insert(report.id, report.clone()) != Some(report))
+    }
+
+    async fn take_step(&self, step: &VolumeMove, copies: &target::Copies) -> Result<(), Setback> {
+        let (containers, volumes, moving) = (&self.node.containers, self.node.volumes.clone(), step.clone());
+        match step.phase {
+            MovePhase::Copying | MovePhase::Verifying => self.fetch(step, copies).await?,
+            MovePhase::Releasing => match blocking("releasing a volume", move || volumes.release(&moving)).await {
+                Err(error @ Error::Volume { .. }) => return Err(Setback::Permanent(error.to_string())),
+                released => released?,
+            },
+            MovePhase::Activating => {
+                blocking("activating a volume", move || volumes.activate(&moving)).await?;
+                for name in step.volumes.keys() {
+                    containers.save_new_volume(name).await?;
+                }
+            }
+            MovePhase::Cleaning => {
+                for name in step.volumes.keys() {
+                    containers.remove_moved_volume(name, step.id).await?;
+                }
+            }
+            MovePhase::Stopping | MovePhase::Complete | MovePhase::Failed => {}
+        }
+        Ok(())
+    }
+}

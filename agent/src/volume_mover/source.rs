@@ -1,0 +1,98 @@
+//! Serves the volumes of a move to its target.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::listener::Client;
+use image::fs_archive::exact::{self, Connection, Writers};
+use model::{MoveId, MovePhase, VolumeMove};
+use tokio::io::AsyncReadExt;
+use tonic::transport::server::Connected;
+
+use super::stream::BlockingStream;
+use super::{Assigned, VolumeMover};
+use crate::mounts::is_moved_with_volume;
+use crate::offload::block_on;
+use crate::{Error, Result};
+
+/// How long a connection waits for the managers to assign the step that the target asks for.
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the final copy waits for a container that the managers consider gone, such as that of an orphaned task.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl VolumeMover {
+    /// Serves a connection to the cluster port. It is closed unless the managers have made the client the target of a
+    /// move from this node.
+    pub async fn serve(self: Arc<Self>, mut client: Client) {
+        let Ok(Some(step)) = tokio::time::timeout(ASSIGNMENT_TIMEOUT, self.authorize(&mut client)).await else {
+            return;
+        };
+        let (id, mut number) = (step.id, 0);
+        self.connections.send_modify(|latest| number = *latest.entry(id).and_modify(|it| *it += 1).or_default());
+        let (superseded, mut connections) = (self.superseded(&step), self.connections.subscribe());
+        let cancelled = async move {
+            tokio::select! {
+                () = superseded => {}
+                _ = connections.wait_for(|latest| latest.get(&id) != Some(&number)) => {}
+            }
+        };
+        tokio::task::spawn_blocking(move || {
+            let mut connection = Connection::new(BlockingStream::new(client, cancelled));
+            // The target ends the exchange by closing the connection, which is also an error here.
+            let Err(error) = self.send_volumes(&step, &mut connection);
+            connection.send_error(&error.to_string());
+        });
+    }
+
+    async fn authorize(&self, client: &mut Client) -> Option<VolumeMove> {
+        let peer = api::identity::peer(client.connect_info().certificate.as_ref()?)?.node;
+        let (id, step) = (MoveId::from_random(client.read_u128().await.ok()?), client.read_u32().await.ok()?);
+        let allows = |assigned: &Assigned| {
+            let current = assigned.get(id).filter(|it| matches!(it.phase, MovePhase::Copying | MovePhase::Verifying));
+            current.is_some_and(|it| (it.step, it.target, Some(it.source)) == (step, peer, assigned.node))
+        };
+        self.assigned.subscribe().wait_for(allows).await.ok()?.get(id).cloned()
+    }
+
+    fn send_volumes(
+        &self,
+        step: &VolumeMove,
+        connection: &mut Connection<impl Read + Write>,
+    ) -> Result<std::convert::Infallible> {
+        let volumes = &self.node.volumes;
+        let writers = if step.phase == MovePhase::Verifying { Writers::Stopped } else { Writers::Running };
+        volumes.verify(&step.volumes)?;
+        let mut labels = BTreeMap::new();
+        for name in step.volumes.keys() {
+            if volumes.fenced_by(name).is_none() {
+                volumes.local_data(name)?;
+            }
+            self.node.containers.check_movable(name)?;
+            if writers == Writers::Stopped {
+                self.fence(step, name)?;
+            }
+            labels.insert(name, volumes.get(name).ok_or_else(|| Error::NoSuchVolume(name.clone()))?.spec.labels);
+        }
+        connection.send_message(serde_json::json!(labels).to_string().as_bytes())?;
+        loop {
+            let requested = connection.receive_message()?;
+            let name = step.volumes.keys().find(|name| name.as_bytes() == requested);
+            let name = name.ok_or_else(|| Error::NoSuchVolume("the move does not include it".into()))?;
+            exact::send(connection, &volumes.home(name), is_moved_with_volume, writers)?;
+        }
+    }
+
+    /// Waits until no container runs with a volume, and keeps all containers from mounting it.
+    fn fence(&self, step: &VolumeMove, name: &str) -> Result<()> {
+        let (start, is_current) = (Instant::now(), || self.assigned.borrow().get(step.id) == Some(step));
+        loop {
+            match block_on(self.node.containers.lock_unmounted_volume(name)) {
+                Ok(_locked) => return self.node.volumes.fence(name, step.id, is_current),
+                Err(error) if start.elapsed() > STOP_TIMEOUT || !is_current() => return Err(error),
+                Err(_) => std::thread::sleep(Duration::from_millis(50)),
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Copies the volumes of a move from its source.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use image::fs_archive::exact::{Connection, Pass, Receiver};
+use model::{MoveOutcome, MovePhase, MoveReport, VolumeMove};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::stream::BlockingStream;
+use super::{Setback, VolumeMover};
+use crate::mounts::Volumes;
+use crate::offload::blocking;
+use crate::{Error, Result};
+
+/// The interval between progress reports. Each is an entry in the Raft log.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum number of passes over one volume in one step.
+const MAX_PASSES: u32 = 4;
+/// The number of bytes that may be left to compare while the tasks are stopped, without trying another pass first.
+const SMALL_REMAINDER: u64 = 16 << 20;
+const DISK_FULL: &str = "the disk is full on the target: free some space there, or choose another node";
+
+/// The copies of one move's volumes, by name. They remember between steps which files are verified.
+pub(super) type Copies = Arc<Mutex<BTreeMap<String, Receiver>>>;
+
+impl VolumeMover {
+    /// Takes a `Copying` or `Verifying` step.
+    pub(super) async fn fetch(&self, step: &VolumeMove, copies: &Copies) -> Result<(), Setback> {
+        let prepare = async {
+            for image in step.images.iter().filter(|_| step.phase == MovePhase::Copying) {
+                let fetched = self.node.containers.prefetch_image(image).await;
+                fetched.map_err(|error| match error {
+                    Error::Image(image::Error::NoSuchImage(_)) => {
+                        Setback::Permanent(format!("the target lacks the image {image}: pull or load it there"))
+                    }
+                    Error::Image(error) | Error::Registry(registry::Error::Image(error)) if error.is_disk_full() => {
+                        Setback::Permanent(DISK_FULL.into())
+                    }
+                    error => Setback::Temporary(format!("cannot fetch the image {image}: {error}")),
+                })?;
+            }
+            self.connect(step).await.map_err(Setback::Temporary)
+        };
+        let mut stream = tokio::select! {
+            stream = prepare => BlockingStream::new(stream?, self.superseded(step)),
+            () = self.superseded(step) => return Err(Setback::Temporary("the step is no longer needed".into())),
+        };
+        let (received, volumes) = (stream.received.clone(), self.node.volumes.clone());
+        let (moving, copies) = (step.clone(), copies.clone());
+        let mut work = std::pin::pin!(blocking("copying a volume", move || {
+            Ok(receive(&volumes, &moving, &mut copies.lock(), &mut stream).map_err(|error| match error {
+                Error::Image(image::Error::Peer(reason)) => Setback::Permanent(reason),
+                error if stream.is_broken() => Setback::Temporary(error.to_string()),
+                Error::Image(error) if error.is_disk_full() => Setback::Permanent(DISK_FULL.into()),
+                Error::Io { source, .. } if source.kind() == std::io::ErrorKind::StorageFull => {
+                    Setback::Permanent(DISK_FULL.into())
+                }
+                error => Setback::Permanent(format!("on the target: {error}")),
+            }))
+        }));
+        loop {
+            if let Ok(done) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
+                return done?;
+            }
+            let (outcome, bytes) = (MoveOutcome::Working, received.load(Ordering::Relaxed));
+            self.report(MoveReport { id: step.id, step: step.step, outcome, bytes, error: String::new() });
+        }
+    }
+
+    async fn connect(&self, step: &VolumeMove) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>, String> {
+        let address = self.node.networks.assignments().peers.get(&step.source).and_then(|peer| peer.images);
+        let identity = self.managers.borrow().identity.clone();
+        let (address, identity) =
+            address.zip(identity).ok_or("the source has not reported the address of its cluster port")?;
+        let connected = api::remote::connect_for_volumes(address, step.source, &identity).await;
+        connected.map_err(|error| {
+            format!("cannot connect to the source at {address}: {error}; check that the port is open to the target")
+        })
+    }
+}
+
+fn receive(
+    volumes: &Volumes,
+    step: &VolumeMove,
+    copies: &mut BTreeMap<String, Receiver>,
+    mut stream: impl Read + Write,
+) -> Result<()> {
+    let request = [&step.id.bits().to_be_bytes()[..], &step.step.to_be_bytes()].concat();
+    stream.write_all(&request).and_then(|()| stream.flush()).map_err(Error::io("write to", "the source"))?;
+    let mut connection = Connection::new(stream);
+    let labels = connection.receive_message()?;
+    for name in step.volumes.keys() {
+        let dir = volumes.incoming_dir(step.id, name)?;
+        let copy = copies.entry(name.clone()).or_insert_with(|| Receiver::new(dir));
+        let mut previous = None;
+        for number in 1..=MAX_PASSES {
+            connection.send_message(name.as_bytes())?;
+            let pass = copy.receive(&mut connection)?;
+            if is_last(step.phase, previous.replace(pass), pass) {
+                break;
+            } else if number == MAX_PASSES && step.phase == MovePhase::Verifying {
+                let reason =
+                    "its copy keeps differing; a process on the source's host writes to it, or a disk is faulty";
+                return Err(Error::Volume { name: name.clone(), reason: reason.into() });
+            }
+        }
+        copy.flush()?;
+    }
+    if step.phase == MovePhase::Verifying { volumes.mark_verified(step, &labels) } else { Ok(()) }
+}
+
+/// Returns whether `pass` completes the step. While tasks run, passes continue for as long as they shorten the
+/// downtime.
+fn is_last(phase: MovePhase, previous: Option<Pass>, pass: Pass) -> bool {
+    if phase == MovePhase::Verifying {
+        return pass.differing_files == 0;
+    }
+    previous.is_some_and(|previous| {
+        pass.unverified_bytes < SMALL_REMAINDER || pass.unverified_bytes > previous.unverified_bytes / 2
+    })
+}
