@@ -20,7 +20,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("commands/build/progress.rs", "the output of RUN"),
     ("commands/build/output.rs", "an archive"),
     ("commands/container/copy/mod.rs", "an archive"),
-    ("commands/container/export.rs", "an archive"),
+    ("output/archive.rs", "an archive"),
     ("context/archive.rs", "an archive"),
     ("commands/image/save.rs", "an archive"),
     ("client/mod.rs", "the API stream of `dial-stdio`"),

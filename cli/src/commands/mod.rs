@@ -1,6 +1,7 @@
 //! Defines the top-level commands and dispatches them.
 
 mod build;
+mod cluster_volumes;
 pub mod completion;
 mod compose;
 mod container;
@@ -20,6 +21,7 @@ mod stack;
 mod swarm;
 mod system;
 mod volume;
+mod volume_move;
 mod why;
 
 use std::process::ExitCode;

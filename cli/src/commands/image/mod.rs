@@ -13,7 +13,7 @@ mod remove;
 mod save;
 mod tag;
 mod transport;
-mod upload;
+pub mod upload;
 
 use clap::Subcommand;
 

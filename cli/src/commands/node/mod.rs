@@ -1,6 +1,7 @@
-//! `orca node ls|inspect|ps|promote|demote|update|rm`.
+//! `orca node ls|inspect|ps|promote|demote|drain|update|rm`.
 
 mod demote;
+mod drain;
 pub mod inspect;
 mod list;
 mod promote;
@@ -25,6 +26,8 @@ pub use ps::row as task_row;
 pub enum Command {
     /// Demote one or more nodes from manager in the swarm
     Demote(role::RoleArgs),
+    /// Move all tasks off a node, and wait until they run elsewhere
+    Drain(drain::Args),
     /// Display detailed information on one or more nodes
     Inspect(inspect::Args),
     /// List nodes in the swarm
@@ -45,6 +48,7 @@ pub enum Command {
 pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Demote(args) => demote::demote(host, args).await,
+        Command::Drain(args) => drain::drain(host, args).await,
         Command::Inspect(args) => inspect::inspect(host, args).await,
         Command::Ls(args) => list::list(host, args).await,
         Command::Promote(args) => promote::promote(host, args).await,

@@ -1,19 +1,21 @@
 //! The volumes of all nodes: `orca volume ls --cluster` and `orca volume rm --cluster`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::control::{AbandonVolumeRequest, GetClusterRequest, ListClusterVolumesRequest};
+use api::control::AbandonVolumeRequest;
 use api::node::{ListVolumesRequest, Volume};
 use futures::StreamExt;
-use model::{ClusterVolume, Node, NodeId, NodeState};
+use model::{ClusterVolume, Node, NodeId, NodeRole, NodeState};
 use serde_json::json;
 use template::Value;
 
 use crate::client::Client;
+use crate::commands::cluster_volumes::ClusterVolumes;
+use crate::commands::node;
 use crate::error::{Error, Result};
 use crate::opts::filter::Filters;
-use crate::output::format::{self, Format, Listing, natural_key};
+use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 
 /// How long a node may take to measure its volumes before they are listed without a size.
@@ -27,56 +29,7 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("Name", "VOLUME NAME"), ("Users", "USED BY")],
 };
 
-/// The named local volumes of a cluster, whether or not a service uses them.
-pub struct ClusterVolumes {
-    nodes: BTreeMap<NodeId, Node>,
-    /// Sorted by name and hostname.
-    copies: Vec<ClusterVolume>,
-}
-
 impl ClusterVolumes {
-    /// Combines the managers' records with the volumes that the nodes last reported.
-    pub async fn fetch(client: &mut Client) -> Result<Self> {
-        let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
-        let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, api::Error>>()?;
-        let records = client.control.list_cluster_volumes(ListClusterVolumesRequest {}).await?.into_inner().volumes;
-        let mut copies = records.into_iter().map(ClusterVolume::try_from).collect::<Result<Vec<_>, api::Error>>()?;
-        let recorded: BTreeSet<_> = copies.iter().map(|copy| (copy.node, copy.name.clone())).collect();
-        for node in &nodes {
-            let names = node.description.volumes.iter().map(|name| (node.id, name.clone()));
-            copies.extend(names.filter(|key| !recorded.contains(key)).map(|(_, name)| ClusterVolume {
-                name,
-                node: node.id,
-                hostname: node.name(),
-                id: None,
-                may_have_data: true,
-                users: BTreeSet::new(),
-            }));
-        }
-        copies.sort_by(|a, b| (natural_key(&a.name), &a.hostname).cmp(&(natural_key(&b.name), &b.hostname)));
-        Ok(Self { nodes: nodes.into_iter().map(|node| (node.id, node)).collect(), copies })
-    }
-
-    /// Finds the copy of a volume on `node`, which is a hostname or an ID prefix. Without `node`, finds the only copy,
-    /// or the only one that services use.
-    pub fn find(&self, name: &str, node: Option<&str>) -> Result<&ClusterVolume> {
-        let mut found: Vec<_> = self.copies.iter().filter(|copy| copy.name == name).collect();
-        match node {
-            Some(node) if found.iter().any(|copy| copy.hostname == node) => found.retain(|copy| copy.hostname == node),
-            Some(node) => found.retain(|copy| copy.node.to_string().starts_with(node)),
-            None if found.iter().any(|copy| !copy.users.is_empty()) => found.retain(|copy| !copy.users.is_empty()),
-            None => {}
-        }
-        match found.as_slice() {
-            [] => Err(Error::NotFound { kind: "volume", name: name.to_owned() }),
-            [only] => Ok(only),
-            several => {
-                let nodes: Vec<_> = several.iter().map(|copy| format!("{} ({})", copy.hostname, copy.node)).collect();
-                Err(Error::AmbiguousVolume { volume: name.to_owned(), nodes })
-            }
-        }
-    }
-
     fn status(&self, copy: &ClusterVolume) -> &'static str {
         match self.nodes.get(&copy.node) {
             None => "node removed",
@@ -102,6 +55,76 @@ impl ClusterVolumes {
     }
 }
 
+/// The flag that selects the node of a volume.
+#[derive(Debug, clap::Args)]
+pub struct NodeArg {
+    /// Node that has the volume: ID, hostname, or self (default: on a manager, the node is looked up)
+    #[arg(long)]
+    node: Option<String>,
+}
+
+impl NodeArg {
+    /// Returns a client for the node that has `volume`. Without such a node, returns `client`.
+    pub async fn locate(&self, client: Client, volume: Option<&str>) -> Result<Client> {
+        self.locate_if(client, volume, |_| true).await
+    }
+
+    /// Like [`locate`](Self::locate), for sending data. Any worker can claim to have a volume, so another node is
+    /// chosen only if a service uses the volume there.
+    pub async fn locate_for_upload(&self, client: Client, volume: &str) -> Result<Client> {
+        self.locate_if(client, Some(volume), |copy| !copy.users.is_empty()).await
+    }
+
+    async fn locate_if(
+        &self,
+        mut client: Client,
+        volume: Option<&str>,
+        is_trusted: fn(&ClusterVolume) -> bool,
+    ) -> Result<Client> {
+        let volume = match (self.node.as_deref(), volume) {
+            (Some("self"), _) | (None, None) => return Ok(client),
+            (Some(name), _) => return Ok(node::connect_to(&mut client, name).await?.0),
+            (None, Some(volume)) => volume,
+        };
+        let own = client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner();
+        let is_here =
+            client.node.inspect_volume(api::node::InspectVolumeRequest { volume: volume.into() }).await.is_ok();
+        let is_worker = NodeRole::from(own.role()) == NodeRole::Worker;
+        if own.cluster.is_empty() || is_worker && is_here {
+            return Ok(client);
+        } else if is_worker {
+            let reason = format!(
+                "this worker has no volume {volume}: run the command on a manager, or import it here with `--node self`"
+            );
+            return Err(Error::Local { action: "look up volumes on other nodes", reason });
+        }
+        let cluster = ClusterVolumes::fetch(&mut client).await.map_err(|status| Error::Local {
+            action: "find the node of the volume (select this node with `--node self`)",
+            reason: api::client::status_message(&status),
+        })?;
+        let copy = match cluster.find(volume, None) {
+            Ok(copy) if copy.node.to_string() != own.node => copy,
+            Ok(_) | Err(Error::NotFound { .. }) => return Ok(client),
+            Err(error) => return Err(error),
+        };
+        // A user who has a volume of that name on this node may mean that one.
+        if is_here {
+            return Err(Error::AmbiguousVolume {
+                volume: volume.into(),
+                nodes: vec!["self".into(), copy.hostname.clone()],
+            });
+        }
+        if !is_trusted(copy) {
+            let reason = format!(
+                "{0} has a volume named {volume} that no service uses: add `--node {0}` or `--node self`",
+                copy.hostname
+            );
+            return Err(Error::Local { action: "choose a node", reason });
+        }
+        client.for_node(&copy.node.to_string())
+    }
+}
+
 fn users(copy: &ClusterVolume) -> String {
     copy.users.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -118,6 +141,11 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             && filters.any("driver", |wanted| wanted == "local")
             && filters.matches("name", &copy.name)
             && filters.matches_labels(&labels);
+        let status = match cluster.move_of(copy) {
+            Some(moving) if moving.source == copy.node => format!("moving to {}", cluster.node_name(moving.target)),
+            Some(moving) => format!("moving from {}", cluster.node_name(moving.source)),
+            None => cluster.status(copy).to_owned(),
+        };
         let row = json!({
             "Driver": "local",
             "Labels": format::labels(&labels),
@@ -125,7 +153,7 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             "Node": copy.hostname,
             "NodeID": copy.node,
             "Size": size.map_or_else(|| "N/A".to_owned(), human::total_size),
-            "Status": cluster.status(copy),
+            "Status": status,
             "Users": users(copy),
         });
         rows.extend(is_selected.then(|| Value::row(&row, labels)));

@@ -1,11 +1,14 @@
 //! `orca volume`: manages volumes.
 
+mod backup;
 mod cluster;
 mod create;
 mod inspect;
 mod list;
 mod prune;
+mod relocate;
 mod remove;
+mod snapshot;
 
 use clap::Subcommand;
 
@@ -31,6 +34,16 @@ pub enum VolumeCommand {
     Rm(remove::RemoveArgs),
     /// Remove unused local volumes
     Prune(prune::PruneArgs),
+    /// Move a volume and its tasks to another node
+    #[command(alias = "mv")]
+    Move(relocate::MoveArgs),
+    /// Manage snapshots of volumes
+    #[command(subcommand)]
+    Snapshot(snapshot::Command),
+    /// Write the files of a volume to a tar archive
+    Export(backup::ExportArgs),
+    /// Create a volume from a tar archive, or replace its files
+    Import(backup::ImportArgs),
 }
 
 /// Runs an `orca volume` subcommand.
@@ -41,5 +54,9 @@ pub async fn run_volume(host: &DaemonTarget, command: VolumeCommand) -> Result<(
         VolumeCommand::Inspect(args) => inspect::inspect(host, args).await,
         VolumeCommand::Rm(args) => remove::remove(host, args).await,
         VolumeCommand::Prune(args) => prune::prune(host, args).await,
+        VolumeCommand::Move(args) => relocate::run(host, args).await,
+        VolumeCommand::Snapshot(command) => snapshot::run(host, command).await,
+        VolumeCommand::Export(args) => backup::export(host, args).await,
+        VolumeCommand::Import(args) => backup::import(host, args).await,
     }
 }

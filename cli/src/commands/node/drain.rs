@@ -1,0 +1,175 @@
+//! `orca node drain`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::{Availability, ClusterVolume, Node, NodeSpec, ServiceId, Task};
+
+use super::update::update_spec;
+use crate::client::{Client, DaemonTarget};
+use crate::commands::cluster_volumes::ClusterVolumes;
+use crate::commands::volume_move::{self, POLL_INTERVAL, is_settled, list_tasks, persistently};
+use crate::error::{Error, Result};
+use crate::opts::flags;
+use crate::output::{format, progress};
+
+/// How long a task may stay without a node before the command gives up on it. Tasks that are stopping may still release
+/// ports and resources.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Arguments of `orca node drain`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// First move the volumes that services use to other nodes, one at a time
+    #[arg(long)]
+    move_volumes: bool,
+    /// Stop waiting after this long, such as 90s or 10m (default: no limit)
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    timeout: Option<Duration>,
+    /// Node ID, hostname, or self
+    node: String,
+}
+
+/// Drains a node and waits for its tasks to run elsewhere.
+pub async fn drain(host: &DaemonTarget, args: Args) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let node = super::ClusterNodes::fetch(&mut client).await?.find(&args.node)?.clone();
+    let mut drain = Drain { client, node, slots: BTreeSet::new(), waiting: BTreeMap::new() };
+    let timeout = args.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(Duration::MAX);
+    match tokio::time::timeout(timeout, drain.run(args.move_volumes)).await {
+        Ok(done) => done?,
+        Err(_) => return Err(drain.error("did not finish draining in time", "Run the command again to continue.")),
+    }
+    progress::done("Node", &drain.node.name(), "Drained");
+    format::write(&format!("{}\n", args.node))
+}
+
+struct Drain {
+    client: Client,
+    node: Node,
+    /// The slots that have to leave the node.
+    slots: BTreeSet<(ServiceId, u32)>,
+    /// The state of everything that the command waits for, by kind and name.
+    waiting: BTreeMap<(&'static str, String), String>,
+}
+
+impl Drain {
+    async fn run(&mut self, moves_volumes: bool) -> Result<()> {
+        // The node is drained only afterwards, so that the tasks run while their volumes are copied.
+        if moves_volumes {
+            self.move_volumes().await?;
+        }
+        let (tasks, _) = list_tasks(&mut self.client).await?;
+        self.note_slots(&tasks);
+        let edit = |node: &Node| Some(NodeSpec { availability: Availability::Drain, ..node.spec.clone() });
+        update_spec(&mut self.client, &self.node.id.to_string(), edit).await?;
+        // Other volumes may have been created on the node, or moved to it, meanwhile.
+        if moves_volumes {
+            self.move_volumes().await?;
+        }
+        self.wait_for_tasks().await?;
+        let (name, volumes) = (self.node.name(), self.volumes().await?);
+        for volume in &volumes {
+            progress::done("Volume", &volume.name, &format!("Stays on {name}"));
+        }
+        self.report_containers().await;
+        if self.waiting.is_empty() {
+            return Ok(());
+        }
+        let mut hint = format!("They start again after `orca node update --availability active {name}`.");
+        if volumes.iter().any(|volume| !volume.users.is_empty()) {
+            hint += " To move their volumes instead, run this command with --move-volumes.";
+        }
+        Err(self.error("is drained, but no other node can run these tasks", &hint))
+    }
+
+    fn error(&self, problem: &str, hint: &str) -> Error {
+        let lines: String =
+            self.waiting.iter().map(|((kind, name), state)| format!("  {kind} {name}: {state}\n")).collect();
+        Error::NotConverged(format!("node {} {problem}:\n{lines}{hint}", self.node.name()))
+    }
+
+    async fn volumes(&mut self) -> Result<Vec<ClusterVolume>> {
+        let cluster = persistently(async || ClusterVolumes::fetch(&mut self.client).await).await?;
+        Ok(cluster.copies.into_iter().filter(|copy| copy.node == self.node.id).collect())
+    }
+
+    async fn move_volumes(&mut self) -> Result<()> {
+        let mut moved = BTreeSet::new();
+        for copy in self.volumes().await?.into_iter().filter(|it| !it.users.is_empty() && it.may_have_data) {
+            if moved.contains(&copy.name) {
+                continue;
+            }
+            let moving = volume_move::start(&mut self.client, &copy, None).await?;
+            self.waiting = [(("Volume", moving.names()), "Moving, which continues in the background".into())].into();
+            volume_move::follow(&mut self.client, &moving).await?;
+            moved.extend(moving.volumes.into_keys());
+        }
+        self.waiting.clear();
+        Ok(())
+    }
+
+    /// Adds the slots whose latest assigned task is on the node. This includes those that an earlier drain left
+    /// pending.
+    fn note_slots(&mut self, tasks: &[Task]) {
+        let mut assigned = Vec::from_iter(
+            tasks.iter().filter(|it| it.node.is_some() && it.pinned_node.is_none() && !it.is_compose_container()),
+        );
+        assigned.sort_by_key(|task| task.meta.created_at);
+        let latest: BTreeMap<_, _> = assigned.iter().map(|task| ((task.service, task.slot), task.node)).collect();
+        self.slots.extend(latest.into_iter().filter(|(_, node)| *node == Some(self.node.id)).map(|(slot, _)| slot));
+    }
+
+    /// Waits until only tasks remain that no node can run.
+    async fn wait_for_tasks(&mut self) -> Result<()> {
+        let mut last_progress = tokio::time::Instant::now();
+        loop {
+            let (tasks, reasons) = list_tasks(&mut self.client).await?;
+            self.note_slots(&tasks);
+            let is_here = |task: &Task| task.node == Some(self.node.id);
+            let served = tasks.iter().filter(|task| task.is_live() && !is_here(task) && is_settled(task));
+            let served: BTreeSet<_> = served.map(|task| (task.service, task.slot)).collect();
+            let mut waiting = BTreeMap::new();
+            for task in tasks.iter().filter(|task| !task.is_compose_container()) {
+                let (slot, reason) = ((task.service, task.slot), reasons.get(&task.id.to_string()));
+                let state = match (is_here(task), task.is_live()) {
+                    (true, _) if task.status.state.is_terminal() => continue,
+                    (true, true) => "Waiting for its replacement, or to complete".to_owned(),
+                    (true, false) => "Stopping".to_owned(),
+                    (false, true) if self.slots.contains(&slot) && !served.contains(&slot) => {
+                        match (&task.status.error, reason) {
+                            (Some(error), _) => format!("Failing: {error}"),
+                            (None, Some(reason)) => format!("Pending: {reason}"),
+                            (None, None) => "Starting".to_owned(),
+                        }
+                    }
+                    (false, _) => continue,
+                };
+                if task.node.is_some() {
+                    last_progress = tokio::time::Instant::now();
+                }
+                let key = ("Task", task.name.clone());
+                if self.waiting.get(&key) != Some(&state) {
+                    progress::report("Task", &task.name, &state, false);
+                }
+                waiting.insert(key, state);
+            }
+            self.waiting = waiting;
+            if self.waiting.is_empty() || last_progress.elapsed() > PLACEMENT_TIMEOUT {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Lists the containers that a drain does not stop, if the node responds.
+    async fn report_containers(&self) {
+        let Ok(mut client) = self.client.for_node(&self.node.id.to_string()) else { return };
+        let Ok(response) = client.node.list_containers(api::node::ListContainersRequest::default()).await else {
+            return;
+        };
+        for container in response.into_inner().containers {
+            progress::done("Container", &container.name, "Keeps running, because it belongs to no swarm service");
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! `orca volume export` and `orca volume import`.
+
+use std::path::PathBuf;
+
+use api::node::import_volume_request::Part;
+use api::node::{ExportVolumeRequest, ImportVolumeRequest, ReplaceVolumeResponse};
+use futures::{TryFutureExt, TryStreamExt};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Response;
+
+use super::cluster::NodeArg;
+use crate::client::{Client, DaemonTarget};
+use crate::commands::image::upload::{Source, upload};
+use crate::error::Result;
+use crate::output::{archive, format, progress};
+
+/// Arguments of `orca volume export`.
+#[derive(Debug, clap::Args)]
+pub struct ExportArgs {
+    /// Write to a file instead of standard output
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Export this snapshot instead of the current files
+    #[arg(long, value_name = "NAME")]
+    snapshot: Option<String>,
+    /// Do not pause the volume's containers for a temporary copy; the archive may be inconsistent
+    #[arg(long, conflicts_with = "snapshot")]
+    no_pause: bool,
+    #[command(flatten)]
+    node: NodeArg,
+    /// Name of the volume
+    volume: String,
+}
+
+/// Arguments of `orca volume import`.
+#[derive(Debug, clap::Args)]
+pub struct ImportArgs {
+    #[command(flatten)]
+    node: NodeArg,
+    /// Name of the volume
+    volume: String,
+    /// Tar archive, which may be compressed with gzip or zstd, or - for standard input
+    file: PathBuf,
+}
+
+/// Writes a volume, or one of its snapshots, as a tar archive.
+pub async fn export(host: &DaemonTarget, args: ExportArgs) -> Result<()> {
+    let ExportArgs { output, snapshot, no_pause, node, volume } = args;
+    let mut client = node.locate(Client::connect(host).await?, Some(&volume)).await?;
+    let response = client.node.export_volume(ExportVolumeRequest { volume, snapshot, no_pause });
+    let chunks = response.map_ok(Response::into_inner).try_flatten_stream();
+    archive::write(chunks.map_ok(|chunk| chunk.data), output.as_deref()).await
+}
+
+/// Uploads a tar archive as the files of a new or existing volume.
+pub async fn import(host: &DaemonTarget, args: ImportArgs) -> Result<()> {
+    let mut source = Source::open(&args.file).await?;
+    let mut client = args.node.locate_for_upload(Client::connect_or_start(host).await?, &args.volume).await?;
+    let ((parts, requests), wrap) = (mpsc::channel(4), |part| ImportVolumeRequest { part: Some(part) });
+    let upload = upload(&mut source, parts, wrap(Part::Volume(args.volume.clone())), |chunk| wrap(Part::Chunk(chunk)));
+    let ((), response) = tokio::try_join!(upload, client.node.import_volume(ReceiverStream::new(requests)).err_into())?;
+    print_replaced(&args.volume, response.into_inner())
+}
+
+/// Prints the name of a volume whose files were replaced, and where the previous files are.
+pub fn print_replaced(volume: &str, response: ReplaceVolumeResponse) -> Result<()> {
+    if let Some(snapshot) = response.previous {
+        progress::done("Volume", volume, &format!("Previous files kept as snapshot {snapshot}"));
+    }
+    format::write(&format!("{volume}\n"))
+}

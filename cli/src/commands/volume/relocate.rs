@@ -1,0 +1,57 @@
+//! `orca volume move`.
+
+use api::control::CancelVolumeMoveRequest;
+
+use crate::client::{Client, DaemonTarget};
+use crate::commands::cluster_volumes::ClusterVolumes;
+use crate::commands::node;
+use crate::commands::volume_move::{follow, persistently, start};
+use crate::error::{Error, Result};
+use crate::output::{format, progress};
+
+/// Arguments of `orca volume move`.
+#[derive(Debug, clap::Args)]
+pub struct MoveArgs {
+    /// Node to move the volume to: ID, hostname, or self
+    #[arg(long, value_name = "NODE", required_unless_present = "cancel")]
+    to: Option<String>,
+    /// Node whose copy to move, if several nodes have one
+    #[arg(long, visible_alias = "from")]
+    node: Option<String>,
+    /// Exit immediately instead of waiting for the move to finish
+    #[arg(short, long)]
+    detach: bool,
+    /// Cancel the move in progress; the volume stays where it is
+    #[arg(long, conflicts_with_all = ["to", "detach"])]
+    cancel: bool,
+    /// Name of the volume
+    volume: String,
+}
+
+/// Starts, follows or cancels a move.
+pub async fn run(host: &DaemonTarget, args: MoveArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let target = match args.to.as_ref().filter(|_| !args.cancel) {
+        Some(name) => Some(node::connect_to(&mut client, name).await?.1.id),
+        None => None,
+    };
+    let cluster = ClusterVolumes::fetch(&mut client).await?;
+    let copy = cluster.find(&args.volume, args.node.as_deref())?;
+    match (target, cluster.move_of(copy)) {
+        (None, None) => return Err(Error::NotConverged(format!("volume {} is not being moved", args.volume))),
+        (None, Some(moving)) => {
+            let request = CancelVolumeMoveRequest { id: moving.id.to_string() };
+            persistently(async || client.control.cancel_volume_move(request.clone()).await).await?;
+        }
+        (Some(target), None) if target == copy.node => {
+            progress::done("Volume", &copy.name, &format!("Already on {}", copy.hostname))
+        }
+        (Some(_), _) => {
+            let moving = start(&mut client, copy, target).await?;
+            if !args.detach {
+                follow(&mut client, &moving).await?;
+            }
+        }
+    }
+    format::write(&format!("{}\n", args.volume))
+}

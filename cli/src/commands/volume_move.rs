@@ -1,0 +1,144 @@
+//! Starts and follows volume moves, for `orca volume move` and `orca node drain`.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
+use api::control::{ListTasksRequest, MoveVolumeRequest};
+use model::{ClusterVolume, MoveOutcome, MovePhase, NodeId, NodeState, Task, TaskState, VolumeMove};
+use tonic::{Code, Status};
+
+use super::cluster_volumes::ClusterVolumes;
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::output::{human, progress};
+
+/// The interval at which a waiting command reads the state of the cluster.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the command waits for the tasks to run after their volume has moved.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Repeats an idempotent request during leader elections and daemon restarts, and after a conflicting change.
+pub async fn persistently<T>(mut request: impl AsyncFnMut() -> Result<T, Status>) -> Result<T> {
+    let mut window = RetryWindow::new(RETRY_TIMEOUT, |_| ());
+    loop {
+        let status = match request().await {
+            Ok(response) => return Ok(response),
+            Err(status) if status.code() == Code::Aborted => Status::unavailable(status.message()),
+            Err(status) => status,
+        };
+        window.wait_to_retry(status).await.map_err(|error| Error::NotConverged(error.to_string()))?;
+    }
+}
+
+/// Returns all tasks, and the reasons why some of them wait, by task ID.
+pub async fn list_tasks(client: &mut Client) -> Result<(Vec<Task>, BTreeMap<String, String>)> {
+    let response =
+        persistently(async || client.control.list_tasks(ListTasksRequest::default()).await).await?.into_inner();
+    Ok((response.tasks.into_iter().map(Task::try_from).collect::<Result<_, api::Error>>()?, response.waiting))
+}
+
+/// Starts moving a copy, or returns its move in progress. Without `target`, the managers choose a node.
+pub async fn start(client: &mut Client, copy: &ClusterVolume, target: Option<NodeId>) -> Result<VolumeMove> {
+    let (name, source, target) = (copy.name.clone(), copy.node.to_string(), target.map(|id| id.to_string()));
+    let request = MoveVolumeRequest { name, source, target };
+    Ok(persistently(async || client.control.move_volume(request.clone()).await).await?.into_inner().try_into()?)
+}
+
+/// Shows the progress of a move until its tasks run on the target.
+pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<()> {
+    let (names, mut shown) = (started.names(), String::new());
+    let lost =
+        |error| Error::NotConverged(format!("{error}\nThe move of {names} continues: see `orca volume ls --cluster`"));
+    let cluster = loop {
+        let cluster = persistently(async || ClusterVolumes::fetch(client).await).await.map_err(lost)?;
+        let current = cluster.moves.iter().find(|it| it.id == started.id);
+        let current = current.ok_or_else(|| Error::NotFound { kind: "volume move", name: names.clone() })?;
+        let is_source_down = cluster.nodes.get(&current.source).is_none_or(|node| node.state == NodeState::Down);
+        match current.phase {
+            MovePhase::Failed => {
+                let [source, target] = [current.source, current.target].map(|id| cluster.node_name(id));
+                return Err(Error::NotConverged(format!(
+                    "cannot move volume {names} to {target}: {}. The files are still on {source}",
+                    current.error
+                )));
+            }
+            MovePhase::Complete => break cluster,
+            // The source deletes its copy when it returns.
+            MovePhase::Cleaning if is_source_down => break cluster,
+            _ => {}
+        }
+        let line = describe(&cluster, current);
+        if line != shown {
+            progress::report("Volume", &names, &line, false);
+            shown = line;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    progress::done("Volume", &names, &format!("Moved to {}", cluster.node_name(started.target)));
+    wait_for_tasks(client, &cluster, started).await
+}
+
+fn describe(cluster: &ClusterVolumes, current: &VolumeMove) -> String {
+    let [source, target] = [current.source, current.target].map(|id| cluster.node_name(id));
+    let nodes = || [current.source, current.target].into_iter().filter_map(|id| cluster.nodes.get(&id));
+    if let Some(node) = nodes().find(|node| node.state == NodeState::Down) {
+        return format!("Waiting for {}, which is down", node.name());
+    }
+    let phase = match current.phase {
+        MovePhase::Copying => format!("Copying from {source} to {target}"),
+        MovePhase::Stopping => "Stopping tasks".to_owned(),
+        MovePhase::Verifying => "Copying the last changes and verifying".to_owned(),
+        MovePhase::Releasing | MovePhase::Activating => format!("Switching to {target}"),
+        MovePhase::Cleaning | MovePhase::Complete | MovePhase::Failed => format!("Deleting the copy on {source}"),
+    };
+    match nodes().find_map(|node| current.report_of(node)) {
+        Some(report) if report.outcome == MoveOutcome::Working => format!("{phase}: {}", human::size(report.bytes)),
+        Some(report) if report.outcome == MoveOutcome::Retrying => format!("{phase}: retrying: {}", report.error),
+        Some(report) if report.outcome == MoveOutcome::Done && current.phase == MovePhase::Copying => {
+            "Copied; stopping tasks once no job uses it".to_owned()
+        }
+        _ => phase,
+    }
+}
+
+/// Returns whether a task has reached the state that its service wants.
+pub fn is_settled(task: &Task) -> bool {
+    task.status.is_serving() || task.status.state == TaskState::Complete || task.intent.stopped
+}
+
+async fn wait_for_tasks(client: &mut Client, cluster: &ClusterVolumes, moved: &VolumeMove) -> Result<()> {
+    let copies =
+        cluster.copies.iter().filter(|copy| copy.node == moved.target && moved.volumes.contains_key(&copy.name));
+    // A task has no claims until it is assigned, but its name starts with its slot.
+    let slots: Vec<String> = copies.flat_map(|copy| &copy.users).map(|user| format!("{user}.")).collect();
+    let is_user = |task: &&Task| match task.node {
+        Some(node) => node == moved.target && task.volumes.keys().any(|name| moved.volumes.contains_key(name)),
+        None => slots.iter().any(|slot| task.name.starts_with(slot)),
+    };
+    let (start, mut shown) = (Instant::now(), String::new());
+    loop {
+        let (tasks, waiting) = list_tasks(client).await?;
+        let users = || tasks.iter().filter(is_user).filter(|task| task.is_live());
+        // The slot of a paused update also has a failed task.
+        let is_served =
+            |task: &Task| users().any(|it| (it.service, it.slot) == (task.service, task.slot) && is_settled(it));
+        let Some(task) = users().find(|task| !is_served(task)) else { return Ok(()) };
+        let reason = task.status.error.as_ref().or(waiting.get(&task.id.to_string()));
+        let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));
+        let line = format!("Starting{reason}");
+        if line != shown {
+            progress::report("Task", &task.name, &line, false);
+            shown = line;
+        }
+        if start.elapsed() > START_TIMEOUT {
+            return Err(Error::NotConverged(format!(
+                "volume {} has moved, but task {} is not running yet{reason}: see `orca why {}`",
+                moved.names(),
+                task.name,
+                task.id
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
