@@ -22,6 +22,10 @@ impl World {
             .position(|node| !node.alive || node.daemon.session.is_none() && node.membership != Membership::Retired);
         busy.map(|node| format!("node {node} has no session"))
             .or_else(|| self.state().services.values().find_map(|service| self.service_divergence(service)))
+            .or_else(|| {
+                let unfinished = self.state().moves.iter().find(|it| it.phase < model::MovePhase::Complete)?;
+                Some(format!("the move of volume {} is still in phase {:?}", unfinished.names(), unfinished.phase))
+            })
             .or_else(|| self.pending_command())
             .or_else(|| (0..self.nodes.len()).find_map(|node| self.node_divergence(node)))
             .or_else(|| invariants::check(self.state()).err().map(|violation| violation.to_string()))

@@ -52,6 +52,8 @@ pub enum Event {
     Execute { node: usize, incarnation: u64, container: ContainerId, action: task::Action },
     /// An event is delivered to a container's state machine.
     Container { node: usize, incarnation: u64, container: ContainerId, event: task::Event },
+    /// An agent works on the current steps of its volume moves.
+    MoveVolumes { node: usize, incarnation: u64 },
     /// An agent checks the deadlines of its containers.
     Tick { node: usize, incarnation: u64 },
     /// A container's process exits. The shim records the exit even if the daemon is down.
@@ -113,6 +115,7 @@ impl Event {
             | Self::Execute { node, .. }
             | Self::Container { node, .. }
             | Self::Tick { node, .. }
+            | Self::MoveVolumes { node, .. }
             | Self::Exited { node, .. } => Some(*node),
         }
     }
@@ -170,6 +173,7 @@ fn command_label(command: &Command) -> String {
         Command::SetIntent { tasks, action, .. } => {
             format!("SetIntent {:?} {action:?}", tasks.iter().map(short_id).collect::<Vec<_>>())
         }
+        Command::PutMove(next) => format!("PutMove {} {:?} {}", next.names(), next.phase, next.error),
         Command::RemoveStack { stack, services } => format!("RemoveStack {stack} {services:?}"),
         Command::ReportStatuses { reports, .. } => format!("ReportStatuses {}", reports.len()),
         other => format!("{other:?}").split([' ', '{', '(']).next().unwrap_or_default().to_owned(),

@@ -74,6 +74,10 @@ pub enum Mutant {
     ForgetsVolumes,
     /// The agent starts a task on a volume whose data was replaced.
     IgnoresVolumeIds,
+    /// The target of a move does not copy what was written after its first copy.
+    SkipsFinalCopy,
+    /// The source of a move keeps the identity of its copy.
+    KeepsMovedIdentity,
     /// A task that fails to start is never replaced.
     NeverRetriesStarts,
     /// A task that moves to another node starts before its predecessor has stopped.
@@ -119,7 +123,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 44] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -150,6 +154,8 @@ impl Mutant {
         Self::SharesPorts,
         Self::ForgetsVolumes,
         Self::IgnoresVolumeIds,
+        Self::SkipsFinalCopy,
+        Self::KeepsMovedIdentity,
         Self::NeverRetriesStarts,
         Self::MovesStartFirst,
         Self::TreatsSuccessAsFailure,

@@ -105,6 +105,7 @@ impl World {
         if let Some(record) = self.nodes[node].containers.get_mut(&id) {
             record.runs += u64::from(record.fencing_token.is_none());
         }
+        self.write_volumes(node, id);
         self.check_invariants(&Observation::Started { node, container: id });
         self.emit_later(node, id, 1, 60, TaskEvent::Started { generation, pid, started_at });
         match self.behaviour(node, id) {
@@ -177,6 +178,7 @@ impl World {
         }
         let exit = Exit { code, oom_killed: false, started_at: shim.started_at, finished_at };
         shim.exit = Some(exit);
+        self.write_volumes(node, container);
         self.check_invariants(&Observation::Exited { node, container, code });
         if alive {
             self.hold_without_lease(node, container);

@@ -7,6 +7,7 @@
 //! - `executor`: processes, shims and exit records
 //! - `readiness`: processes that need time to listen
 //! - `removal`: nodes that are removed from the cluster
+//! - `volumes`, `moves`: the contents of volumes, and their moves between nodes
 //! - `clock`: per-node clock drift and skew
 //! - `users`: users who deploy, update, stop and remove stacks
 //! - `faults`: fault injection and healing
@@ -18,6 +19,7 @@ mod executor;
 mod faults;
 pub mod invariants;
 mod leader;
+mod moves;
 mod node;
 mod readiness;
 mod removal;
@@ -149,6 +151,9 @@ impl World {
             Event::SendStatuses { node, incarnation } if self.is_current_daemon(node, incarnation) => {
                 self.send_statuses(node)
             }
+            Event::MoveVolumes { node, incarnation } if self.is_current_daemon(node, incarnation) => {
+                self.work_on_moves(node)
+            }
             Event::Tick { node, incarnation } if self.is_current_daemon(node, incarnation) => self.tick(node),
             Event::Execute { node, incarnation, container, action } if self.is_current_daemon(node, incarnation) => {
                 self.execute_action(node, container, action);
@@ -160,6 +165,7 @@ impl World {
             Event::Reconcile { .. }
             | Event::SendStatuses { .. }
             | Event::Tick { .. }
+            | Event::MoveVolumes { .. }
             | Event::Execute { .. }
             | Event::Container { .. } => {}
         }

@@ -48,10 +48,13 @@ pub struct Node {
     pub saved_assignments: Option<Assignments>,
     /// The expiry time of the node's lease for singletons. It survives daemon restarts, and the shims can read it.
     pub lease: Duration,
-    /// The node's named volumes, which are never removed.
+    /// The node's named volumes, which only a move removes.
     pub volumes: BTreeSet<String>,
     /// The identity of the data in each volume that a container has started on.
     pub volume_ids: BTreeMap<String, model::VolumeId>,
+    /// The number of writes that each volume contains. A process writes when it starts and when it exits.
+    pub volume_writes: BTreeMap<String, u64>,
+    pub move_files: super::moves::MoveFiles,
     pub membership: Membership,
     pub clock: Clock,
     pub daemon: Daemon,
@@ -97,6 +100,9 @@ pub struct Daemon {
     pub reports: BTreeMap<TaskId, TaskStatus>,
     /// The last status revision sent on the current session, per task.
     pub sent_revisions: BTreeMap<TaskId, u64>,
+    /// The moves that a manager has sent to this daemon.
+    pub moves: Vec<model::VolumeMove>,
+    pub move_reports: BTreeMap<model::MoveId, model::MoveReport>,
     pub report_due: bool,
     reconcile_due: bool,
     tick_at: Option<Duration>,
@@ -121,6 +127,8 @@ impl Node {
             lease: Duration::ZERO,
             volumes: BTreeSet::new(),
             volume_ids: BTreeMap::new(),
+            volume_writes: BTreeMap::new(),
+            move_files: Default::default(),
             daemon: Daemon::default(),
         }
     }
@@ -480,7 +488,8 @@ impl World {
             runs: 0,
             requested_runs: 0,
         };
-        let volumes: Vec<String> = named_volumes(&record.spec, record.slot).collect();
+        let volumes: Vec<String> =
+            named_volumes(&record.spec, record.slot).filter(|name| !self.nodes[node].is_reserved(name)).collect();
         let agent = &mut self.nodes[node];
         if agent.containers.values().any(|other| other.name == record.name) {
             self.record_violation(format!("two containers are named {}", record.name));

@@ -108,6 +108,7 @@ impl World {
             generic,
             volumes,
             volume_ids,
+            move_reports: self.nodes[node].daemon.move_reports.values().cloned().collect(),
             ..NodeDescription::default()
         }
     }
@@ -257,6 +258,7 @@ impl World {
         let tasks = backends.filter(|backend| backend.is_serving).map(|backend| backend.task).collect();
         let saved = assignments.clone();
         self.nodes[node].saved_assignments = Some(saved);
+        self.assign_moves(node);
         self.queue.after(NFTABLES_DELAY, Event::UpdateBackends { node, session, sequence, tasks });
         self.schedule_reconcile(node);
         stopping.into_iter().for_each(|task| self.check_invariants(&Observation::StopRequested(task)));

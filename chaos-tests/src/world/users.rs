@@ -25,6 +25,9 @@ impl World {
         }
         let delay = self.random.millis(500, 6000) / self.user_count();
         self.queue.after(delay, Event::User);
+        if self.manager.state.volumes.values().next().is_some() && self.random.chance(30) {
+            self.move_random_volume();
+        }
         if self.random.chance(10) {
             return self.update_random_node();
         }

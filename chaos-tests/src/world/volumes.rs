@@ -14,14 +14,27 @@ impl World {
         let Some(record) = agent.containers.get(&id).filter(|record| !record.spec.mounts.is_empty()) else {
             return true;
         };
+        if named_volumes(&record.spec, record.slot).any(|name| agent.is_reserved(&name)) {
+            return false;
+        }
         let task = agent.saved_assignments.as_ref().and_then(|assigned| assigned.tasks.get(&record.task));
         let mut claims = task.into_iter().flat_map(|task| &task.volumes);
         let is_lost = claims.any(|(name, id)| id.is_some() && agent.volume_ids.get(name) != id.as_ref());
         for name in named_volumes(&record.spec, record.slot) {
+            agent.volumes.insert(name.clone());
+            agent.volume_ids.extend(agent.move_files.released.remove_entry(&name));
             agent.volume_ids.entry(name).or_insert_with(|| VolumeId::from_random(self.random.next_u128()));
         }
         self.schedule_description(node);
         !is_lost || self.mutant == Some(Mutant::IgnoresVolumeIds)
+    }
+
+    /// Lets a container's process write to each of its volumes.
+    pub(super) fn write_volumes(&mut self, node: usize, id: ContainerId) {
+        let agent = &mut self.nodes[node];
+        for name in agent.containers.get(&id).into_iter().flat_map(|record| named_volumes(&record.spec, record.slot)) {
+            *agent.volume_writes.entry(name).or_default() += 1;
+        }
     }
 
     /// Deletes the files of a volume whose ID the managers have recorded and sent to the node.

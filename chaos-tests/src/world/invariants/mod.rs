@@ -10,6 +10,7 @@ mod durability;
 mod imports;
 mod jobs;
 mod monotonic;
+mod moves;
 mod no_spurious_restart;
 mod paused_drain;
 pub mod placement;
@@ -48,6 +49,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(dependencies::Dependencies::default()),
         Box::new(placement::Placement),
         Box::new(monotonic::Monotonic),
+        Box::new(moves::Moves::default()),
         Box::new(imports::Imports::default()),
         Box::new(jobs::Jobs::default()),
         Box::new(no_spurious_restart::NoSpuriousRestart),

@@ -69,5 +69,11 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
         && !service.removing
         && is_desired
         && may_stay
+        && task.volumes.keys().all(|name| state.move_of(name, node.id).is_none_or(|it| is_still_copying(state, it)))
         && is_alone()
+}
+
+fn is_still_copying(state: &State, moving: &model::VolumeMove) -> bool {
+    let report = state.nodes.get(&moving.target).and_then(|target| moving.report_of(target));
+    moving.phase == model::MovePhase::Copying && report.is_none_or(|it| it.outcome != model::MoveOutcome::Done)
 }

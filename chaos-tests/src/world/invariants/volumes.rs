@@ -28,7 +28,9 @@ impl Invariant for Volumes {
         for name in named_volumes(&record.spec, record.slot) {
             let data = node.volume_ids[&name];
             let key = (record.service, record.is_job, record.slot, name.clone());
-            if self.written.insert(key, data).is_some_and(|before| before != data) {
+            // A copy that takes over from a removed source gets the ID of its move.
+            let is_renewed = world.state().moves.iter().any(|moved| moved.id.bits() == data.bits());
+            if self.written.insert(key, data).is_some_and(|before| before != data) && !is_renewed {
                 return Err(format!("{} started without the data that it wrote to volume {name}", record.name));
             }
         }

@@ -1,0 +1,46 @@
+//! A move loses no write, and never leaves two copies with the same identity.
+
+use std::collections::BTreeMap;
+
+use model::{MovePhase, VolumeId};
+
+use super::{Invariant, Observation};
+use crate::stacks::named_volumes;
+use crate::world::World;
+
+#[derive(Debug, Default)]
+pub struct Moves {
+    /// The number of writes to each volume so far, on any node.
+    writes: BTreeMap<(String, VolumeId), u64>,
+}
+
+impl Invariant for Moves {
+    fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Started { node, container } | Observation::Exited { node, container, .. } => {
+                let node = &world.nodes[*node];
+                for name in node.containers.get(container).into_iter().flat_map(|it| named_volumes(&it.spec, it.slot)) {
+                    let (Some(id), Some(writes)) = (node.volume_ids.get(&name), node.volume_writes.get(&name)) else {
+                        continue;
+                    };
+                    if self.writes.insert((name.clone(), *id), *writes).is_some_and(|before| before + 1 != *writes) {
+                        return Err(format!("a process has written to an outdated copy of volume {name}"));
+                    }
+                }
+            }
+            Observation::Entry { .. } => {
+                for moving in world.state().moves.iter().filter(|it| it.phase == MovePhase::Cleaning) {
+                    let has_identity = |(name, id): (&String, &Option<VolumeId>)| {
+                        id.is_some()
+                            && world.node(moving.source).and_then(|node| node.volume_ids.get(name)) == id.as_ref()
+                    };
+                    if moving.volumes.iter().any(has_identity) {
+                        return Err(format!("two copies of volume {} have the same identity", moving.names()));
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
