@@ -4,7 +4,7 @@ use crate::cluster::{start, with_busybox};
 use crate::hosts::{Cluster, Host};
 
 /// Creates the service `db`, which appends a line to a file in `volume` at every start.
-fn create_database(manager: &Host, volume: &str, flags: &[&str]) {
+pub fn create_database(manager: &Host, volume: &str, flags: &[&str]) {
     let mount = format!("src={volume},dst=/d");
     let create = "service create -q --name db --network none --stop-grace-period 0s --update-monitor 1ms --mount";
     let command = ["busybox", "sh", "-c", "echo started >>/d/log; exec sleep 600"];
@@ -12,13 +12,13 @@ fn create_database(manager: &Host, volume: &str, flags: &[&str]) {
 }
 
 /// Waits until the running task of `slot` sees that many starts in its volume.
-fn wait_for_starts(cluster: &Cluster, slot: &str, starts: usize) {
+pub fn wait_for_starts(cluster: &Cluster, slot: &str, starts: usize) {
     cluster.wait_for(&format!("{slot} has started {starts} times on its volume"), || {
         cluster.host(1).orca(&["exec", slot, "cat", "/d/log"]).stdout == "started\n".repeat(starts).as_bytes()
     });
 }
 
-fn volumes(manager: &Host) -> String {
+pub fn volumes(manager: &Host) -> String {
     manager.ok(&["volume", "ls", "--cluster", "--format", "{{.Name}} {{.Node}} {{.Status}} {{.Users}}"])
 }
 

@@ -84,4 +84,6 @@ mod tls;
 mod traffic;
 mod userns_remap;
 mod vm;
+mod volume_backups;
+mod volume_moves;
 mod volumes;
