@@ -426,7 +426,7 @@ impl ContainerManager {
     async fn recover_one(&self, id: ContainerId) {
         let shared = &self.shared;
         let Some(record) = shared.record(id) else { return };
-        match shared.executor.recover(id).await {
+        match shared.executor.recover_recorded(&record).await {
             Recovered::NeverStarted => {}
             Recovered::Running { generation, pid, started_at, paused } => {
                 let paused = paused && !self.undo_temporary_pause(id).await;

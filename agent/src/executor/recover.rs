@@ -1,9 +1,11 @@
 //! Recovers the state of containers that the previous daemon started.
 
 use model::shim::{ERROR_FILE, Failure, SPEC_FILE, ShimSpec, Status};
-use model::{ContainerId, Timestamp};
+use model::{ContainerId, ContainerPhase, Timestamp};
 
 use super::Executor;
+use crate::clock;
+use crate::record::ContainerRecord;
 use crate::shim_client::{self, ShimClientError};
 use crate::task::Exit;
 
@@ -35,6 +37,25 @@ pub enum Recovered {
 }
 
 impl Executor {
+    /// Like [`recover`](Self::recover), but also reports the exit of a run that only `record` knows about. The bundle
+    /// is not synced, so after a power loss it may be empty or describe an earlier run.
+    pub async fn recover_recorded(&self, record: &ContainerRecord) -> Recovered {
+        let found = self.recover(record.id).await;
+        let in_bundle = match found {
+            Recovered::Running { .. } => return found,
+            Recovered::NeverStarted => 0,
+            Recovered::Exited { generation, .. } | Recovered::Failed { generation } => generation,
+        };
+        let generation = record.lifecycle.generation;
+        match record.status.container.as_ref().map(|status| (status.phase, status.started_at)) {
+            Some((ContainerPhase::Running | ContainerPhase::Paused, started_at)) if in_bundle < generation => {
+                let exit = Exit { code: 255, oom_killed: false, started_at, finished_at: clock::wall() };
+                Recovered::Exited { generation, exit }
+            }
+            _ => found,
+        }
+    }
+
     /// Determines a container's state from its shim, or from the files that the shim left behind.
     pub async fn recover(&self, id: ContainerId) -> Recovered {
         let bundle = self.paths.bundle(id);

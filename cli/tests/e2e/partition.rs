@@ -96,8 +96,11 @@ fn node_restarts_tasks_after_boot_without_managers() {
     cluster.form(1, 1);
     deploy(cluster.host(1));
     let before = running_container(cluster.host(2), "web");
+    let id = cluster.host(2).ok(&["inspect", "-f", "{{.Id}}", &before]);
     cluster.cut_power(1);
     cluster.cut_power(2);
+    // A real power loss can leave a file that was not synced empty.
+    std::fs::write(cluster.host(2).data_dir().join("containers").join(id.trim()).join("shim.json"), "").unwrap();
     cluster.boot(2);
     let worker = cluster.host(2);
     cluster.wait_for("host2's tasks are running", || {
