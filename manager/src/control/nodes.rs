@@ -190,3 +190,29 @@ pub async fn remove_node(api: &ControlApi, request: RemoveNodeRequest) -> Result
     .await?;
     Ok(RemoveNodeResponse {})
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::ApplyError;
+    use crate::test_fixture::{TestCluster, node};
+
+    #[test]
+    fn heartbeat_and_certificate_expiry_have_minimums() {
+        let spec = ClusterSpec { heartbeat: HEARTBEAT_MIN, certificate_expiry: ca::EXPIRY_MIN, ..Default::default() };
+        assert!(validate_cluster_spec(&spec).is_ok());
+        assert!(validate_cluster_spec(&ClusterSpec { heartbeat: HEARTBEAT_MIN / 2, ..spec }).is_err());
+        assert!(validate_cluster_spec(&ClusterSpec { certificate_expiry: ca::EXPIRY_MIN / 2, ..spec }).is_err());
+    }
+
+    #[test]
+    fn stale_node_update_and_removal_of_a_manager_are_rejected() {
+        let (mut world, node) = (TestCluster::new(1), node(1));
+        let spec = model::NodeSpec { role: model::NodeRole::Manager, ..Default::default() };
+        let promote = Command::UpdateNode { node, spec, expected_version: world.state.nodes[&node].meta.version };
+        world.apply([promote.clone()]);
+        assert!(matches!(world.try_apply([promote]), Err(ApplyError::Stale { .. })));
+        let remove = Command::RemoveNode { node, force: true, volumes: NodeVolumes::Protect };
+        assert_eq!(world.try_apply([remove]), Err(ApplyError::IsManager { node }));
+    }
+}
