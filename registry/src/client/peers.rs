@@ -71,7 +71,7 @@ impl Registries {
             let upstream = upstream_peers(peers, &excluded).filter(|_| !search.has_failures());
             let upstream: Vec<_> =
                 upstream.filter_map(|peer| self.repository(peer, name, None)).map(Arc::new).collect();
-            if self.fetch_from_nodes((&sources, &upstream), store, unpacker, &request, reporter).await {
+            if self.fetch_from_nodes((&sources, &upstream), store, unpacker, &request, reporter).await? {
                 return Ok(());
             }
             let error = match registry_error.take() {
@@ -126,7 +126,7 @@ impl Registries {
     }
 
     /// Pulls from all `sources` together, then from each separately. Returns whether a pull succeeded; failures are
-    /// logged.
+    /// logged. Only a full disk is an error, because no other source can help then.
     pub(super) async fn fetch_from_nodes(
         &self,
         (sources, upstream): (&[Arc<Repository>], &[Arc<Repository>]),
@@ -134,7 +134,7 @@ impl Registries {
         unpacker: &Unpacker,
         request: &PullRequest,
         reporter: &Reporter,
-    ) -> bool {
+    ) -> Result<bool> {
         // If the combined attempt fails, retry each node separately. A digest mismatch on a layer assembled from
         // several nodes does not identify the faulty node.
         let mut attempts = Vec::new();
@@ -146,15 +146,16 @@ impl Registries {
             match self.pull_from(sources, upstream, store, unpacker, request, reporter).await {
                 Ok(()) => {
                     tracing::info!(image = %request.reference, nodes = sources.len(), "fetched image from other nodes");
-                    return true;
+                    return Ok(true);
                 }
+                Err(Error::Image(error)) if error.is_disk_full() => return Err(Error::Image(error)),
                 Err(error) => {
                     let host = sources.first().map(|source| source.host());
                     tracing::warn!(image = %request.reference, host, %error, "failed to fetch image from other nodes");
                 }
             }
         }
-        false
+        Ok(false)
     }
 
     async fn fetch_from_registry(

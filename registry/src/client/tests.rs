@@ -309,7 +309,9 @@ async fn pull_succeeds_if_one_node_has_corrupt_layer() {
     let to = Arc::new(Store::open(&dir.path().join("third")).unwrap());
     let request =
         PullRequest { reference: name, all_tags: false, platform: Platform::host(), credentials: None, now: 1 };
-    assert!(registries.fetch_from_nodes((&nodes, &[]), &to, &Unpacker::InProcess, &request, &reporter()).await);
+    assert!(
+        registries.fetch_from_nodes((&nodes, &[]), &to, &Unpacker::InProcess, &request, &reporter()).await.unwrap()
+    );
     assert!(to.get("app:1").is_ok());
 }
 
