@@ -26,7 +26,10 @@ pub fn init(paths: &Paths) -> Result<MountPoint> {
     let path = paths.init();
     if !*copied || !path.exists() {
         let new = path.with_extension(format!("{}", std::process::id()));
-        fs::copy("/proc/self/exe", &new).map_err(Error::io("write", &new))?;
+        // A partial copy would keep the disk full.
+        fs::copy("/proc/self/exe", &new)
+            .inspect_err(|_| drop(fs::remove_file(&new)))
+            .map_err(Error::io("write", &new))?;
         fs::set_permissions(&new, fs::Permissions::from_mode(0o555)).map_err(Error::io("set the mode of", &new))?;
         // Replace by rename, so that running containers keep the old file.
         fs::rename(&new, &path).map_err(Error::io("replace", &path))?;
