@@ -247,7 +247,8 @@ impl Draft<'_> {
             status: TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() },
             ..ended.clone()
         };
-        let next = match self.renewed_claims(&ended).filter(|_| !(rolls && self.must_reschedule(&ended))) {
+        let has_node = ended.node.is_some_and(|node| self.state.nodes.contains_key(&node));
+        let next = match self.renewed_claims(&ended).filter(|_| has_node && !(rolls && self.must_reschedule(&ended))) {
             Some(volumes) => Task { volumes, ..next },
             // The scheduler finds a node, such as the one that now has the data.
             None => {
