@@ -66,6 +66,10 @@ fn fill_leader_disk(cluster: &Cluster) {
         cluster.host(via).orca(&["node", "update", "--label-add", label, "host1"]).status.success()
     };
     cluster.wait_for("a write is accepted", || is_accepted(other_hosts(first)[0], "full=yes"));
+    cluster.wait_for("the former leader's agent reports to the new leader", || {
+        let listed = cluster.host(other_hosts(first)[0]).orca(&["node", "ls", "--format", "{{.Conditions}}"]);
+        String::from_utf8_lossy(&listed.stdout).contains("RaftLogStalled")
+    });
     cluster.host(first).free_disk();
     cluster.wait_for("the manager with the full disk accepts writes again", || is_accepted(first, "free=yes"));
     wait_for_agreement(cluster, &["room", "full", "free"]);

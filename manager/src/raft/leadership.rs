@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
+use openraft::async_runtime::{Instant, WatchReceiver};
 use openraft::{RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -17,6 +17,8 @@ use super::types::Types;
 pub const HEARTBEAT_MS: u64 = 250;
 /// Delay before the only voter of a group retries its election.
 const LONE_ELECTION_RETRY: Duration = Duration::from_secs(1);
+/// How long a leader whose log waits for disk space may go without a confirmation from a quorum.
+const STALLED_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This manager's role in the Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,16 +39,20 @@ pub fn is_sole_voter(raft: &OpenRaft) -> bool {
     raft.voter_ids().eq([*raft.node_id()])
 }
 
-fn current_leadership(metrics: &RaftMetrics<Types>, address_book: &AddressBook) -> Leadership {
+fn current_leadership(metrics: &RaftMetrics<Types>, address_book: &AddressBook, is_log_full: bool) -> Leadership {
     // openraft keeps using its existing clients when a member's address changes.
     for (id, address) in metrics.membership_config.membership().nodes() {
         address_book.set_configured_address(*id, &address.0);
     }
     let term = metrics.current_term;
     let caught_up = metrics.last_applied.is_some_and(|applied| applied.leader_id.term == term);
+    // Raft halts while it cannot save a vote, so its metrics do not show that another manager has been elected.
+    let is_outdated = is_log_full
+        && metrics.membership_config.membership().voter_ids().count() > 1
+        && metrics.last_quorum_acked.is_none_or(|at| at.elapsed() > STALLED_LEADER_TIMEOUT);
     match (&metrics.running_state, metrics.state) {
         (Err(fatal), _) => Leadership::Stopped { reason: fatal.to_string() },
-        (Ok(()), ServerState::Leader) if caught_up => Leadership::Leader { term },
+        (Ok(()), ServerState::Leader) if caught_up && !is_outdated => Leadership::Leader { term },
         (Ok(()), ServerState::Leader) => Leadership::Follower { leader: None },
         (Ok(()), _) => {
             let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
@@ -57,13 +63,18 @@ fn current_leadership(metrics: &RaftMetrics<Types>, address_book: &AddressBook) 
 
 /// Publishes leadership changes until Raft stops. Drives the heartbeat and election timers while the group has other
 /// members.
-pub async fn watch_leadership(raft: OpenRaft, address_book: Arc<AddressBook>, leadership: watch::Sender<Leadership>) {
+pub async fn watch_leadership(
+    raft: OpenRaft,
+    address_book: Arc<AddressBook>,
+    disk_full: watch::Receiver<bool>,
+    leadership: watch::Sender<Leadership>,
+) {
     // `metrics` changes on every entry and tick. `roles` changes only with the vote, role or membership.
     let (mut metrics, mut roles) = (raft.metrics(), raft.server_metrics());
     let mut beat = tokio::time::interval(Duration::from_millis(HEARTBEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let now = current_leadership(&metrics.borrow_and_update(), &address_book);
+        let now = current_leadership(&metrics.borrow_and_update(), &address_book, *disk_full.borrow());
         leadership.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
         let (alone, is_leader) = (is_sole_voter(&raft), matches!(now, Leadership::Leader { .. }));
         // A learner needs heartbeats too: they show that it is reachable and can be promoted.

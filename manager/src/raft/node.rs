@@ -450,7 +450,7 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
         }
     };
     let (sender, mut leadership) = watch::channel(Leadership::Follower { leader: None });
-    tokio::spawn(leadership::watch_leadership(raft.clone(), address_book.clone(), sender));
+    tokio::spawn(leadership::watch_leadership(raft.clone(), address_book.clone(), log.disk_full(), sender));
     if is_sole_voter(&raft) {
         let elected = leadership.wait_for(|now| !matches!(now, Leadership::Follower { .. }));
         let waited = tokio::time::timeout(START_TIMEOUT, elected).await.map(|_| ());
