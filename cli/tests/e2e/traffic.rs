@@ -196,6 +196,11 @@ fn open_idle_connection(cluster: &Cluster, other: usize) -> Child {
 /// Starts external clients that send requests to port 8080 on `hosts`.
 pub fn start_load(cluster: &Cluster, hosts: &[usize]) -> LoadGenerator {
     let target = |number: &usize| SocketAddr::new(cluster.host(*number).address().parse().unwrap(), 8080);
+    // A deployment returns when its tasks are healthy, just before the nodes add them to their load balancers.
+    cluster.wait_for("every node forwards the port", || {
+        let connects = |number| std::net::TcpStream::connect_timeout(&target(number), Duration::from_secs(5)).is_ok();
+        net::netlink::netns::within(&cluster.outside_network(), || Ok(hosts.iter().all(connects))).unwrap()
+    });
     LoadGenerator::start(cluster.outside_network(), hosts.iter().map(target).collect())
 }
 
