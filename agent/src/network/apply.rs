@@ -127,28 +127,28 @@ impl ApplyLoop {
         let mut cooldown = Cooldown { until: last_drift_check };
         loop {
             let check_drift = tokio::select! {
-                            biased;
-                            changed = wanted.changed() => match changed {
-                                Ok(()) => false,
-                                Err(_) => return,
-                            },
-                            () = tokio::time::sleep_until(next_poll) => {
-                                next_poll = Instant::now() + POLL_INTERVAL;
-                                self.check_conntrack();
-                                if self.status.applied.request > 0 {
-                                    self.blocked.iter_mut().for_each(|blocked| blocked.poll(&self.controller.kernel));
-                                }
-            if self.should_retry_ports() {
-            self.controller.request_apply();
-            }
-                                let failed = self.status.applied.fatal_error.is_some();
-                                let kernel = &self.controller.kernel;
-                                if !is_drift_check_due(failed, last_drift_check.elapsed(), || kernel.may_have_drifted()) {
-                                    continue;
-                                }
-                                true
-                            }
-                        };
+                biased;
+                changed = wanted.changed() => match changed {
+                    Ok(()) => false,
+                    Err(_) => return,
+                },
+                () = tokio::time::sleep_until(next_poll) => {
+                    next_poll = Instant::now() + POLL_INTERVAL;
+                    self.check_conntrack();
+                    if self.status.applied.request > 0 {
+                        self.blocked.iter_mut().for_each(|blocked| blocked.poll(&self.controller.kernel));
+                    }
+                    if self.should_retry_ports() {
+                        self.controller.request_apply();
+                    }
+                    let failed = self.status.applied.fatal_error.is_some();
+                    let kernel = &self.controller.kernel;
+                    if !is_drift_check_due(failed, last_drift_check.elapsed(), || kernel.may_have_drifted()) {
+                        continue;
+                    }
+                    true
+                }
+            };
             // Until the first request, leave the previous daemon's plan in place.
             let request = *wanted.borrow_and_update();
             if request == 0 || self.controller.phase() != Phase::Running {
