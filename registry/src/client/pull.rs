@@ -124,10 +124,11 @@ impl Pull<'_> {
     async fn run(&self, name: &Reference) -> Result<()> {
         let tag_or_digest =
             name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
-        let message = format!("{tag_or_digest}: Pulling from {}", name.path());
-        self.reporter.emit(Event::Message(message)).await;
         self.reporter.emit(Event::Sources(self.sources.iter().map(|source| source.host()).collect())).await;
         let top = self.repository.manifest(&tag_or_digest).await?;
+        // Clients of the Engine API get an HTTP status only for an error that precedes the first message.
+        let message = format!("{tag_or_digest}: Pulling from {}", name.path());
+        self.reporter.emit(Event::Message(message)).await;
         let digest = top.descriptor.digest;
         // Store the top-level document, because other nodes, including those of other architectures, request it.
         let (top_store, bytes) = (Arc::clone(self.store), top.bytes.clone());
