@@ -271,6 +271,8 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.image.v1.Images/History",
     "orca.image.v1.Images/Save",
     "orca.image.v1.Images/Resolve",
+    "orca.image.v1.Images/InspectDistribution",
+    "orca.image.v1.Images/Search",
     "orca.image.v1.Images/GetRegistries",
     "orca.image.v1.Images/ListPulls",
     "orca.network.v1.Networks/ListNetworks",

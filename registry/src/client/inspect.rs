@@ -3,7 +3,7 @@
 use http::header::ACCEPT;
 use http::{Method, StatusCode};
 use image::Digest;
-use image::manifest::{Index, Manifest, NESTING_LIMIT, Platform};
+use image::manifest::{Descriptor, ImageConfig, Index, Manifest, NESTING_LIMIT, Platform, platforms};
 use image::reference::DEFAULT_DOMAIN;
 use serde::Deserialize;
 use url::Url;
@@ -56,6 +56,20 @@ impl Registries {
         let manifest = Manifest::parse(&name.familiar(), &document.bytes)?;
         let config = self.document(remote, &manifest.config).await?;
         Ok(RemoteImage { digest, manifest: document, config })
+    }
+
+    /// Returns the descriptor of the manifest or index of `remote`, and the platforms that the image supports.
+    pub async fn describe(&self, remote: &RemoteRef) -> Result<(Descriptor, Vec<Platform>)> {
+        let (repository, document) = self.find_manifest(&remote.reference, remote.credentials.as_ref()).await?;
+        if document.descriptor.is_index() {
+            return Ok((document.descriptor, platforms(&document.bytes)));
+        }
+        let name = remote.reference.familiar();
+        let manifest = Manifest::parse(&name, &document.bytes)?;
+        let config = repository.document(&manifest.config).await.map_err(|error| error.for_pull(&remote.reference))?;
+        // The config of an artifact has no platform.
+        let config = ImageConfig::parse(&name, &config).ok();
+        Ok((document.descriptor, config.iter().map(ImageConfig::platform).collect()))
     }
 
     /// Searches the registry of `remote`, using the repository path in `remote` as the search term. Uses the registry's

@@ -162,17 +162,23 @@ impl Registries {
 
     /// Resolves `reference` at its registry without pulling the image. The default tag is `latest`.
     pub async fn resolve(&self, reference: &Reference, credentials: Option<&Credentials>) -> Result<Resolved> {
+        let (_, found) = self.find_manifest(reference, credentials).await?;
+        let image = Manifest::parse("the manifest", &found.bytes).ok().map(|manifest| manifest.config.digest);
+        Ok(Resolved { digest: found.descriptor.digest, image, platforms: platforms(&found.bytes) })
+    }
+
+    /// Fetches the manifest or index of `reference` from the first endpoint that has it.
+    async fn find_manifest(
+        &self,
+        reference: &Reference,
+        credentials: Option<&Credentials>,
+    ) -> Result<(Arc<repository::Repository>, Document)> {
         let name = reference.clone().with_default_tag();
         let tag_or_digest =
             name.digest().map_or_else(|| name.tag().unwrap_or_default().to_owned(), ToString::to_string);
         for repository in self.repositories(&name, credentials)? {
             match repository.manifest(&tag_or_digest).await {
-                Ok(found) => {
-                    let manifest = Manifest::parse("the manifest", &found.bytes);
-                    let image = manifest.ok().map(|manifest| manifest.config.digest);
-                    let platforms = platforms(&found.bytes);
-                    return Ok(Resolved { digest: found.descriptor.digest, image, platforms });
-                }
+                Ok(found) => return Ok((repository, found)),
                 Err(error) if repository.is_mirror() => {
                     tracing::warn!(mirror = repository.host(), image = %name, %error, "request to mirror failed, trying the next endpoint");
                 }

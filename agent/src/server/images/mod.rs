@@ -1,13 +1,15 @@
 //! Image RPCs. This file implements the image RPCs of the node service. `orca.image.v1.Images` is in [`server`], with
-//! handlers in [`names`], [`save`], [`registry_tunnel`] and [`registry`].
+//! handlers in [`names`], [`save`], [`remote`], [`registry_tunnel`] and [`registry`].
 
 mod names;
 mod registry;
 mod registry_tunnel;
+mod remote;
 mod save;
 mod server;
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::sync::Arc;
 
 use api::node as wire;
@@ -56,10 +58,17 @@ pub async fn import_image(
         source: "-".into(),
         now: now_seconds(),
     };
-    let upload = Upload::from_stream(stream, |message: wire::ImportImageRequest| match message.part? {
-        Part::Chunk(chunk) => Some(chunk),
-        Part::Header(_) => None,
-    });
+    let upload: Box<dyn Read + Send> = match header.url.as_deref().map(remote::parse_url).transpose()? {
+        Some(url) => {
+            options.source = ::registry::endpoint::display_url(&url);
+            let registries = service.node().image_sources.registries();
+            Box::new(remote::download(registries, &url, &service.parts.data_dir).await?)
+        }
+        None => Box::new(Upload::from_stream(stream, |message: wire::ImportImageRequest| match message.part? {
+            Part::Chunk(chunk) => Some(chunk),
+            Part::Header(_) => None,
+        })),
+    };
     let store = service.node().images.clone();
     let name = options.name.as_ref().map(ToString::to_string);
     let apply_change = service.parts.apply_change;

@@ -10,7 +10,7 @@ use api::image::images_server::{Images, ImagesServer};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{names, registry, registry_tunnel, save};
+use super::{names, registry, registry_tunnel, remote, save};
 use crate::node::Node;
 
 /// A server-streaming response. The channel is bounded, so a slow client applies backpressure.
@@ -77,5 +77,7 @@ delegate! {
     registry::login(wire::LoginRequest) -> wire::LoginResponse;
     registry::get_registries(wire::GetRegistriesRequest) -> wire::GetRegistriesResponse;
     registry::resolve(wire::ResolveRequest) -> wire::ResolveResponse;
+    remote::inspect_distribution(wire::InspectDistributionRequest) -> wire::InspectDistributionResponse;
+    remote::search(wire::SearchRequest) -> wire::SearchResponse;
     registry::list_pulls(wire::ListPullsRequest) -> wire::ListPullsResponse;
 }

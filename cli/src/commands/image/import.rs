@@ -43,6 +43,7 @@ pub async fn import(host: &DaemonTarget, args: ImportArgs) -> Result<()> {
         changes: args.change,
         message: args.message,
         platform: args.platform,
+        url: None,
     };
     let first = import_image_request::Part::Header(header);
     let wrap = |part| ImportImageRequest { part: Some(part) };
