@@ -149,13 +149,18 @@ pub struct AttachConfig {
     pub stderr: bool,
     /// The `--cidfile` path as the user wrote it. Empty if not set.
     pub id_file: String,
+    /// Docker's `StdinOnce`. Defaults to `stdin`.
+    pub stdin_once: Option<bool>,
+    /// Settings as an Engine API client spelled them, in JSON. They are only shown by `inspect`, and contain no
+    /// environment values. Empty for other clients.
+    pub verbatim: String,
 }
 
 impl AttachConfig {
     /// Returns whether the container's stdin is closed when an attached client disconnects (Docker's `StdinOnce`). With
     /// a TTY it stays open, so that the user can reattach.
     pub fn stdin_once(&self, spec: &ContainerSpec) -> bool {
-        self.stdin && !spec.tty
+        self.stdin_once.unwrap_or(self.stdin) && !spec.tty
     }
 }
 

@@ -118,7 +118,14 @@ async fn records_survive_reopening() {
         record.lifecycle.restarted_at = vec![Timestamp(10), Timestamp(11)];
         (record.lifecycle.stopped_unhealthy, record.lifecycle.post_start_failed, record.lifecycle.user_signaled) =
             (true, true, true);
-        record.attach = model::AttachConfig { stdin: true, stdout: false, stderr: true, id_file: "id".into() };
+        record.attach = model::AttachConfig {
+            stdin: true,
+            stdout: false,
+            stderr: true,
+            id_file: "id".into(),
+            stdin_once: Some(false),
+            verbatim: "{}".into(),
+        };
         (record.publish_all, record.volumes_from) = (true, vec!["db:ro".into()]);
         record.task =
             record.task.map(|task| TaskRef { spec_version: 5, volumes_since: Some(4), fence: Some(6), ..task });

@@ -174,6 +174,7 @@ pub async fn list_containers(
     views.retain(|view| !view.labels.contains_key(BUILD_LABEL));
     views.retain(|view| (request.all || view.is_up()) && has_labels(&view.labels, &request.labels));
     views.sort_by_key(|view| std::cmp::Reverse((view.created_at, view.id)));
+    views.iter_mut().for_each(|view| view.attach.verbatim.clear());
     let containers: Vec<wire::Container> = views.into_iter().map(convert::container).collect();
     let containers = if request.size { disk_usage::measure(service, containers).await? } else { containers };
     Ok(wire::ListContainersResponse { containers })

@@ -259,14 +259,14 @@ impl TryFrom<types::HostEntry> for model::HostEntry {
 }
 
 impl From<model::AttachConfig> for types::AttachConfig {
-    fn from(model::AttachConfig { stdin, stdout, stderr, id_file }: model::AttachConfig) -> Self {
-        Self { stdin, stdout, stderr, id_file }
+    fn from(model::AttachConfig { stdin, stdout, stderr, id_file, stdin_once, verbatim }: model::AttachConfig) -> Self {
+        Self { stdin, stdout, stderr, id_file, stdin_once, verbatim }
     }
 }
 
 impl From<types::AttachConfig> for model::AttachConfig {
-    fn from(types::AttachConfig { stdin, stdout, stderr, id_file }: types::AttachConfig) -> Self {
-        Self { stdin, stdout, stderr, id_file }
+    fn from(types::AttachConfig { stdin, stdout, stderr, id_file, stdin_once, verbatim }: types::AttachConfig) -> Self {
+        Self { stdin, stdout, stderr, id_file, stdin_once, verbatim }
     }
 }
 

@@ -48,6 +48,7 @@ impl StreamArgs {
             stdout: all || attaches("stdout"),
             stderr: all || attaches("stderr"),
             id_file,
+            ..AttachConfig::default()
         }
     }
 }

@@ -29,7 +29,7 @@ pub fn container_config(container: &Container, spec: &ContainerSpec, image: &Ima
         exposed_ports: exposed(container, &image_config),
         tty: spec.tty,
         open_stdin: spec.open_stdin,
-        stdin_once: attach.stdin && spec.open_stdin,
+        stdin_once: attach.stdin_once.unwrap_or(attach.stdin && spec.open_stdin),
         env: non_empty(environment(spec, &image_config)),
         cmd: match (&spec.command, &spec.entrypoint) {
             (None, None) => inherited(&image_config, "Cmd"),
