@@ -48,6 +48,29 @@ pub fn commit_run_config(record: &ContainerRecord, image: &RunConfig) -> RunConf
     config
 }
 
+/// Merges the non-empty settings of `given` into `config`. Source: `merge` in moby's `daemon/commit.go`.
+pub fn override_run_config(config: &mut RunConfig, given: RunConfig) {
+    for (key, value) in given.env.iter().filter_map(|entry| entry.split_once('=')) {
+        config.set_env(key, value);
+    }
+    let is_set = |args: &Option<Vec<String>>| args.as_ref().is_some_and(|args| !args.is_empty());
+    if is_set(&given.entrypoint) || is_set(&given.cmd) {
+        config.cmd = given.cmd;
+    }
+    for (given, field) in [(given.user, &mut config.user), (given.working_dir, &mut config.working_dir)] {
+        if !given.is_empty() {
+            *field = given;
+        }
+    }
+    config.entrypoint = given.entrypoint.or(config.entrypoint.take());
+    config.healthcheck = given.healthcheck.or(config.healthcheck.take());
+    config.stop_signal = given.stop_signal.or(config.stop_signal.take());
+    config.exposed_ports.extend(given.exposed_ports);
+    config.volumes.extend(given.volumes);
+    config.labels.extend(given.labels);
+    config.on_build.extend(given.on_build);
+}
+
 fn healthcheck(check: &model::Healthcheck, image: Healthcheck) -> Healthcheck {
     let nanos = |duration: Option<std::time::Duration>, other: i64| {
         duration.map_or(other, |duration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))

@@ -48,7 +48,7 @@ use oci_spec::runtime::{
 use crate::{Error, Result};
 
 pub use block_io::{DeviceNumbers, devices as limited_devices};
-pub use commit_config::commit_run_config;
+pub use commit_config::{commit_run_config, override_run_config};
 pub use devices::HostDevice;
 pub use effective::{Discarded, EffectiveSpec};
 pub use environment::{args, environment, has_implicit_term, working_dir};

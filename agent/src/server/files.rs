@@ -133,7 +133,8 @@ impl Files for NodeService {
     }
 
     async fn commit(&self, request: Request<wire::CommitRequest>) -> RpcResult<wire::CommitResponse> {
-        let wire::CommitRequest { container, reference, author, message, changes, pause } = request.into_inner();
+        let wire::CommitRequest { container, reference, author, message, changes, pause, config_json } =
+            request.into_inner();
         let id = self.resolve(&container)?;
         let record = self.containers().record(id)?;
         let name = reference.filter(|name| !name.is_empty()).map(|name| name.parse::<Reference>());
@@ -151,6 +152,10 @@ impl Files for NodeService {
             created_by: record.args.join(" "),
             now: clock::wall().0.div_euclid(1_000_000_000),
         };
+        if let Some(json) = config_json {
+            let invalid = |error| Status::invalid_argument(format!("invalid image configuration: {error}"));
+            bundle::override_run_config(&mut options.config, serde_json::from_str(&json).map_err(invalid)?);
+        }
         // An invalid instruction must fail before the container is frozen.
         for change in &changes {
             (self.parts.apply_change)(&mut options.config, change).map_err(Error::from)?;

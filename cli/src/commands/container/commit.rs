@@ -49,6 +49,6 @@ pub async fn commit_container(
     options: CommitOptions,
 ) -> Result<()> {
     let CommitOptions { author, change, message, pause } = options;
-    let request = CommitRequest { container, reference, author, message, changes: change, pause };
+    let request = CommitRequest { container, reference, author, message, changes: change, pause, config_json: None };
     format::write(&format!("{}\n", client.files.commit(request).await?.into_inner().id))
 }
