@@ -1,8 +1,8 @@
 //! Parses `--network` of `run` and `create`: a network name, or `name=NETWORK,ip=…,alias=…`. Pure.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+pub use docker_api::parse::parse_links;
 use model::{AttachmentSpec, EndpointOptions, MacAddress, NetworkMode};
 
 use super::ValueError;
@@ -75,26 +75,6 @@ fn merge(spec: &mut AttachmentSpec, first: FirstNetworkFlags) -> Result<(), Valu
     set_once(&mut spec.ipv4_address, ip.map(IpAddr::V4), "ip")?;
     set_once(&mut spec.ipv6_address, ip6.map(IpAddr::V6), "ip6")?;
     set_once(&mut spec.mac_address, mac, "mac-address")
-}
-
-/// Parses `NAME[:ALIAS]` links into a map from alias to container name.
-///
-/// # Errors
-/// Returns a message if a name or alias is empty, or if an alias is used twice.
-pub fn parse_links(texts: &[String]) -> Result<BTreeMap<String, String>, ValueError> {
-    let mut links = BTreeMap::new();
-    for text in texts {
-        let (name, alias) = text.split_once(':').unwrap_or((text, text));
-        // Also accept the form that Docker prints, `/name:/container/alias`.
-        let (name, alias) = (name.trim_start_matches('/'), alias.rsplit('/').next().unwrap_or(alias));
-        if name.is_empty() || alias.is_empty() {
-            return Err(format!("{text:?}: expected CONTAINER[:ALIAS]").into());
-        }
-        if links.insert(alias.to_owned(), name.to_owned()).is_some() {
-            return Err(format!("link alias {alias} is specified twice").into());
-        }
-    }
-    Ok(links)
 }
 
 fn set_once<T>(slot: &mut Option<T>, value: Option<T>, key: &str) -> Result<(), ValueError> {
@@ -196,7 +176,7 @@ mod tests {
         let front = AttachmentSpec {
             network: "front".into(),
             aliases: vec!["a".into(), "b".into()],
-            links: BTreeMap::new(),
+            links: [].into(),
             ipv4_address: Some("10.7.0.9".parse().unwrap()),
             ipv6_address: None,
             mac_address: Some("02:42:00:00:00:09".parse().unwrap()),

@@ -1,51 +1,14 @@
 //! Parsers for the values of container flags: `-p`, `-e`, sizes and limits. Pure, except for the functions that read
 //! env and label files.
 
-use model::{
-    Device, DeviceRequest, HostAddress, HostEntry, PortRange, PortSpec, Protocol, PublishMode, RestartCondition,
-    RestartPolicy, Ulimit,
-};
+use model::{Device, DeviceRequest, PortSpec, RestartCondition, RestartPolicy, Ulimit};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
+
+pub use docker_api::parse::{bytes, exposed, extra_host, grace_period, ports, split_protocol};
 
 use super::ValueError;
 use crate::error::Error;
-
-/// Parses a `--publish` value such as `8080:80`, `127.0.0.1:53:53/udp`, `80` or `7000-7002:7000-7002`. Host port 0
-/// selects any free port.
-pub fn ports(value: &str) -> Result<Vec<PortSpec>, ValueError> {
-    let (rest, protocol) = split_protocol(value)?;
-    let (host, target) = rest.rsplit_once(':').map_or((None, rest), |(host, target)| (Some(host), target));
-    let (ip, published) = match host {
-        None => (None, ""),
-        Some(host) => host.rsplit_once(':').map_or((None, host), |(ip, published)| (Some(ip), published)),
-    };
-    let host_ip = match ip.map(|ip| ip.trim_start_matches('[').trim_end_matches(']')) {
-        None | Some("") => None,
-        Some(ip) => Some(ip.parse::<IpAddr>().map_err(|_| format!("{ip:?} is not an IP address"))?),
-    };
-    let targets = port_range(target)?;
-    let published = if matches!(published, "" | "0") { None } else { Some(port_range(published)?) };
-    // A single container port with a range of host ports means any free host port in that range.
-    let choose_from = published.clone().filter(|published| targets.len() == 1 && published.len() > 1);
-    let published = if choose_from.is_some() { None } else { published };
-    let choose_from = choose_from.map(|range| PortRange { first: *range.start(), last: *range.end() });
-    if published.as_ref().is_some_and(|published| published.len() != targets.len()) {
-        return Err("the ranges of published and container ports differ in length".into());
-    }
-    let specs = targets.enumerate().map(|(index, target)| PortSpec {
-        host_ip,
-        published: published.as_ref().and_then(|published| published.clone().nth(index)),
-        target,
-        protocol,
-        mode: PublishMode::Host,
-        choose_from,
-        name: None,
-        snat: false,
-    });
-    Ok(specs.collect())
-}
 
 /// Parses all `--publish` values of a command and enforces the limit on the number of ports.
 pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
@@ -58,55 +21,12 @@ pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
     Ok(all)
 }
 
-/// Parses an `--expose` value such as `80` or `7000-7002/udp` into one `PORT/PROTOCOL` string per port.
-pub fn exposed(value: &str) -> Result<Vec<String>, ValueError> {
-    let (range, protocol) = split_protocol(value)?;
-    Ok(port_range(range)?.map(|port| format!("{port}/{protocol}")).collect())
-}
-
-/// Splits `VALUE[/PROTOCOL]` into the value and the protocol. The protocol is case-insensitive and defaults to TCP.
-pub fn split_protocol(value: &str) -> Result<(&str, Protocol), ValueError> {
-    let (rest, protocol) = value.rsplit_once('/').unwrap_or((value, ""));
-    match protocol.to_ascii_lowercase().as_str() {
-        "" | "tcp" => Ok((rest, Protocol::Tcp)),
-        "udp" => Ok((rest, Protocol::Udp)),
-        "sctp" => Ok((rest, Protocol::Sctp)),
-        _ => Err(format!("protocol {protocol:?} is not supported: use tcp, udp or sctp").into()),
-    }
-}
-
-fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, ValueError> {
-    let port = |text: &str| match text.parse::<u16>() {
-        Ok(port @ 1..) => Ok(port),
-        _ => Err(format!("{text:?} is not a port: expected 1 to 65535")),
-    };
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (port(first)?, port(last)?);
-    if first > last {
-        Err(format!("invalid port range {text:?}: the start is greater than the end").into())
-    } else {
-        Ok(first..=last)
-    }
-}
-
-/// Parses a size such as `512m`, `1.5g` or `1024` into bytes. As in Docker, the units are powers of 1,024.
-pub fn bytes(text: &str) -> Result<u64, ValueError> {
-    model::size::parse(text.trim())
-        .map_err(|_| format!("{text:?} is not a size: expected a number and one of b, k, m, g, t").into())
-}
-
 /// Parses a `--cpus` value such as `1.5` into billionths of a CPU. 0 means unlimited.
 pub fn nano_cpus(text: &str) -> Result<u64, ValueError> {
     match text.parse::<f64>() {
         Ok(cpus) if (0.0..=1e6).contains(&cpus) => Ok((cpus * 1e9).round() as u64),
         _ => Err(format!("{text:?} is not a number of CPUs such as 0.5").into()),
     }
-}
-
-/// Converts a stop timeout in seconds to the delay between the stop signal and SIGKILL. A negative value means that
-/// SIGKILL is never sent.
-pub fn grace_period(seconds: i64) -> Duration {
-    u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)
 }
 
 /// Parses a `--restart` value: `no`, `always`, `unless-stopped` or `on-failure[:max]`.
@@ -225,16 +145,6 @@ pub fn label(item: &str) -> Result<String, ValueError> {
     }
 }
 
-/// Parses an `--add-host` value: `host:address` or `host=address`. The address `host-gateway` refers to the host.
-pub fn extra_host(value: &str) -> Result<HostEntry, ValueError> {
-    let (host, address) = value.split_once('=').or_else(|| value.split_once(':')).ok_or("expected HOST:ADDRESS")?;
-    let address = match address.trim_start_matches('[').trim_end_matches(']') {
-        "host-gateway" => HostAddress::HostGateway,
-        ip => HostAddress::Ip(ip.parse().map_err(|_| format!("{ip:?} is not an IP address"))?),
-    };
-    Ok(HostEntry { host: host.to_owned(), address })
-}
-
 /// Parses a `--ulimit` value such as `nofile=1024:2048` or `nofile=1024`.
 pub fn ulimit(value: &str) -> Result<(String, Ulimit), ValueError> {
     let (name, limits) = value.split_once('=').ok_or("expected NAME=SOFT[:HARD]")?;
@@ -335,25 +245,6 @@ pub fn duration(text: &str) -> Result<Duration, ValueError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_published_ports() {
-        let one = |text: &str| ports(text).unwrap().remove(0);
-        assert_eq!((one("8080:80").published, one("8080:80").target), (Some(8080), 80));
-        assert_eq!(one("80").published, None);
-        assert_eq!(one("127.0.0.1:53:53/udp").protocol, Protocol::Udp);
-        assert_eq!(one("[::1]:53:53").host_ip, Some("::1".parse().unwrap()));
-        assert_eq!((one("80:80/TCP").target, exposed("53-54/Udp").unwrap().join(" ")), (80, "53/udp 54/udp".into()));
-        for any in ["127.0.0.1::80", "127.0.0.1:0:80", "0:80"] {
-            assert_eq!((one(any).published, one(any).target), (None, 80), "{any}");
-        }
-        assert_eq!(ports("7000-7002:8000-8002").unwrap().len(), 3);
-        let any = one("7000-7002:80");
-        assert_eq!((any.published, any.choose_from), (None, Some(PortRange { first: 7000, last: 7002 })));
-        for bad in ["", "0", "80:0", "a:80", "80/icmp", "1-3:1-2", "3-1:3-1", "x:1:1", "99999"] {
-            assert!(ports(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn parses_sizes_and_durations() {

@@ -6,8 +6,6 @@ pub mod detach_keys;
 pub mod filter;
 pub mod flags;
 pub mod log_driver;
-pub mod mounts;
 pub mod service_flags;
-mod value_error;
 
-pub use value_error::ValueError;
+pub use docker_api::parse::{ValueError, mounts};

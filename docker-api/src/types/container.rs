@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{Empty, HostConfig, NetworkSettings, is_default};
@@ -170,8 +170,8 @@ pub enum Inheritable<T> {
 }
 
 /// A health check definition. Durations are in nanoseconds.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct HealthConfig {
     /// `NONE`, `CMD` followed by the arguments, or `CMD-SHELL` followed by a command line.
     #[serde(skip_serializing_if = "is_default")]

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Mount, OrderedMap, PortMap, is_default};
 
 /// The runtime options of a container, as the user specified them.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct HostConfig {
     /// The mounts that `-v` syntax can express. The others are in `mounts`.
     pub binds: Option<Vec<String>>,
@@ -42,6 +42,8 @@ pub struct HostConfig {
     pub publish_all_ports: bool,
     pub readonly_rootfs: bool,
     pub security_opt: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub storage_opt: BTreeMap<String, String>,
     /// Mount options by target path.
     #[serde(skip_serializing_if = "is_default")]
     pub tmpfs: OrderedMap<String>,
@@ -54,7 +56,8 @@ pub struct HostConfig {
     pub sysctls: BTreeMap<String, String>,
     pub runtime: String,
     pub isolation: String,
-    #[serde(flatten)]
+    /// Deserialized separately from the same object, because keys of flattened structs would be case-sensitive.
+    #[serde(flatten, skip_deserializing)]
     pub resources: Resources,
     #[serde(skip_serializing_if = "is_default")]
     pub mounts: Vec<Mount>,
@@ -66,8 +69,8 @@ pub struct HostConfig {
 
 /// The cgroup settings and ulimits of a container. Memory is in bytes, CPU periods and quotas are in microseconds, and
 /// zero means not set.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct Resources {
     pub cpu_shares: u64,
     pub memory: u64,
@@ -90,10 +93,14 @@ pub struct Resources {
     pub devices: Option<Vec<DeviceMapping>>,
     pub device_cgroup_rules: Option<Vec<String>>,
     pub device_requests: Option<Vec<DeviceRequest>>,
+    #[serde(skip_serializing)]
+    pub kernel_memory: i64,
+    #[serde(rename = "KernelMemoryTCP", skip_serializing)]
+    pub kernel_memory_tcp: i64,
     pub memory_reservation: u64,
     /// The limit for memory and swap together, or -1 for unlimited swap.
     pub memory_swap: i64,
-    pub memory_swappiness: Option<u64>,
+    pub memory_swappiness: Option<i64>,
     pub oom_kill_disable: bool,
     pub pids_limit: Option<i64>,
     pub ulimits: Option<Vec<Ulimit>>,
@@ -106,8 +113,8 @@ pub struct Resources {
 }
 
 /// A logging driver and its options.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct LogConfig {
     #[serde(rename = "Type")]
     pub kind: String,
@@ -115,8 +122,8 @@ pub struct LogConfig {
 }
 
 /// The policy for restarting a container after it exits.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct RestartPolicy {
     pub name: String,
     /// Zero means unlimited.
@@ -124,24 +131,24 @@ pub struct RestartPolicy {
 }
 
 /// The relative I/O weight for a block device.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct WeightDevice {
     pub path: String,
     pub weight: u64,
 }
 
 /// An I/O limit for a block device, in bytes or operations per second.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct ThrottleDevice {
     pub path: String,
     pub rate: u64,
 }
 
 /// A host device that is available in a container.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct DeviceMapping {
     pub path_on_host: String,
     pub path_in_container: String,
@@ -149,8 +156,8 @@ pub struct DeviceMapping {
 }
 
 /// A request for devices from a driver, such as GPUs. CDI requests have only a driver and device IDs.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct DeviceRequest {
     pub driver: String,
     pub count: i64,
@@ -162,8 +169,8 @@ pub struct DeviceRequest {
 }
 
 /// A resource limit, as in `setrlimit(2)`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct Ulimit {
     pub name: String,
     pub hard: i64,

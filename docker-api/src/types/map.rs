@@ -1,7 +1,9 @@
 //! JSON objects that have no fixed set of fields.
 
+use std::collections::BTreeMap;
+
 use indexmap::IndexMap;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A JSON object whose keys are written in insertion order.
 #[derive(Debug, Clone, PartialEq)]
@@ -26,6 +28,13 @@ impl<V: Serialize> Serialize for OrderedMap<V> {
     }
 }
 
+/// Sorts the keys, as Go does when it writes a map that it has read.
+impl<'de, V: Deserialize<'de>> Deserialize<'de> for OrderedMap<V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(BTreeMap::<String, V>::deserialize(deserializer)?.into_iter().collect())
+    }
+}
+
 /// The empty JSON object `{}`. Docker serializes a set as a map whose values are all `{}`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Empty {}

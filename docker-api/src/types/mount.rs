@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::is_default;
 
 /// A mount whose fields correspond to the options of `--mount`. Only the options for its type are set.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct Mount {
     #[serde(rename = "Type")]
     pub kind: String,
@@ -18,6 +18,9 @@ pub struct Mount {
     pub target: String,
     #[serde(skip_serializing_if = "is_default")]
     pub read_only: bool,
+    /// A hint for Docker Desktop. On Linux, every mount is consistent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub consistency: String,
     #[serde(skip_serializing_if = "is_default")]
     pub volume_options: VolumeOptions,
     #[serde(skip_serializing_if = "is_default")]
@@ -29,8 +32,8 @@ pub struct Mount {
 }
 
 /// The `volume-*` options of `--mount`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct VolumeOptions {
     #[serde(skip_serializing_if = "is_default")]
     pub no_copy: bool,
@@ -43,16 +46,16 @@ pub struct VolumeOptions {
 }
 
 /// The driver that creates a volume if it does not exist.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct VolumeDriverConfig {
     pub name: String,
     pub options: BTreeMap<String, String>,
 }
 
 /// The `bind-*` options of `--mount`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct BindOptions {
     #[serde(skip_serializing_if = "is_default")]
     pub propagation: String,
@@ -67,8 +70,8 @@ pub struct BindOptions {
 }
 
 /// The `tmpfs-*` options of `--mount`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct TmpfsOptions {
     #[serde(skip_serializing_if = "is_default")]
     pub size_bytes: Option<u64>,
@@ -80,8 +83,8 @@ pub struct TmpfsOptions {
 }
 
 /// The `image-*` options of `--mount`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct ImageOptions {
     #[serde(skip_serializing_if = "is_default")]
     pub subpath: String,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{OrderedMap, is_default};
 
@@ -55,8 +55,8 @@ pub struct Address {
 }
 
 /// A host address and port that a container port is published on.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct PortBinding {
     pub host_ip: String,
     /// A port or a range. Empty if any ephemeral port was requested.
@@ -64,8 +64,8 @@ pub struct PortBinding {
 }
 
 /// A container's endpoint on one network. The addresses are empty while the container is stopped.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct EndpointSettings {
     #[serde(rename = "IPAMConfig")]
     pub ipam_config: Option<EndpointIpamConfig>,
@@ -94,8 +94,8 @@ pub struct EndpointSettings {
 }
 
 /// The static addresses that were requested for an endpoint.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct EndpointIpamConfig {
     #[serde(rename = "IPv4Address", skip_serializing_if = "is_default")]
     pub ipv4_address: Option<String>,

@@ -5,7 +5,7 @@ use std::path::Path;
 use model::{Mount, MountSource, Propagation, Recursive, Relabel, VolumeSpec, is_tmpfs_option};
 
 use super::ValueError;
-use super::flags::bytes;
+use super::values::bytes;
 
 /// Parses a `-v` value: `NAME:/path[:ro]`, `/host:/path`, `./relative:/path` or `/anonymous`.
 pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, ValueError> {
@@ -27,7 +27,7 @@ pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, ValueError
     Ok(mount)
 }
 
-fn checked_target(target: &str) -> Result<String, ValueError> {
+pub(super) fn checked_target(target: &str) -> Result<String, ValueError> {
     if !target.starts_with('/') {
         return Err(format!("the target {target:?} must be an absolute path").into());
     }
@@ -44,7 +44,7 @@ fn bind(working_directory: &Path, path: &str, create: bool) -> Result<MountSourc
     Ok(MountSource::Bind { path, create, propagation, recursive, relabel: None })
 }
 
-fn volume_by_name(name: Option<&str>) -> Result<MountSource, ValueError> {
+pub(super) fn volume_by_name(name: Option<&str>) -> Result<MountSource, ValueError> {
     // Skip validation if the name contains a service template, which is validated after expansion. Outside a service,
     // such a name is later rejected as invalid.
     if let Some(name) = name.filter(|name| !name.contains("{{")) {

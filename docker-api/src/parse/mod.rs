@@ -1,0 +1,13 @@
+//! Conversions from Docker's request objects and flag syntax to `api` and `model` values. Pure.
+
+mod fields;
+mod mount_object;
+pub mod mounts;
+mod value_error;
+mod values;
+
+pub use fields::{endpoint, environment, healthcheck, ulimits};
+pub use mount_object::mount;
+pub use mounts::check_driver;
+pub use value_error::ValueError;
+pub use values::{bytes, exposed, extra_host, grace_period, parse_links, ports, split_protocol};

@@ -1,0 +1,23 @@
+//! The error type of the value parsers.
+
+/// The reason why the value of a flag or field is invalid. The caller adds the name of the flag or field.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ValueError(String);
+
+impl From<String> for ValueError {
+    fn from(reason: String) -> Self {
+        Self(reason)
+    }
+}
+
+impl From<&str> for ValueError {
+    fn from(reason: &str) -> Self {
+        Self(reason.to_owned())
+    }
+}
+
+/// Returns a closure for `map_err` that prefixes a reason with the name of the request's field.
+pub(super) fn invalid<E: std::fmt::Display>(field: &str) -> impl Fn(E) -> ValueError {
+    move |reason| ValueError(format!("invalid {field}: {reason}"))
+}
