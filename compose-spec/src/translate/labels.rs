@@ -64,7 +64,7 @@ pub fn add_stack_namespace(stack: &mut Stack) {
     all.extend(stack.secrets.iter_mut().map(|secret| &mut secret.labels));
     all.extend(stack.configs.iter_mut().map(|config| &mut config.labels));
     for labels in all {
-        labels.insert("com.docker.stack.namespace".into(), stack.name.clone());
+        labels.insert(model::STACK_LABEL.into(), stack.name.clone());
     }
 }
 

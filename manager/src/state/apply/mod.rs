@@ -15,6 +15,7 @@ mod scale_down;
 mod secrets;
 mod services;
 mod stack;
+mod stack_label;
 mod tasks;
 #[cfg(test)]
 mod tests;

@@ -58,6 +58,7 @@ impl Draft<'_> {
         let no_release = || ApplyError::NoRelease { stack: stack.to_owned(), release };
         let found = found.cloned().ok_or_else(no_release)?;
         let scaled = releases.back().map(|present| present.keep_replicas.clone()).unwrap_or_default();
+        self.adopt_labelled(stack);
         let mut changed = ChangedObjects::default();
         for network in &found.networks {
             self.apply_network(network, Recreate::Changed, &mut changed, &mut ids)?;

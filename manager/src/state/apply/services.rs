@@ -19,6 +19,7 @@ impl Draft<'_> {
             return Err(ApplyError::NotInStack { kind: "service", name, stack });
         }
         let mut spec = spec.clone();
+        self.join_labelled_stack(&mut spec)?;
         self.pin_secrets_and_configs(&mut spec)?;
         self.check_service(&spec)?;
         let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
@@ -158,6 +159,9 @@ impl Draft<'_> {
     pub(super) fn withdraw_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
         if !service.removing {
+            if let Some(member) = &service.spec.stack {
+                self.release_labelled(&member.stack);
+            }
             self.put_service(Service { removing: true, ..service });
         }
         Ok(())

@@ -55,6 +55,10 @@ impl Draft<'_> {
         if let Some(expected_version) = apply.expected_version {
             self.check_unchanged(&apply.stack, expected_version)?;
         }
+        // A Compose project must not take over the objects of a stack that has the same name.
+        if apply.stack.services.iter().any(ServiceSpec::uses_rolling_updates) {
+            self.adopt_labelled(&apply.stack.name);
+        }
         let mut changed = ChangedObjects::default();
         for network in &apply.stack.networks {
             self.check_host_subnets(network, &apply.stack.services)?;
@@ -367,6 +371,9 @@ impl Draft<'_> {
         let found: Vec<Service> = self.state.services_of_stack(stack).cloned().collect();
         if let Some(unknown) = keys.iter().find(|key| !found.iter().any(|service| service.spec.key() == key.as_str())) {
             return Err(ApplyError::NotFound { kind: "service", name: format!("{stack}/{unknown}") });
+        }
+        if keys.is_empty() && found.iter().all(|service| service.spec.uses_rolling_updates()) {
+            self.adopt_labelled(stack);
         }
         let of = |service: &Service, key: &String| key == service.spec.key() || key == service.spec.owner();
         let named = |service: &Service| keys.is_empty() || keys.iter().any(|key| of(service, key));
