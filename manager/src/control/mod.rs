@@ -43,6 +43,7 @@ use api::control::{
     UpdateServiceResponse, WatchAuditLogRequest, WatchStackRequest,
 };
 use api::control::{ListImportsRequest, ListImportsResponse, SetImportApprovalRequest, SetImportApprovalResponse};
+use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use model::{ServiceId, TaskId};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
@@ -321,6 +322,22 @@ impl Control for ControlApi {
         request: Request<CreateConfigRequest>,
     ) -> Result<Response<CreateConfigResponse>, Status> {
         secrets::create_config(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn update_secret(
+        &self,
+        request: Request<UpdateSecretRequest>,
+    ) -> Result<Response<UpdateSecretResponse>, Status> {
+        secrets::update_secret(&self.for_request(&request), request.into_inner()).await?;
+        Ok(Response::new(UpdateSecretResponse {}))
+    }
+
+    async fn update_config(
+        &self,
+        request: Request<UpdateConfigRequest>,
+    ) -> Result<Response<UpdateConfigResponse>, Status> {
+        configs::update_config(&self.for_request(&request), request.into_inner()).await?;
+        Ok(Response::new(UpdateConfigResponse {}))
     }
 
     async fn remove_secret(

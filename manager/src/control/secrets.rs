@@ -1,10 +1,10 @@
-//! Creates, lists and removes individual secrets and configs.
+//! Creates, lists, updates and removes individual secrets and configs.
 
 use std::sync::Arc;
 
 use api::control::{
     CreateConfigRequest, CreateConfigResponse, CreateSecretRequest, CreateSecretResponse, ListConfigsResponse,
-    ListSecretsResponse, RemoveConfigRequest, RemoveSecretRequest,
+    ListSecretsResponse, RemoveConfigRequest, RemoveSecretRequest, UpdateConfigRequest, UpdateSecretRequest,
 };
 use model::{Config, ConfigSpec, Secret, SecretData, SecretSpec};
 use tonic::Status;
@@ -18,7 +18,7 @@ fn ids() -> Result<IdSource, Status> {
 }
 
 fn require_spec<T>(spec: Option<T>) -> Result<T, Status> {
-    spec.ok_or_else(|| Status::invalid_argument("cannot create the secret or config: the request has no spec"))
+    spec.ok_or_else(|| Status::invalid_argument("cannot store the secret or config: the request has no spec"))
 }
 
 pub async fn create_secret(api: &ControlApi, request: CreateSecretRequest) -> Result<CreateSecretResponse, Status> {
@@ -39,6 +39,18 @@ pub async fn create_config(api: &ControlApi, request: CreateConfigRequest) -> Re
 
 fn removed_concurrently(kind: &str, name: &str) -> Status {
     Status::aborted(format!("{kind} {name} was removed right after it was created"))
+}
+
+pub async fn update_secret(api: &ControlApi, request: UpdateSecretRequest) -> Result<(), Status> {
+    let UpdateSecretRequest { secret, spec, expected_version } = request;
+    let spec = Box::new(SecretSpec::try_from(require_spec(spec)?)?);
+    api.propose(Command::UpdateSecret { secret: parse(&secret)?, spec, expected_version }).await.map(|_| ())
+}
+
+pub async fn update_config(api: &ControlApi, request: UpdateConfigRequest) -> Result<(), Status> {
+    let UpdateConfigRequest { config, spec, expected_version } = request;
+    let spec = Box::new(ConfigSpec::try_from(require_spec(spec)?)?);
+    api.propose(Command::UpdateConfig { config: parse(&config)?, spec, expected_version }).await.map(|_| ())
 }
 
 pub async fn remove_secret(api: &ControlApi, request: RemoveSecretRequest) -> Result<(), Status> {

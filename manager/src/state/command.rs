@@ -179,6 +179,10 @@ pub enum Command {
     CreateSecret { spec: Box<SecretSpec>, ids: IdSource },
     /// Creates a config that belongs to no stack.
     CreateConfig { spec: Box<ConfigSpec>, ids: IdSource },
+    /// Replaces the labels of a secret.
+    UpdateSecret { secret: SecretId, spec: Box<SecretSpec>, expected_version: u64 },
+    /// Replaces the labels of a config.
+    UpdateConfig { config: ConfigId, spec: Box<ConfigSpec>, expected_version: u64 },
     /// Removes a secret at a user's request. It is deleted once no rollback can need it.
     WithdrawSecret { secret: SecretId, expected_version: u64 },
     /// Removes a config at a user's request. It is deleted once no rollback can need it.

@@ -123,6 +123,12 @@ impl Draft<'_> {
             Command::RemoveNetwork { network, expected_version } => self.remove_network(*network, *expected_version),
             Command::CreateSecret { spec, ids } => self.create_secret(spec, *ids),
             Command::CreateConfig { spec, ids } => self.create_config(spec, *ids),
+            Command::UpdateSecret { secret, spec, expected_version } => {
+                self.update_secret(*secret, spec, *expected_version)
+            }
+            Command::UpdateConfig { config, spec, expected_version } => {
+                self.update_config(*config, spec, *expected_version)
+            }
             Command::WithdrawSecret { secret, expected_version } => self.withdraw_secret(*secret, *expected_version),
             Command::WithdrawConfig { config, expected_version } => self.withdraw_config(*config, *expected_version),
             Command::CreateNetwork { spec, ids } => self.create_network(spec, *ids),

@@ -19,7 +19,8 @@ pub(super) fn check_content(kind: &'static str, name: &str, size: usize, limit: 
 /// Generates the command handlers that secrets and configs have in common.
 macro_rules! contents {
     ($kind:literal, $field:ident, $object:ident, $spec:ident, $id:ident, $all:ident, $named:ident, $put:ident, $drop:ident,
-     $apply:ident, $create:ident, $withdraw:ident, $remove:ident, $users:ident, $file:ident, $by_id:literal) => {
+     $apply:ident, $create:ident, $update:ident, $withdraw:ident, $remove:ident, $users:ident, $file:ident,
+     $by_id:literal) => {
         impl Draft<'_> {
             pub(super) fn $put(&mut self, object: $object) {
                 self.events.insert(Event::$object(object.id));
@@ -66,6 +67,22 @@ macro_rules! contents {
                     return Err(ApplyError::AlreadyExists { kind: $kind, name: name() });
                 }
                 self.$apply(spec, Recreate::Changed, &mut ids).map(|_| ())
+            }
+
+            /// Replaces the object's labels. As in Swarm, `spec` must have the same name, and the same data or none.
+            pub(super) fn $update(&mut self, id: $id, spec: &$spec, expected_version: u64) -> Result<(), ApplyError> {
+                let object = self.state.$all.get(&id).filter(|object| !object.superseded);
+                let mut object = object
+                    .map(|object| $object::clone(object))
+                    .ok_or_else(|| ApplyError::NotFound { kind: $kind, name: id.to_string() })?;
+                check_version($kind, id, object.meta, expected_version, self.version)?;
+                if spec.name != object.spec.name || spec.size() > 0 && spec.data != object.spec.data {
+                    let reason = "only updates to Labels are allowed".to_owned();
+                    return Err(ApplyError::Invalid { kind: $kind, name: object.spec.name, reason });
+                }
+                (object.spec.labels, object.meta) = (spec.labels.clone(), self.updated_meta(object.meta));
+                self.$put(object);
+                Ok(())
             }
 
             /// Returns the names of the services that use the object, except services being removed.
@@ -137,6 +154,7 @@ contents!(
     drop_secret,
     apply_secret,
     create_secret,
+    update_secret,
     withdraw_secret,
     remove_secret,
     users_of_secret,
@@ -155,6 +173,7 @@ contents!(
     drop_config,
     apply_config,
     create_config,
+    update_config,
     withdraw_config,
     remove_config,
     users_of_config,

@@ -204,6 +204,14 @@ impl TryFrom<wire::Command> for Command {
             Wire::CreateConfig(wire::CreateConfig { spec, ids: source }) => {
                 Self::CreateConfig { spec: Box::new(required(spec, "spec")?), ids: ids(source)? }
             }
+            Wire::UpdateSecret(wire::UpdateSecret { secret, spec }) => {
+                let (secret, expected_version) = object(required_field(secret, "secret")?)?;
+                Self::UpdateSecret { secret, spec: Box::new(required(spec, "spec")?), expected_version }
+            }
+            Wire::UpdateConfig(wire::UpdateConfig { config, spec }) => {
+                let (config, expected_version) = object(required_field(config, "config")?)?;
+                Self::UpdateConfig { config, spec: Box::new(required(spec, "spec")?), expected_version }
+            }
             Wire::WithdrawSecret(secret) => {
                 let (secret, expected_version) = object(secret)?;
                 Self::WithdrawSecret { secret, expected_version }

@@ -124,6 +124,14 @@ impl From<Command> for wire::Command {
             Command::CreateConfig { spec, ids: source } => {
                 Wire::CreateConfig(wire::CreateConfig { spec: Some((*spec).into()), ids: ids(source) })
             }
+            Command::UpdateSecret { secret, spec, expected_version } => Wire::UpdateSecret(wire::UpdateSecret {
+                secret: Some(object(secret, expected_version)),
+                spec: Some((*spec).into()),
+            }),
+            Command::UpdateConfig { config, spec, expected_version } => Wire::UpdateConfig(wire::UpdateConfig {
+                config: Some(object(config, expected_version)),
+                spec: Some((*spec).into()),
+            }),
             Command::WithdrawSecret { secret, expected_version } => {
                 Wire::WithdrawSecret(object(secret, expected_version))
             }
