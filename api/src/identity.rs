@@ -5,6 +5,8 @@
 
 mod x509;
 
+pub use x509::subject_and_public_key;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use model::{ClusterId, NodeId, NodeRole, Timestamp};

@@ -104,6 +104,17 @@ pub struct ClusterSpec {
     pub certificate_expiry: Duration,
     /// Whether services are rebalanced when a node joins or recovers.
     pub rebalance: bool,
+    pub recorded: RecordedSettings,
+}
+
+/// Swarm settings that Engine API clients set and read back, but that the managers do not act on. Zero means not set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedSettings {
+    pub snapshot_interval: u64,
+    pub keep_old_snapshots: u64,
+    pub log_entries_for_slow_followers: u64,
+    /// A counter that a client changes to request a CA rotation.
+    pub force_rotate: u64,
 }
 
 impl Default for ClusterSpec {
@@ -113,6 +124,7 @@ impl Default for ClusterSpec {
             heartbeat: Duration::from_secs(5),
             certificate_expiry: Duration::from_secs(90 * 24 * 3600),
             rebalance: false,
+            recorded: RecordedSettings::default(),
         }
     }
 }

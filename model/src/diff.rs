@@ -39,7 +39,7 @@ impl ServiceSpec {
             container_prefix: "container_name", ports: "ports", endpoint_mode: "deploy.endpoint_mode",
             depends_on: "depends_on", step_of: "pre_start", update: "deploy.update_config",
             rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
-            container, network, placement, balancing
+            container, network, placement, balancing, verbatim
         );
         words.extend(container(&self.container, &after.container));
         words.extend(network(&self.network, &after.network));

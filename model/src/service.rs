@@ -50,6 +50,10 @@ pub struct ServiceSpec {
     /// Whether at most one container of the service may run at any time, even during node failures and network
     /// partitions.
     pub singleton: bool,
+    /// Parts of the spec as an Engine API client wrote them, in JSON, where the other fields cannot reproduce them.
+    /// They are only returned to such clients and never affect a task.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub verbatim: String,
 }
 
 impl ServiceSpec {

@@ -256,8 +256,15 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
 
 impl From<model::ClusterSpec> for types::ClusterSpec {
     fn from(spec: model::ClusterSpec) -> Self {
-        let model::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance } = spec;
-        Self { task_history, heartbeat: nanos(heartbeat), certificate_expiry: nanos(certificate_expiry), rebalance }
+        let model::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, recorded } = spec;
+        let recorded = (recorded != model::RecordedSettings::default()).then(|| recorded.into());
+        Self {
+            task_history,
+            heartbeat: nanos(heartbeat),
+            certificate_expiry: nanos(certificate_expiry),
+            rebalance,
+            recorded,
+        }
     }
 }
 
@@ -265,10 +272,10 @@ impl TryFrom<types::ClusterSpec> for model::ClusterSpec {
     type Error = Error;
 
     fn try_from(spec: types::ClusterSpec) -> Result<Self, Error> {
-        let types::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance } = spec;
+        let types::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, recorded } = spec;
         let (heartbeat, certificate_expiry) =
             (Duration::from_nanos(heartbeat), Duration::from_nanos(certificate_expiry));
-        Ok(Self { task_history, heartbeat, certificate_expiry, rebalance })
+        Ok(Self { task_history, heartbeat, certificate_expiry, rebalance, recorded: or_default(recorded)? })
     }
 }
 
@@ -289,6 +296,7 @@ impl control::UpdateClusterRequest {
             heartbeat: heartbeat.map_or(before.heartbeat, Duration::from_nanos),
             certificate_expiry: certificate_expiry.map_or(before.certificate_expiry, Duration::from_nanos),
             rebalance: rebalance.unwrap_or(before.rebalance),
+            recorded: before.recorded,
         })
     }
 }

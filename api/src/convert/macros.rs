@@ -32,6 +32,7 @@ same_fields! {
     Reservations { nano_cpus, memory, generic }
     StackMember { stack, key }
     RaftMember { raft, address }
+    RecordedSettings { snapshot_interval, keep_old_snapshots, log_entries_for_slow_followers, force_rotate }
     NodeConditions { disk_pressure, memory_pressure, mesh_unreachable, raft_stalled }
     ConfigSpec { name, labels, stack, data, template }
     RunRequest { stopped, restarts }

@@ -29,6 +29,7 @@ impl From<model::ServiceSpec> for types::ServiceSpec {
             rollback,
             force_update,
             singleton,
+            verbatim,
         } = spec;
         Self {
             name,
@@ -49,6 +50,7 @@ impl From<model::ServiceSpec> for types::ServiceSpec {
             rollback: rollback.map(Into::into),
             force_update,
             singleton,
+            verbatim,
         }
     }
 }
@@ -76,6 +78,7 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
             rollback,
             force_update,
             singleton,
+            verbatim,
         } = spec;
         Ok(Self {
             name,
@@ -96,6 +99,7 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
             rollback: rollback.map(TryInto::try_into).transpose()?,
             force_update,
             singleton,
+            verbatim,
         })
     }
 }

@@ -38,6 +38,12 @@ struct TbsCertificate<'a> {
     extensions: AnyRef<'a>,
 }
 
+/// Returns the subject and the public key of a CA certificate, or `None` if it is malformed. All values are DER.
+pub fn subject_and_public_key(certificate: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let signed = Certificate::from_der(certificate).ok()?.tbs_certificate;
+    Some((signed.subject.to_der().ok()?, signed.subject_public_key_info.to_der().ok()?))
+}
+
 /// Re-signs `certificate` with `ca` as its issuer. `ca_key` is the P-256 key of `ca`. Only the issuer, the signature
 /// and its algorithm change. All certificates are DER.
 pub fn reissue(certificate: &[u8], ca: &[u8], ca_key: &KeyPair) -> Result<Vec<u8>, Error> {

@@ -192,6 +192,7 @@ pub fn service_spec() -> ServiceSpec {
         force_update: 0,
         balancing: Default::default(),
         singleton: false,
+        verbatim: String::new(),
     }
 }
 

@@ -19,6 +19,7 @@ fn parse_spec(state: &State, spec: Option<api::types::ServiceSpec>) -> Result<Bo
     // this.
     if !state.has_feature_level(2) {
         spec.container.unset_env.clear();
+        spec.verbatim.clear();
     }
     match invalid_setting(&spec.container).filter(|_| spec.uses_rolling_updates()) {
         Some(reason) => Err(Status::invalid_argument(format!("service {}: {reason}", spec.name))),

@@ -45,8 +45,10 @@ prop_compose! {
             }),
             signer: ca.clone(), ca,
         });
+        let recorded = model::RecordedSettings { force_rotate: (expiry % 3).into(), ..Default::default() };
+        let spec = ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, recorded };
         Cluster {
-            id, meta, address_pools, spec: ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance },
+            id, meta, address_pools, spec,
             identity, removed, data_path_port, level, firewall, outstanding_leases, certificates_expire_by,
         }
     }

@@ -176,13 +176,13 @@ prop_compose! {
         ports in few(port_spec()),
         (endpoint_mode, balancing) in (endpoint_mode(), balancing()),
         depends_on in btree_map(text(), dependency(), 0..3),
-        (placement, step_of) in (placement(), maybe(text())),
+        (placement, step_of, verbatim) in (placement(), maybe(text()), text()),
         (update, rollback, force_update, singleton) in
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
         ServiceSpec {
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
-            balancing, depends_on, placement, step_of, update, rollback, force_update, singleton,
+            balancing, depends_on, placement, step_of, update, rollback, force_update, singleton, verbatim,
         }
     }
 }

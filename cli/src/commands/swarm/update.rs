@@ -51,6 +51,7 @@ impl Settings {
             certificate_expiry: self.cert_expiry.unwrap_or(defaults.certificate_expiry),
             task_history: self.task_history_limit.unwrap_or(defaults.task_history),
             rebalance: self.rebalance.unwrap_or(defaults.rebalance),
+            ..defaults
         }
     }
 

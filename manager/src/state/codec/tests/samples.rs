@@ -246,7 +246,7 @@ fn identity() -> RootCa {
 
 fn cluster_spec() -> ClusterSpec {
     let seconds = std::time::Duration::from_secs;
-    ClusterSpec { task_history: 3, heartbeat: seconds(7), certificate_expiry: seconds(7200), rebalance: false }
+    ClusterSpec { task_history: 3, heartbeat: seconds(7), certificate_expiry: seconds(7200), ..ClusterSpec::default() }
 }
 
 fn node_spec() -> NodeSpec {
