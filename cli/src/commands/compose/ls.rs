@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format};
 use crate::output::table::Table;
 

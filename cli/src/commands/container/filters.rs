@@ -7,7 +7,7 @@ use api::types::{ContainerPhase, PortSpec};
 use docker_api::convert::summary;
 
 use crate::error::{Error, Result};
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 
 /// The supported `--filter` keys.
 pub const KEYS: &[&str] = &[

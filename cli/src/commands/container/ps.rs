@@ -14,7 +14,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::{human, ports};
 

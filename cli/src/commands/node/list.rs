@@ -9,7 +9,7 @@ use super::{ClusterNodes, DUPLICATE_ADDRESS_HINT, capitalize, find_duplicate_add
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 
 /// Arguments of `orca node ls`.

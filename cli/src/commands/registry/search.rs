@@ -6,7 +6,7 @@ use serde_json::json;
 use template::Value;
 
 use crate::error::Result;
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::registry::{direct_client, lookup_credentials, parse};
 

@@ -11,7 +11,7 @@ use crate::client::services::list_all;
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human::display_name;
 

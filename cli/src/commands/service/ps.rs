@@ -14,7 +14,7 @@ use crate::clock;
 use crate::commands::node::task_row;
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 
 /// Flags shared by `orca service ps` and `orca stack ps`.

@@ -9,7 +9,7 @@ use template::Value;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 
 /// Arguments of `orca system audit`.

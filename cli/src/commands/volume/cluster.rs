@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::commands::cluster_volumes::ClusterVolumes;
 use crate::commands::node;
 use crate::error::{Error, Result};
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 

@@ -10,7 +10,7 @@ use template::Value;
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing, natural_key};
 
 /// Arguments of `orca volume ls`.

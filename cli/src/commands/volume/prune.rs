@@ -7,7 +7,7 @@ use clap::Args;
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config;
 use crate::error::{Error, Result};
-use crate::opts::filter::Filters;
+use docker_api::filters::Filters;
 use crate::output::{format, human, terminal};
 
 /// Arguments of `orca volume prune`.
