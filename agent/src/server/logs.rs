@@ -72,7 +72,12 @@ fn forward<B: Send + 'static, T: Send + 'static>(
 ) -> ResponseStream<T> {
     let (sender, receiver) = mpsc::channel(capacity);
     tokio::spawn(async move {
-        while let Some(batch) = batches.recv().await {
+        loop {
+            let batch = tokio::select! {
+                batch = batches.recv() => batch,
+                () = sender.closed() => None,
+            };
+            let Some(batch) = batch else { return };
             let messages: Vec<Result<T, Status>> = match batch {
                 Ok(batch) => messages(batch).into_iter().map(Ok).collect(),
                 Err(error) => vec![Err(error.into())],
