@@ -286,6 +286,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.node.v1.Node/ListContainers",
     "orca.node.v1.Node/InspectContainer",
     "orca.node.v1.Node/WaitContainer",
+    "orca.node.v1.Node/SubscribeWait",
     "orca.node.v1.Node/Logs",
     "orca.node.v1.Node/LogsBatched",
     "orca.node.v1.Node/FollowOutput",

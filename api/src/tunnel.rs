@@ -40,6 +40,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/ImportVolume",
     "/orca.node.v1.Node/InspectContainer",
     "/orca.node.v1.Node/WaitContainer",
+    "/orca.node.v1.Node/SubscribeWait",
     "/orca.node.v1.Node/ResizeContainer",
     "/orca.node.v1.Node/Logs",
     "/orca.node.v1.Node/LogsBatched",

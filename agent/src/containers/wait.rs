@@ -14,7 +14,7 @@ pub enum WaitCondition {
     NotRunning,
     /// The container's next exit, even if it is not running now.
     NextExit,
-    /// The container has been removed.
+    /// The container has been removed, or an attempt to remove it has failed.
     Removed,
 }
 
@@ -23,23 +23,25 @@ pub enum WaitCondition {
 pub struct WaitResult {
     /// The exit code of the last run, or 0 if the container has never run.
     pub exit_code: i32,
-    /// The error message, if the container failed to start.
+    /// The error message, if the container failed to start or could not be removed.
     pub error: Option<String>,
 }
 
 /// Waits until `condition` is met. A removed container meets every condition.
 pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondition) -> WaitResult {
     let before = progress.borrow().exits;
+    let remove_failures = progress.borrow().remove_failures;
+    let removal_failed = |now: &Progress| !now.removed && now.remove_failures > remove_failures;
     let fulfilled = |now: &Progress| {
         now.removed
             || match condition {
                 WaitCondition::NotRunning => !now.active || now.exits > before,
                 WaitCondition::NextExit => now.exits > before,
-                WaitCondition::Removed => false,
+                WaitCondition::Removed => removal_failed(now),
             }
     };
     let last = wait_for_state(&mut progress, fulfilled).await;
-    let failed = last.exit.is_some_and(|exit| !exit.started_at.is_set());
+    let failed = removal_failed(&last) || last.exit.is_some_and(|exit| !exit.started_at.is_set());
     WaitResult {
         exit_code: last.exit.map_or(0, |exit| exit.code),
         error: last.failure.filter(|_| failed).map(|(_, reason)| reason),
@@ -104,6 +106,15 @@ mod tests {
         assert!(!waiting.is_finished());
         sender.send_modify(|now| now.exits += 1);
         assert_eq!(waiting.await.unwrap(), WaitResult::default());
+    }
+
+    #[tokio::test]
+    async fn wait_for_removal_reports_failed_removal() {
+        let sender = watch::Sender::new(Progress::default());
+        let waiting = tokio::spawn(until(sender.subscribe(), WaitCondition::Removed));
+        tokio::task::yield_now().await;
+        sender.send_modify(|now| (now.remove_failures, now.failure) = (1, Some((125, "busy".into()))));
+        assert_eq!(waiting.await.unwrap().error.as_deref(), Some("busy"));
     }
 
     #[tokio::test]

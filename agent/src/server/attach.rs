@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use api::node as wire;
@@ -19,7 +18,7 @@ use tonic::{Status, Streaming};
 
 use super::containers::emit_resize_event;
 use super::stdio::{Input, OutputEnd, OutputSender, output, pump_output, spawn_input};
-use super::{NodeService, ResponseStream, terminal_size};
+use super::{NodeService, ResponseStream, terminal_size, wait};
 use crate::bundle::logging::has_log_files;
 use crate::containers::{ContainerManager, WaitCondition, WaitResult};
 use crate::logs::{self, Query, Text};
@@ -59,7 +58,7 @@ pub async fn attach(
     let containers = service.containers().clone();
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     let container = containers.get(id)?;
-    let exit = next_exit(&containers, id)?;
+    let exit = wait::register(&containers, id, WaitCondition::NextExit)?;
     let starts = start.start_container;
     service.node().events.record_container(&containers.record(id)?, "attach", &[]);
     let attachment = Attachment { containers, container, exit, start, inputs, sender };
@@ -69,17 +68,6 @@ pub async fn attach(
         attachment.serve_running().await?;
     }
     Ok(ReceiverStream::new(receiver))
-}
-
-/// Returns a future for the container's next exit. The future is polled once so that it starts watching immediately.
-fn next_exit(containers: &ContainerManager, id: ContainerId) -> Result<BoxFuture<'static, Result<WaitResult>>> {
-    let containers = containers.clone();
-    let mut exit: BoxFuture<'static, _> = Box::pin(async move { containers.wait(id, WaitCondition::NextExit).await });
-    let waker = futures::task::noop_waker();
-    match exit.as_mut().poll(&mut std::task::Context::from_waker(&waker)) {
-        Poll::Pending => Ok(exit),
-        Poll::Ready(waited) => Ok(Box::pin(std::future::ready(Ok(waited?)))),
-    }
 }
 
 /// Attaches to the shim and sets the terminal size. If `is_running` is true, the size is first changed briefly to make

@@ -9,7 +9,7 @@ use model::{AttachConfig, ContainerId, ContainerSpec, NetworkMode, SecretData};
 use tonic::Status;
 
 use super::{NodeService, convert, disk_usage, terminal_size};
-use crate::containers::{ContainerManager, CreateContainer, LimitChange, WaitCondition, check_labels};
+use crate::containers::{ContainerManager, CreateContainer, LimitChange, check_labels};
 use crate::mounts::SecretPayloads;
 use crate::network::mode_network;
 use crate::record::BUILD_LABEL;
@@ -227,20 +227,6 @@ fn resolve_link_names(containers: &ContainerManager, network: &mut NetworkMode) 
             *linked = found.name;
         }
     }
-}
-
-pub async fn wait_container(
-    service: &NodeService,
-    request: wire::WaitContainerRequest,
-) -> Result<wire::WaitContainerResponse, Status> {
-    let condition = match request.condition() {
-        wire::WaitCondition::NotRunning => WaitCondition::NotRunning,
-        wire::WaitCondition::NextExit => WaitCondition::NextExit,
-        wire::WaitCondition::Removed => WaitCondition::Removed,
-    };
-    let id = service.resolve(&request.container)?;
-    let waited = service.containers().wait(id, condition).await?;
-    Ok(wire::WaitContainerResponse { exit_code: waited.exit_code, error: waited.error })
 }
 
 pub async fn resize_container(

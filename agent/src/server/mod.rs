@@ -29,6 +29,7 @@ mod stdio;
 mod upload;
 mod volume_backup;
 mod volumes;
+mod wait;
 
 pub use images::{ImagesService, credentials};
 pub use upload::Upload;
@@ -133,6 +134,7 @@ macro_rules! delegate {
             type FollowOutputStream = ResponseStream<wire::LiveOutput>;
             type AttachStream = ResponseStream<wire::StreamOutput>;
             type ExecStream = ResponseStream<wire::StreamOutput>;
+            type SubscribeWaitStream = ResponseStream<wire::WaitContainerResponse>;
             type StatsStream = ResponseStream<wire::StatsResponse>;
             type ExportVolumeStream = ResponseStream<wire::VolumeChunk>;
             type EventsStream = ResponseStream<wire::Event>;
@@ -165,7 +167,8 @@ delegate! {
     events::events(wire::EventsRequest) -> ResponseStream<wire::Event>;
     containers::list_containers(wire::ListContainersRequest) -> wire::ListContainersResponse;
     containers::inspect_container(wire::InspectContainerRequest) -> wire::Container;
-    containers::wait_container(wire::WaitContainerRequest) -> wire::WaitContainerResponse;
+    wait::subscribe_wait(wire::WaitContainerRequest) -> ResponseStream<wire::WaitContainerResponse>;
+    wait::wait_container(wire::WaitContainerRequest) -> wire::WaitContainerResponse;
     containers::resize_container(wire::ResizeContainerRequest) -> wire::ResizeContainerResponse;
     logs::logs(wire::LogsRequest) -> ResponseStream<wire::LogRecord>;
     logs::logs_batched(wire::LogsRequest) -> ResponseStream<wire::LogBatch>;
