@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::ContainerId;
 use tokio::sync::mpsc;
 
-use super::state::State;
+use super::state::{Follower, State};
 use super::{AttachHook, ContainerManager, ContainerManagerInner};
 use crate::Result;
 use crate::shim_client::{self, Session};
@@ -19,15 +19,16 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ContainerManager {
     /// Returns a channel with a session for the container's current run, if any, and for each later run. The channel
-    /// closes when the container is removed.
+    /// closes when the container is removed. With `stdin`, the sessions accept input.
     ///
     /// # Errors
     /// Fails if the container does not exist.
-    pub(crate) async fn follow_runs(&self, id: ContainerId) -> Result<mpsc::Receiver<Session>> {
-        let (sender, runs) = mpsc::channel(RUN_BACKLOG);
+    pub(crate) async fn follow_runs(&self, id: ContainerId, stdin: bool) -> Result<mpsc::Receiver<Session>> {
+        let (sessions, runs) = mpsc::channel(RUN_BACKLOG);
+        let follower = Follower { sessions, stdin };
         if let Some(entry) = self.shared.state.lock().entries.get_mut(&id) {
-            entry.followers.retain(|follower| !follower.is_closed());
-            entry.followers.push(sender.clone());
+            entry.followers.retain(|follower| !follower.sessions.is_closed());
+            entry.followers.push(follower.clone());
         }
         // A start in progress may have attached its followers already.
         let is_starting =
@@ -35,7 +36,7 @@ impl ContainerManager {
         self.shared.wait_while(START_TIMEOUT, is_starting).await;
         let is_running = matches!(self.shared.state.lock().get(id)?.machine.state(), ContainerState::Running { .. });
         if is_running && runs.is_empty() {
-            self.shared.attach_follower(id, &sender).await;
+            self.shared.attach_follower(id, &follower).await;
         }
         Ok(runs)
     }
@@ -60,9 +61,9 @@ impl ContainerManagerInner {
     }
 
     /// Attaches one follower to the current run. A failure does not affect the container.
-    async fn attach_follower(&self, id: ContainerId, follower: &mpsc::Sender<Session>) {
-        let Ok(permit) = follower.try_reserve() else { return };
-        match shim_client::attach(&self.executor.paths().bundle(id), false).await {
+    async fn attach_follower(&self, id: ContainerId, follower: &Follower) {
+        let Ok(permit) = follower.sessions.try_reserve() else { return };
+        match shim_client::attach(&self.executor.paths().bundle(id), follower.stdin).await {
             Ok(session) => permit.send(session),
             Err(error) => tracing::debug!(container = %id.short(), %error, "failed to follow the container's output"),
         }

@@ -39,10 +39,18 @@ pub struct Entry {
     /// The generation of the last run that was assigned its addresses.
     pub addressed_generation: u64,
     /// The clients that are attached to each new run.
-    pub followers: Vec<tokio::sync::mpsc::Sender<crate::shim_client::Session>>,
+    pub followers: Vec<Follower>,
     pub boot: Boot,
     /// The health monitor of the last run that has exited, whose results `inspect` still shows.
     pub last_monitor: Option<Monitor>,
+}
+
+/// A client that is attached to each new run of a container.
+#[derive(Debug, Clone)]
+pub struct Follower {
+    pub sessions: tokio::sync::mpsc::Sender<crate::shim_client::Session>,
+    /// Whether the client writes to standard input.
+    pub stdin: bool,
 }
 
 /// The container state that waiters observe. It uses counters, so that a waiter cannot miss a transition between two

@@ -8,10 +8,10 @@ use api::node as wire;
 use api::node::attach_input;
 use api::node::stream_output::Output;
 use futures::future::BoxFuture;
-use model::ContainerId;
+use model::Timestamp;
 use model::shim::TerminalSize;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -64,6 +64,9 @@ pub async fn attach(
     let attachment = Attachment { containers, container, exit, start, inputs, sender };
     if starts {
         attachment.serve_from_start().await?;
+    } else if attachment.start.wait_for_start {
+        let runs = attachment.containers.follow_runs(id, attachment.start.stdin).await?;
+        tokio::spawn(attachment.serve_first_run(runs, clock::wall()));
     } else {
         attachment.serve_running().await?;
     }
@@ -119,7 +122,44 @@ impl Attachment {
         }
     }
 
-    async fn serve(self, session: Session) {
+    /// Serves the first of `runs`. The stream ends without output if the container fails to start or is removed.
+    async fn serve_first_run(mut self, mut runs: mpsc::Receiver<Session>, attached_at: Timestamp) {
+        if !self.replay_logs(attached_at).await {
+            return;
+        }
+        let session = tokio::select! {
+            // A short run may have exited already, with its output waiting in the session.
+            biased;
+            session = runs.recv() => session,
+            exit = &mut self.exit => {
+                self.exit = Box::pin(std::future::ready(exit));
+                runs.try_recv().ok()
+            }
+            () = self.sender.closed() => None,
+        };
+        drop(runs);
+        if let Some(session) = session {
+            self.serve(session).await;
+        }
+    }
+
+    /// Sends the logs up to `until`, once, if the client asked for them. Returns `false` after sending an error.
+    async fn replay_logs(&mut self, until: Timestamp) -> bool {
+        if std::mem::take(&mut self.start.logs)
+            && has_log_files(&self.container.spec.log)
+            && let Err(error) = send_logs(self.containers.log_path(self.container.id), until, &self.sender).await
+        {
+            // The client may have disconnected.
+            let _ = self.sender.send(Err(error.into())).await;
+            return false;
+        }
+        true
+    }
+
+    async fn serve(mut self, session: Session) {
+        if !self.replay_logs(clock::wall()).await {
+            return;
+        }
         let last = self.stream(session).await;
         if let Some((sender, last)) = last {
             // The client may have disconnected.
@@ -130,12 +170,6 @@ impl Attachment {
     /// Streams input and output. Returns the final message for the client, or `None` if the client disconnected.
     async fn stream(self, mut session: Session) -> Option<(OutputSender, Result<wire::StreamOutput, Status>)> {
         let Self { containers, container, exit, start, inputs, sender } = self;
-        if start.logs && has_log_files(&container.spec.log) {
-            let sent = send_logs(containers.log_path(container.id), &sender).await;
-            if let Err(error) = sent {
-                return Some((sender, Err(error.into())));
-            }
-        }
         let (id, has_terminal, resize_events) = (container.id, container.spec.tty, containers.clone());
         let (signal_events, ends_input) = (containers.clone(), container.attach.stdin_once(&container.spec));
         let resized = move |size| {
@@ -144,8 +178,16 @@ impl Attachment {
             }
         };
         start.size.into_iter().for_each(&resized);
+        let detached = Arc::new(Notify::new());
+        let notifier = detached.clone();
+        let detach = move || {
+            notifier.notify_one();
+            Input::Detach
+        };
         let handle_input = move |message| {
             Some(match parse_input(message)? {
+                Input::Detach => detach(),
+                Input::CloseStdin if !ends_input && start.wait_for_start => detach(),
                 // Keep stdin open, because other clients may write to it later.
                 Input::CloseStdin if !ends_input => Input::Stdin(Default::default()),
                 Input::Signal(name) => {
@@ -160,7 +202,10 @@ impl Attachment {
             })
         };
         let input_task = spawn_input(inputs, session.input, handle_input, sender.clone());
-        let end = pump_output(&mut session.output, &sender).await;
+        let end = tokio::select! {
+            end = pump_output(&mut session.output, &sender) => end,
+            () = detached.notified() => OutputEnd::ClientGone,
+        };
         input_task.abort();
         let exit_recorded = async {
             let waited = exit.await;
@@ -193,8 +238,8 @@ impl Attachment {
 
 /// Sends the logs written so far. Only complete lines are logged, so the client may miss the beginning of a line that
 /// is still being written.
-async fn send_logs(path: PathBuf, sender: &OutputSender) -> Result<()> {
-    let query = Query { until: Some(clock::wall()), ..Query::default() };
+async fn send_logs(path: PathBuf, until: Timestamp, sender: &OutputSender) -> Result<()> {
+    let query = Query { until: Some(until), ..Query::default() };
     let mut batches = logs::read(path, query, Text::default());
     while let Some(batch) = batches.recv().await {
         for run in batch? {
@@ -214,5 +259,6 @@ fn parse_input(message: wire::AttachInput) -> Option<Input> {
         attach_input::Input::CloseStdin(_) => Some(Input::CloseStdin),
         attach_input::Input::Resize(size) => Some(Input::Resize(size)),
         attach_input::Input::Signal(name) => Some(Input::Signal(name)),
+        attach_input::Input::Detach(_) => Some(Input::Detach),
     }
 }

@@ -24,6 +24,8 @@ pub enum Input {
     Resize(wire::TerminalSize),
     /// A signal to send to the process, by name.
     Signal(String),
+    /// The user has detached from the process.
+    Detach,
 }
 
 /// The reason a session's output ended.
@@ -93,6 +95,7 @@ pub async fn pump_input<T>(
             Input::CloseStdin => session.close_stdin().await,
             Input::Resize(size) => session.resize(terminal_size(size)?).await,
             Input::Signal(name) => session.kill(signal::parse(&name)?).await,
+            Input::Detach => Ok(()),
         };
         if sent.is_err() {
             // The process has exited. Its exit code arrives on the output stream.

@@ -159,7 +159,8 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     let detach = Some(stdio::detach_keys(None)?);
     let options = stdio::AttachOptions { stdin, tty, detach, ..stdio::AttachOptions::default() };
     let size = if tty { terminal::size() } else { None };
-    let start = AttachStart { container: created.id.clone(), stdin, start_container: true, logs: false, size };
+    let start =
+        AttachStart { container: created.id.clone(), stdin, start_container: true, size, ..AttachStart::default() };
     match attach::attach_streams(&mut client, start, options).await {
         Ok(code) => attach::exit_result(code),
         Err(error) => {

@@ -107,6 +107,7 @@ async fn start_and_attach(client: &mut Client, id: &str, options: stdio::AttachO
         stdin: options.stdin,
         start_container: true,
         logs: false,
+        wait_for_start: false,
         size: if options.tty { terminal::size() } else { None },
     };
     attach::attach_streams(client, start, options).await
