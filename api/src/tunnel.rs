@@ -45,6 +45,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/Logs",
     "/orca.node.v1.Node/LogsBatched",
     "/orca.node.v1.Node/Attach",
+    "/orca.node.v1.Node/CreateExec",
     "/orca.node.v1.Node/Exec",
     "/orca.node.v1.Node/InspectImage",
     "/orca.image.v1.Images/RegistryTunnel",

@@ -179,7 +179,7 @@ impl Sink {
                 Some(Output::Stdout(bytes)) => write(stdout, &bytes).map_err(error)?,
                 Some(Output::Stderr(bytes)) => write(stderr, &bytes).map_err(error)?,
                 Some(Output::ExitCode(code)) => return Ok(AttachEnd::Exited(code)),
-                Some(Output::Started(_)) | None => {}
+                Some(Output::Started(_) | Output::Pid(_)) | None => {}
             }
         }
         Ok(AttachEnd::OutputEnded)

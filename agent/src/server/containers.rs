@@ -208,7 +208,7 @@ pub async fn inspect_container(
     if let Some(labels) = labels {
         (container.process_label, container.mount_label) = (labels.process, labels.mount);
     }
-    container.execs = service.execs.in_container(id);
+    container.execs = service.execs.in_container(id, service.containers().pid(id));
     let mut found = vec![container];
     if request.size {
         found = disk_usage::measure(service, found).await?;

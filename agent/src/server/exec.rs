@@ -1,6 +1,6 @@
 //! The `Exec` RPC, which runs a process in a running container.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use api::node as wire;
@@ -21,15 +21,20 @@ use crate::shim_client::{self, Session, SessionOutput};
 
 /// Number of messages buffered for a slow client. When the buffer is full, the process blocks.
 const CHANNEL_CAPACITY: usize = 8;
+/// The number of execs that are listed before they start. Older ones can still be started.
+const MAX_CREATED: usize = 1024;
 
-pub async fn exec(
-    service: &NodeService,
-    mut inputs: Streaming<wire::ExecInput>,
-) -> Result<ResponseStream<wire::StreamOutput>, Status> {
-    let first = inputs.message().await?.and_then(|message| message.input);
-    let Some(exec_input::Input::Start(start)) = first else {
-        return Err(Status::invalid_argument("protocol error: the first exec message must be a start message"));
-    };
+pub async fn create_exec(service: &NodeService, start: wire::ExecStart) -> Result<wire::CreateExecResponse, Status> {
+    let container = running_container(service, &start)?;
+    let id = announce(service, container, &exec_request(start)?.args)?;
+    let init_pid = service.containers().pid(container);
+    let mut created = service.execs.created.lock();
+    created.truncate(MAX_CREATED - 1);
+    created.push_front(CreatedExec { container, init_pid, id: id.clone() });
+    Ok(wire::CreateExecResponse { id })
+}
+
+fn running_container(service: &NodeService, start: &wire::ExecStart) -> Result<ContainerId, Status> {
     let id = service.resolve(&start.container)?;
     let container = service.containers().get(id)?;
     match container.status.phase {
@@ -40,15 +45,35 @@ pub async fn exec(
         }
         _ => return Err(Error::NotRunning { name: container.name }.into()),
     }
+    Ok(id)
+}
+
+/// Emits `exec_create` and returns the ID of the new exec.
+fn announce(service: &NodeService, container: ContainerId, args: &[String]) -> Result<String, Status> {
+    let id = ContainerId::from_random(crate::random::bits256()?).to_string();
+    service.containers().emit_event(container, &format!("exec_create: {}", args.join(" ")), &[("execID", id.clone())]);
+    Ok(id)
+}
+
+pub async fn exec(
+    service: &NodeService,
+    mut inputs: Streaming<wire::ExecInput>,
+) -> Result<ResponseStream<wire::StreamOutput>, Status> {
+    let first = inputs.message().await?.and_then(|message| message.input);
+    let Some(exec_input::Input::Start(start)) = first else {
+        return Err(Status::invalid_argument("protocol error: the first exec message must be a start message"));
+    };
+    let id = running_container(service, &start)?;
     let (detach, tty) = (start.detach, start.tty);
     let bundle = service.containers().bundle(id);
-    let tracker = ExecTracker::create(service, id, &start.args)?;
+    let tracker = ExecTracker::create(service, id, &start)?;
     let pipes = service.pipe_broker.redeem(&start.pipes_ticket);
-    let (session, _) = shim_client::exec_with(&bundle, exec_request(start)?, pipes).await.map_err(Error::from)?;
+    let (session, pid) = shim_client::exec_with(&bundle, exec_request(start)?, pipes).await.map_err(Error::from)?;
     tracker.started();
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     // This cannot fail, because the channel is new and empty.
     let _ = sender.try_send(Ok(output(Output::Started(true))));
+    let _ = sender.try_send(Ok(output(Output::Pid(pid.unsigned_abs()))));
     if detach {
         tokio::spawn(tracker.wait_detached(session.output));
     } else {
@@ -64,7 +89,15 @@ async fn serve(
     sender: OutputSender,
     tracker: ExecTracker,
 ) {
-    let input_task = spawn_input(inputs, session.input, parse_input, sender.clone());
+    let (containers, container, id) = (tracker.containers.clone(), tracker.container, tracker.id.clone());
+    let handle_input = move |message| {
+        let input = parse_input(message);
+        if matches!(input, Some(Input::Detach)) {
+            containers.emit_event(container, "exec_detach", &[("execID", id.clone())]);
+        }
+        input
+    };
+    let input_task = spawn_input(inputs, session.input, handle_input, sender.clone());
     let last = match pump_output(&mut session.output, &sender).await {
         OutputEnd::Exited(code) => {
             tracker.exited(code);
@@ -90,14 +123,30 @@ async fn serve(
     let _ = sender.send(last).await;
 }
 
-/// The exec processes that have not exited yet, as pairs of container ID and exec ID.
+/// The execs that have not exited yet.
 #[derive(Debug, Default)]
-pub struct ActiveExecs(Mutex<BTreeSet<(ContainerId, String)>>);
+pub struct ActiveExecs {
+    /// Pairs of container ID and exec ID.
+    running: Mutex<BTreeSet<(ContainerId, String)>>,
+    /// The execs that have not started, newest first.
+    created: Mutex<VecDeque<CreatedExec>>,
+}
+
+#[derive(Debug)]
+struct CreatedExec {
+    container: ContainerId,
+    /// Identifies the run of the container in which the exec was created.
+    init_pid: Option<u32>,
+    id: String,
+}
 
 impl ActiveExecs {
-    /// Returns the IDs of the active execs in a container.
-    pub fn in_container(&self, container: ContainerId) -> Vec<String> {
-        self.0.lock().iter().filter(|(of, _)| *of == container).map(|(_, id)| id.clone()).collect()
+    /// Returns the IDs of the active execs in a container whose current run has the PID `init_pid`.
+    pub fn in_container(&self, container: ContainerId, init_pid: Option<u32>) -> Vec<String> {
+        let (running, created) = (self.running.lock(), self.created.lock());
+        let running = running.iter().filter(|(of, _)| *of == container).map(|(_, id)| id);
+        let created = created.iter().filter(|exec| (exec.container, exec.init_pid) == (container, init_pid));
+        running.chain(created.map(|exec| &exec.id)).cloned().collect()
     }
 }
 
@@ -112,18 +161,23 @@ struct ExecTracker {
 
 impl Drop for ExecTracker {
     fn drop(&mut self) {
-        self.execs.0.lock().remove(&(self.container, std::mem::take(&mut self.id)));
+        self.execs.running.lock().remove(&(self.container, std::mem::take(&mut self.id)));
     }
 }
 
 impl ExecTracker {
-    fn create(service: &NodeService, container: ContainerId, args: &[String]) -> Result<Self, Status> {
-        let id = ContainerId::from_random(crate::random::bits256()?).to_string();
+    fn create(service: &NodeService, container: ContainerId, start: &wire::ExecStart) -> Result<Self, Status> {
+        let id = match start.id.as_str() {
+            "" => announce(service, container, &start.args)?,
+            id if id.parse::<ContainerId>().is_ok() => id.to_owned(),
+            _ => return Err(Status::invalid_argument("invalid exec ID: expected 64 hexadecimal digits")),
+        };
         let (containers, execs) = (service.containers().clone(), service.execs.clone());
-        execs.0.lock().insert((container, id.clone()));
-        let tracker = Self { containers, execs, container, id, command: args.join(" ") };
-        tracker.emit_event(&format!("exec_create: {}", tracker.command), &[]);
-        Ok(tracker)
+        if !execs.running.lock().insert((container, id.clone())) {
+            return Err(Status::already_exists(format!("exec {id} is already running")));
+        }
+        execs.created.lock().retain(|exec| (exec.container, &exec.id) != (container, &id));
+        Ok(Self { containers, execs, container, id, command: start.args.join(" ") })
     }
 
     fn emit_event(&self, action: &str, attributes: &[(&str, String)]) {
@@ -154,6 +208,7 @@ fn parse_input(message: wire::ExecInput) -> Option<Input> {
         exec_input::Input::CloseStdin(_) => Some(Input::CloseStdin),
         exec_input::Input::Resize(size) => Some(Input::Resize(size)),
         exec_input::Input::Signal(name) => Some(Input::Signal(name)),
+        exec_input::Input::Detach(_) => Some(Input::Detach),
     }
 }
 
@@ -172,6 +227,7 @@ fn exec_request(start: wire::ExecStart) -> Result<ExecRequest, Status> {
         detach,
         size,
         pipes_ticket: _,
+        id: _,
     } = start;
     if args.first().is_none_or(String::is_empty) {
         return Err(Status::invalid_argument("no command specified"));

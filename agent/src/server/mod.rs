@@ -174,6 +174,7 @@ delegate! {
     logs::logs_batched(wire::LogsRequest) -> ResponseStream<wire::LogBatch>;
     live_output::follow_output(wire::FollowOutputRequest) -> ResponseStream<wire::LiveOutput>;
     attach::attach(Streaming<wire::AttachInput>) -> ResponseStream<wire::StreamOutput>;
+    exec::create_exec(wire::ExecStart) -> wire::CreateExecResponse;
     exec::exec(Streaming<wire::ExecInput>) -> ResponseStream<wire::StreamOutput>;
     images::import_image(Streaming<wire::ImportImageRequest>) -> wire::ImportImageResponse;
     images::load_image(Streaming<wire::LoadImageRequest>) -> wire::LoadImageResponse;
