@@ -3,6 +3,8 @@
 //! A missing file counts as zero. Hundreds of containers are read every second, so files stay open between samples as
 //! far as the descriptor limit allows, and one buffer is reused for all of them.
 
+mod details;
+
 use std::collections::HashMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -50,17 +50,17 @@ async fn serve(
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut before, mut reader) = (PreviousSample::default(), Reader::default());
-    let mut first = true;
+    let mut first = !request.details;
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = sender.closed() => return Ok(()),
         }
         let wanted = selected_containers(containers, request);
-        let (own, state) = (containers.clone(), (before, reader));
-        let (reply, state) = blocking("reading counters", move || Ok(read(&own, &wanted, state))).await?;
+        let (own, details, state) = (containers.clone(), request.details, (before, reader));
+        let (reply, state) = blocking("reading counters", move || Ok(read(&own, &wanted, details, state))).await?;
         (before, reader) = state;
-        // The first sample is not sent, because there is no previous one to compare it with.
+        // Without details, the first sample is not sent, because there is no previous one to compare it with.
         if !std::mem::take(&mut first) && (sender.send(Ok(reply)).await.is_err() || request.once) {
             return Ok(());
         }
@@ -79,6 +79,7 @@ fn selected_containers(containers: &ContainerManager, request: &wire::StatsReque
 fn read(
     containers: &ContainerManager,
     wanted: &[ContainerId],
+    details: bool,
     (before, mut reader): (PreviousSample, Reader),
 ) -> (wire::StatsResponse, (PreviousSample, Reader)) {
     let host = reader.host();
@@ -92,13 +93,15 @@ fn read(
     };
     for id in wanted {
         let Some((name, running, cgroup, mode)) = containers.stats_target(*id) else { continue };
+        let network = running.filter(|_| mode != NetworkMode::Host);
+        let details = (details && running.is_some()).then(|| reader.details(&cgroup, network));
         let sample = match running {
-            Some(pid) => reader.container(&cgroup, (mode != NetworkMode::Host).then_some(pid)),
+            Some(_) => reader.container(&cgroup, network),
             None => Sample::default(),
         };
         now.cpu.insert(*id, sample.cpu);
         let earlier = before.cpu.get(id).copied().unwrap_or(sample.cpu);
-        reply.containers.push(usage(*id, name, running.is_some(), sample, earlier));
+        reply.containers.push(wire::ContainerUsage { details, ..usage(*id, name, running.is_some(), sample, earlier) });
     }
     reader.finish();
     (reply, (now, reader))
@@ -120,5 +123,6 @@ fn usage(id: ContainerId, name: String, running: bool, sample: Sample, cpu_befor
         sent,
         block_read,
         block_written,
+        details: None,
     }
 }

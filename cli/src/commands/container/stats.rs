@@ -72,7 +72,7 @@ async fn show_all(nodes: Vec<NodeQuery>, show: &DisplayArgs) -> Result<()> {
     let format = listing_format(show.format.clone(), false, |config| &config.stats_format)?;
     let mut streams = Vec::new();
     for NodeQuery { mut client, containers } in nodes {
-        let request = StatsRequest { containers, all: show.all, once: show.no_stream };
+        let request = StatsRequest { containers, all: show.all, once: show.no_stream, details: false };
         streams.push(client.node.stats(request).await?.into_inner());
     }
     let redraw =
@@ -169,6 +169,7 @@ mod tests {
             sent: 0,
             block_read: 5_000_000,
             block_written: 1,
+            details: None,
         };
         let reply = StatsResponse {
             system_cpu: 4_000_000_000,
