@@ -23,6 +23,7 @@ pub mod cgroup;
 mod cluster;
 pub mod compose_label;
 mod condition;
+pub mod confinement;
 mod container;
 pub mod csv;
 mod device;

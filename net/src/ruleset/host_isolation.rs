@@ -67,16 +67,8 @@ impl Protected {
     }
 }
 
-/// Returns the prefixes at which cloud providers serve instance metadata, including credentials.
-///
-/// These are all IPv4 link-local addresses (RFC 3927), and the additional addresses of Alibaba, Azure, Oracle, AWS,
-/// Google and Scaleway.
 fn metadata_prefixes(family: Family) -> impl Iterator<Item = IpSubnet> {
-    let prefixes: &[&str] = match family {
-        Family::V4 => &["169.254.0.0/16", "100.100.100.200/32", "168.63.129.16/32", "192.0.0.192/32"],
-        Family::V6 => &["fd00:ec2::/32", "fd20:ce::254/128", "fd00:c1::a9fe:a9fe/128", "fd00:42::42/128"],
-    };
-    prefixes.iter().filter_map(|prefix| prefix.parse().ok())
+    model::confinement::metadata_prefixes(matches!(family, Family::V4))
 }
 
 fn granted_metadata(family: Family, access: &HostAccess) -> impl Iterator<Item = IpAddr> {
