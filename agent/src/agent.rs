@@ -18,7 +18,7 @@ use tonic::service::Routes;
 use crate::containers::ContainerManager;
 use crate::db::{Db, startable_assignments};
 use crate::events::Events;
-use crate::executor::{self, Executor, ExecutorDeps, Logging, UsernsConfig};
+use crate::executor::{self, ContainerSocket, Executor, ExecutorDeps, Logging, UsernsConfig};
 use crate::identity::Identity;
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
 use crate::keyed_lock::KeyedLocks;
@@ -64,6 +64,8 @@ pub struct AgentConfig {
     pub labels: BTreeMap<String, String>,
     /// The generic resources that services can reserve on this node, as a count per kind.
     pub generic: BTreeMap<String, u64>,
+    /// Receives the API socket of each running container that has one.
+    pub api_sockets: tokio::sync::mpsc::Sender<ContainerSocket>,
 }
 
 /// A running agent.
@@ -101,6 +103,7 @@ impl Agent {
             registries,
             labels,
             generic,
+            api_sockets,
         } = config;
         let paths = Paths::new(&data_dir, &run_dir);
         let (opening, own_paths) = (paths.clone(), paths.clone());
@@ -175,6 +178,7 @@ impl Agent {
             runtimes: runtimes.clone(),
             contents: contents_receiver,
             sources: image_sources.clone(),
+            api_sockets,
         });
         let containers = ContainerManager::new(db.clone(), executor, events.clone(), lease.clone());
         let node = Arc::new(Node {

@@ -30,6 +30,11 @@ impl Paths {
         &self.run
     }
 
+    /// Returns the socket on which the daemon serves the host's clients.
+    pub fn host_socket(&self) -> PathBuf {
+        self.run.join("orca.sock")
+    }
+
     /// Returns the parent of all container directories.
     pub fn containers(&self) -> PathBuf {
         self.data.join("containers")

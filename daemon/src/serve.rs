@@ -104,6 +104,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         registries,
         labels,
         generic,
+        api_sockets: mpsc::channel(1).0,
     };
     let agent = Agent::start(agent_config).await.map_err(failed("start its agent"))?;
     let cluster = ClusterNode::start(NodeConfig {

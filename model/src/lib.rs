@@ -3,6 +3,7 @@
 //! - specs that users declare: [`ServiceSpec`], [`ContainerSpec`], [`NetworkSpec`], [`Stack`]
 //! - objects in the store: [`Service`], [`Task`], [`Network`], [`Node`], [`Secret`], [`Config`], [`Cluster`]
 //! - [`Assignments`], which a manager sends to an agent, and [`TaskStatus`], which the agent reports back
+//! - [`api_socket`]: the mounts that give a container access to the API
 //! - [`cgroup`]: the cgroup hierarchies of a host
 //! - [`event`]: events and their filters
 //! - [`ipam`]: requests to create a network, and the choice of its subnets
@@ -16,6 +17,7 @@
 
 mod address;
 mod address_reservation;
+pub mod api_socket;
 mod assignment;
 mod audit;
 pub mod backoff;

@@ -39,6 +39,8 @@ pub const SPEC_FILE: &str = "shim.json";
 /// The shim's Unix stream socket (mode 0600). Its full path may exceed the 107 bytes of `sockaddr_un`, so connect
 /// through `/proc/self/fd/N/shim.sock`, where `N` is an open descriptor of the bundle directory.
 pub const SOCKET_FILE: &str = "shim.sock";
+/// The container's [`ApiSocket`], in a directory that only root can enter.
+pub const API_SOCKET_FILE: &str = "api/api.sock";
 /// The [`ExitRecord`], written durably by the shim, or by `orca shim --cleanup` if the shim died before writing it.
 pub const EXIT_FILE: &str = "exit.json";
 /// The [`Failure`] of a container that could not be created or started.
@@ -108,6 +110,18 @@ pub struct ShimSpec {
     /// The lease that the container needs in order to run. With `None`, it runs unconditionally.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
+    /// The socket to create at [`API_SOCKET_FILE`], which the OCI configuration mounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_socket: Option<ApiSocket>,
+}
+
+/// A listening socket that the shim keeps open for the daemon. See [`Request::ApiSocket`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiSocket {
+    /// The group of the socket file, as a host ID.
+    pub gid: u32,
+    /// The permission bits of the socket file.
+    pub mode: u32,
 }
 
 /// The init process of a container whose namespaces another container joins.

@@ -20,7 +20,9 @@ use crate::runtime::init_process::InitProcess;
 use crate::runtime::process::ExecTemplate;
 use crate::runtime::rootfs_setup::RootfsSetup;
 use crate::serve::{Supervisor, SupervisorParts, create_stdio, send_report};
-use crate::{daemonize, mount_targets, namespaces, overlay, selinux, shared_namespaces, user_database, userns};
+use crate::{
+    api_socket, daemonize, mount_targets, namespaces, overlay, selinux, shared_namespaces, user_database, userns,
+};
 
 /// Runs the container in the bundle at `path` until it exits. Returns the shim's exit code: 0 if an exit record was
 /// written, otherwise Docker's code for the failure.
@@ -78,6 +80,7 @@ fn run_locked(bundle: Bundle, spec: ShimSpec) -> Result<()> {
 fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
     // Bind the socket first, so that a daemon that starts in the meantime can connect and wait for a response.
     let listener = bundle.listen(SOCKET_FILE)?;
+    let api_socket = spec.api_socket.map(|config| api_socket::listen(&bundle, config)).transpose()?;
     let bytes = bundle.read(CONFIG_FILE)?;
     let mut view: ConfigView = parse(&bundle, &bytes)?;
     let host = HostInfo {
@@ -154,7 +157,7 @@ fn create(bundle: Bundle, spec: ShimSpec) -> Result<Supervisor> {
         }
     };
     let pid = launched.pid;
-    let parts = SupervisorParts { bundle, spec, cgroup, runtime, listener, log };
+    let parts = SupervisorParts { bundle, spec, cgroup, runtime, listener, api_socket, log };
     // The supervisor can only fail here if it runs out of file descriptors. The container is then killed.
     Supervisor::new(parts, launched, shim_io).inspect_err(|_| crate::cgroup::send_signal(pid, libc::SIGKILL))
 }

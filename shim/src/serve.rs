@@ -67,6 +67,7 @@ pub struct Supervisor {
     cgroup: Cgroup,
     runtime: Box<dyn Runtime>,
     listener: UnixListener,
+    api_socket: Option<UnixListener>,
     signals: SignalFd,
     pid: i32,
     error_pipe: Option<error_pipe::Reader>,
@@ -98,6 +99,8 @@ pub struct SupervisorParts {
     pub runtime: Box<dyn Runtime>,
     /// The control socket in the bundle.
     pub listener: UnixListener,
+    /// The API socket that is mounted in the container, if any.
+    pub api_socket: Option<UnixListener>,
     /// `None` if logging is disabled.
     pub log: Option<Log>,
 }
@@ -119,6 +122,7 @@ impl Supervisor {
             cgroup: parts.cgroup,
             runtime: parts.runtime,
             listener: parts.listener,
+            api_socket: parts.api_socket,
             signals,
             pid: launched.pid,
             error_pipe: Some(launched.error_pipe),

@@ -65,6 +65,7 @@ fn bundle_files_and_reports_match_golden_files() {
         namespace_dirs: Vec::new(),
         namespace_sources: Vec::new(),
         lease: None,
+        api_socket: None,
     };
     golden("shim", &spec);
     let lease = Lease { file: "/run/orca/lease".into(), grace: std::time::Duration::from_secs(10) };

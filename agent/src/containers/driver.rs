@@ -311,7 +311,16 @@ impl ContainerManagerInner {
     /// Waits for a run to exit, reports the exit, and tears down the run's network. The next run's network setup waits
     /// for the teardown.
     async fn supervise(self: Arc<Self>, id: ContainerId, generation: u64, child: Option<tokio::process::Child>) {
-        let exit = self.executor.watch(id, generation, child).await;
+        let serve_api = async {
+            if let Some(record) = self.record(id) {
+                self.executor.serve_api_socket(&record).await;
+            }
+            std::future::pending().await
+        };
+        let exit = tokio::select! {
+            exit = self.executor.watch(id, generation, child) => exit,
+            never = serve_api => never,
+        };
         self.wait_for_delivery(id, generation).await;
         let lock = self.executor.networks().lock(id);
         let _removing = lock.lock().await;

@@ -240,6 +240,7 @@ impl Executor {
                 i32::try_from(peer.process).ok().map(|pid| SharedShm { pid, target })
             }),
             namespace_sources: [peers.pid, peers.ipc].into_iter().flatten().filter_map(namespace_source).collect(),
+            api_socket: self.api_socket_config(record),
             lease: record.needs_lease().then(|| Lease { file: self.paths.lease(), grace: record.spec.stop_grace() }),
         })
     }

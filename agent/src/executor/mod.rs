@@ -3,11 +3,13 @@
 //! - [`host`](Host), `apparmor`: host detection
 //! - `bundle`, `devices`, `cdi`, `userns`: the files and resources passed to a shim
 //! - `shim`: starting, watching and cleaning up shims
+//! - `api_socket`: the API sockets that shims hold for their containers
 //! - `recover`: recovery of the previous daemon's containers
 //! - `files`: access to the files of stopped containers
 //! - `initialize`: creates a new container's working directory and populates its volumes
 //! - `init_layer`: hides the image's files at the paths that the runtime uses
 
+mod api_socket;
 pub(crate) mod apparmor;
 mod bundle;
 pub(crate) mod cdi;
@@ -44,6 +46,7 @@ use crate::record::ContainerRecord;
 use crate::shim_client::{self, ShimClientError};
 use crate::{Error, Reexec, Result, clock};
 
+pub use api_socket::ContainerSocket;
 pub use apparmor::load as load_profile;
 pub use cdi::resolve_build_devices;
 pub use host::{describe, host};
@@ -71,6 +74,7 @@ pub struct Executor {
     contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
     sources: Arc<ImageSources>,
+    api_sockets: tokio::sync::mpsc::Sender<ContainerSocket>,
     /// Per-container locks, held while a container starts or its writable layer is modified.
     start_locks: KeyedLocks<ContainerId, tokio::sync::Mutex<()>>,
 }
@@ -105,6 +109,8 @@ pub struct ExecutorDeps {
     pub contents: tokio::sync::watch::Receiver<Arc<model::Assignments>>,
     /// The registries and peer nodes from which missing images are pulled.
     pub sources: Arc<ImageSources>,
+    /// Receives the API socket of each running container that has one.
+    pub api_sockets: tokio::sync::mpsc::Sender<ContainerSocket>,
 }
 
 impl Executor {
@@ -129,6 +135,7 @@ impl Executor {
             runtimes,
             contents: deps.contents,
             sources: deps.sources,
+            api_sockets: deps.api_sockets,
             start_locks,
         })
     }
@@ -369,6 +376,7 @@ async fn exec_probe(bundle: &Path, args: Vec<String>, output: &mut Vec<u8>) -> s
 fn check_bind_sources(spec: &ContainerSpec) -> Result<()> {
     for mount in &spec.mounts {
         if let model::MountSource::Bind { path, create: false, .. } = &mount.source
+            && !model::api_socket::is_source(path)
             && !Path::new(path).exists()
         {
             return Err(Error::BindSource { path: path.into() });

@@ -5,7 +5,8 @@ use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::{Path, PathBuf};
 
 use image::MergedRoot;
-use model::shim::IdMap;
+use model::api_socket::requested_access;
+use model::shim::{API_SOCKET_FILE, IdMap};
 use model::user::UserDatabase;
 use model::{Assignments, FileTarget, Propagation, Setting, TemplateContext};
 use rustix::fs::Mode;
@@ -112,7 +113,13 @@ fn declared_mounts(record: &ContainerRecord, context: &MountContext<'_>) -> Resu
     let mounts = &record.spec.mounts;
     let mut points = Vec::new();
     for (index, mount) in mounts.iter().enumerate() {
-        points.push(spec_mounts::prepare_mount(record, index, mount, context)?);
+        if requested_access(mount, &context.paths.host_socket()).is_none() {
+            points.push(spec_mounts::prepare_mount(record, index, mount, context)?);
+        } else if context.for_run(record) {
+            // The shim creates this socket for each run.
+            let socket = context.paths.bundle(record.id).join(API_SOCKET_FILE);
+            points.push(bind(&mount.target, socket, mount.read_only, Propagation::Rprivate));
+        }
     }
     for volume in &record.volumes {
         if !mounts.iter().any(|mount| mount.target == volume.target) {

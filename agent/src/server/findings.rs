@@ -85,6 +85,7 @@ fn missing_bind_source(spec: &ContainerSpec) -> Option<SettingFinding> {
         let MountSource::Bind { path, create: false, .. } = &mount.source else { return None };
         let reason = match Path::new(path).try_exists() {
             Ok(true) => return None,
+            _ if model::api_socket::is_source(path) => return None,
             Ok(false) => format!("bind source path does not exist: {path}"),
             Err(error) => format!("cannot access bind source path {path}: {error}"),
         };

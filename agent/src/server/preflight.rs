@@ -114,7 +114,7 @@ fn missing_files(specs: &[ServiceSpec]) -> Vec<String> {
         MountSource::Bind { path, create: true, .. } if is_file(path) => Some((service, path, &mount.target)),
         _ => None,
     });
-    let files = files.filter(|(_, _, target)| is_file(target));
+    let files = files.filter(|(_, path, target)| is_file(target) && !model::api_socket::is_source(path));
     let missing = files.filter(|(_, path, _)| Path::new(path).try_exists().is_ok_and(|is_there| !is_there));
     let messages = missing.map(|(service, path, _)| {
         format!(

@@ -133,6 +133,11 @@ impl Reader {
         ShimClientError::Unexpected { bundle: self.bundle.clone(), request, reply }
     }
 
+    /// Joins the two halves of one connection, and discards any buffered input.
+    pub(super) fn into_stream(self, writer: Writer) -> UnixStream {
+        self.half.unsplit(writer.half)
+    }
+
     pub(super) fn bundle(&self) -> &Path {
         &self.bundle
     }

@@ -4,6 +4,7 @@
 //! [`Session`], whose halves can be used by separate tasks. All buffers are bounded, so a slow reader applies
 //! backpressure to the container process.
 
+mod api_socket;
 mod connection;
 mod session;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use std::time::Duration;
 use model::shim::{ExitRecord, Reply, Request, State, Stats, TerminalSize};
 
 pub use crate::error::shim_client::{Result, ShimClientError};
+pub use api_socket::api_socket;
 use connection::{Reader, connect};
 pub use session::{Event, Session, SessionInput, SessionOutput, attach, exec, exec_with};
 

@@ -59,6 +59,9 @@ pub enum Request {
     Stats,
     /// Waits for the container to exit. Reply: [`Reply::Exit`], once the exit record exists.
     Wait,
+    /// Fetches the container's [`ApiSocket`](super::ApiSocket). Reply: [`Reply::Ok`], whose first byte carries the
+    /// listener as `SCM_RIGHTS`. The client must have read all earlier replies.
+    ApiSocket,
 }
 
 /// An additional process to run in a container (`docker exec`).

@@ -2,7 +2,7 @@
 
 use std::io::{IoSlice, IoSliceMut, Write};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 
 use model::shim::Reply;
@@ -10,7 +10,10 @@ use model::shim::frame::{self, HEADER_LEN, Kind, MAX_PAYLOAD, SOCKET_BUFFER};
 use rustix::buffer::spare_capacity;
 use rustix::io::{Errno, read, retry_on_intr};
 use rustix::net::sockopt::set_socket_send_buffer_size;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+    recvmsg, sendmsg,
+};
 
 use super::Supervisor;
 use super::backlog::{self, Backlog};
@@ -93,11 +96,23 @@ impl Client {
 
     /// Queues a reply.
     pub fn reply(&mut self, reply: &Reply) {
-        let bytes = serde_json::to_vec(reply).unwrap_or_default();
-        let mut framed = Vec::new();
-        // Replies are far smaller than the maximum frame size.
-        let _ = frame::encode(Kind::Control, &bytes, &mut framed);
-        self.output.extend(&framed);
+        self.output.extend(&encode_reply(reply));
+    }
+
+    /// Sends a reply together with a file descriptor. Descriptors cannot be queued, so this closes the connection of a
+    /// client that is not ready to receive.
+    pub fn reply_with_descriptor(&mut self, reply: &Reply, descriptor: BorrowedFd<'_>) {
+        if self.has_output() {
+            return self.close();
+        }
+        let (framed, descriptors) = (encode_reply(reply), [descriptor]);
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut ancillary = SendAncillaryBuffer::new(&mut space);
+        ancillary.push(SendAncillaryMessage::ScmRights(&descriptors));
+        match sendmsg(&self.stream, &[IoSlice::new(&framed)], &mut ancillary, SendFlags::NOSIGNAL) {
+            Ok(sent) => self.output.extend(&framed[sent..]),
+            Err(_) => self.close(),
+        }
     }
 
     /// Sends process output to the client and queues whatever cannot be written immediately.
@@ -204,6 +219,14 @@ impl Client {
     pub fn is_closing(&self) -> bool {
         self.closing
     }
+}
+
+fn encode_reply(reply: &Reply) -> Vec<u8> {
+    let bytes = serde_json::to_vec(reply).unwrap_or_default();
+    let mut framed = Vec::new();
+    // Replies are far smaller than the maximum frame size.
+    let _ = frame::encode(Kind::Control, &bytes, &mut framed);
+    framed
 }
 
 impl Supervisor {

@@ -1,5 +1,7 @@
 //! Handles client requests on the control socket.
 
+use std::os::fd::AsFd;
+
 use model::shim::frame::{self, Frame, Kind};
 use model::shim::{ErrorClass, PROTOCOL_VERSION, Reply, Request, State, Status};
 
@@ -120,6 +122,7 @@ impl Supervisor {
                 Role::Exec(exec) => self.close_exec_input(exec),
                 _ => self.close_container_input(),
             },
+            Request::ApiSocket => return self.send_api_socket(id).map(|()| None),
             Request::Pause => self.set_paused("pause", true)?,
             Request::Resume => self.set_paused("resume", false)?,
             Request::State => return Ok(Some(Reply::State(self.state()))),
@@ -143,6 +146,16 @@ impl Supervisor {
             client.role = Role::Control;
         }
         Ok(hello)
+    }
+
+    fn send_api_socket(&mut self, id: u64) -> Result<()> {
+        let Some(socket) = &self.api_socket else {
+            return Err(ShimError::NotAllowed { what: "api_socket", why: "the container has no API socket" });
+        };
+        if let Some(client) = self.clients.iter_mut().find(|client| client.id == id) {
+            client.reply_with_descriptor(&Reply::Ok, socket.as_fd());
+        }
+        Ok(())
     }
 
     fn attach(&mut self, id: u64, role: Role, attached: Role) -> Result<Reply> {

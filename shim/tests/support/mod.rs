@@ -81,6 +81,7 @@ impl Sandbox {
             namespace_dirs: Vec::new(),
             namespace_sources: Vec::new(),
             lease: None,
+            api_socket: None,
         };
         Self { dir, id, config, spec, children: Vec::new() }
     }
