@@ -93,7 +93,7 @@ impl PrivilegeCollector<'_> {
                 self.add(format!("{key}: {mode}"));
             }
         }
-        for key in ["cgroup_parent", "runtime"] {
+        for key in ["cgroup_parent", "runtime", "x-orca-api-role"] {
             text(service.node, key).into_iter().for_each(|value| self.add(format!("{key}: {value}")));
         }
         // `extra_hosts` gives a container access to the host's ports and to cloud metadata addresses (ADR 30).

@@ -36,6 +36,11 @@ impl<'a> Fields<'a> {
         self.take(key).map(|node| Fields::new(node, self.path(key)))
     }
 
+    /// Returns whether `key` is present, even with a null value.
+    pub fn has_key(&self, key: &str) -> bool {
+        self.entry(key).is_some()
+    }
+
     pub fn text(&self, key: &'static str) -> Option<String> {
         self.take(key).and_then(Node::as_str).map(str::to_owned)
     }

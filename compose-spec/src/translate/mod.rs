@@ -3,6 +3,7 @@
 //! No attribute is silently ignored. Each one is translated, gets a warning that it has no effect, or is rejected,
 //! with its file, line and key. [`fields`] enforces this by rejecting every key that the translation does not read.
 
+mod api_socket;
 mod build;
 mod container;
 mod deploy;
@@ -198,6 +199,7 @@ fn service_spec(
         networks::use_external_host(&fields, stack, &mut spec.network, diagnostics);
     }
     networks::check_addresses(project, &fields, stack, &mut spec.network, diagnostics);
+    api_socket::apply(&fields, &mut spec.container.mounts, diagnostics);
     file_objects::mount(project, &fields, stack, &mut spec.container, diagnostics);
     spec.ports = ports::published(&fields, &spec.network, stack, options.is_stack, diagnostics);
     if !options.is_stack {
@@ -257,7 +259,6 @@ fn check_untranslated(fields: &Fields, diagnostics: &mut Diagnostics) {
     }
     // `pre_start` hooks are translated into separate services.
     fields.take("pre_start");
-    fields.ignore(&["use_api_socket"], "Orca does not serve the Docker Engine API", diagnostics);
     isolation::check_platform(fields, diagnostics);
 }
 

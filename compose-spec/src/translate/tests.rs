@@ -7,6 +7,7 @@ use model::*;
 use super::{TranslateOptions, translate};
 use crate::{Errors, FileError, Files, LoadOptions, Project, load};
 
+mod api_socket;
 mod compose;
 mod swarm;
 

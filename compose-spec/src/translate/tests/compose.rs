@@ -6,7 +6,6 @@ use super::*;
 fn setting_without_effect_gets_one_warning_with_its_position() {
     for (setting, path) in [
         ("cpu_count: 2", "cpu_count"),
-        ("use_api_socket: true", "use_api_socket"),
         ("userns_mode: keep-id", "userns_mode"),
         ("pull_refresh_after: 1h", "pull_refresh_after"),
         ("expose: [80/http]", "expose"),
