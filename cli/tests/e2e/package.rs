@@ -19,10 +19,14 @@ const INSTALL: &str = r#"
     # Hide the host's systemd from the maintainer scripts, and the dpkg settings that skip man pages.
     mount -t tmpfs tmpfs /run
     rm -rf /etc/dpkg/dpkg.cfg.d
+    export PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+    rm -f /usr/local/bin/docker* /usr/bin/docker* /usr/sbin/docker*
 
     dpkg --install orca-engine_*.deb
     /usr/bin/orca --version
     grep -q '^ExecStart=/usr/bin/orca daemon' /usr/lib/systemd/system/orca.service
+    grep -q ^orca: /etc/group
+    test "$(readlink /usr/bin/docker)" = orca
     zcat /usr/share/man/man1/orca-run.1.gz | grep -q publish
     bash -c '. /usr/share/bash-completion/completions/orca && complete -p orca'
     dpkg --install orca-engine_*.deb
@@ -31,6 +35,26 @@ const INSTALL: &str = r#"
     dpkg --purge orca-engine
     test ! -e /usr/bin/orca
     test -e /var/lib/orca/data
+    test ! -L /usr/bin/docker
+
+    # Install the tarball's binary as a service, with a systemctl that does nothing.
+    groupdel orca
+    mkdir -p /run/systemd/system /etc/systemd/system
+    ln -sf /bin/true /usr/local/bin/systemctl
+    orca-*/bin/orca daemon --run-dir /run/orca install
+    grep -q ^orca: /etc/group
+    docker system dial-stdio --help
+    link_socket=$(sed -n 's/\$\$/\\$/; s/^ExecStartPre=-//p' /etc/systemd/system/orca.service)
+    sh -c "$link_socket"
+    test "$(readlink /run/docker.sock)" = /run/orca/orca.sock
+
+    # A Docker that is installed later gets its command and its socket path back.
+    rm /run/docker.sock
+    ln -s /bin/echo /usr/bin/docker
+    ln -s /bin/true /usr/bin/dockerd
+    sh -c "$link_socket"
+    test ! -L /run/docker.sock
+    test "$(docker real)" = real
 "#;
 
 #[test]

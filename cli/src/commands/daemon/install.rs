@@ -18,6 +18,10 @@ pub struct InstallArgs {
 
 const UNIT: &str = "/etc/systemd/system/orca.service";
 
+/// Links Docker's socket path to `$0` unless Docker is installed. Runs at every start, because `/run` is a tmpfs.
+const LINK_SOCKET: &str =
+    r#"command -v dockerd >/dev/null || test -e /run/docker.sock || ln -sf "$0" /run/docker.sock"#;
+
 /// Renders the systemd unit.
 ///
 /// Container shims and netd must outlive the daemon, so `KillMode=process` leaves them running when it stops.
@@ -31,6 +35,7 @@ fn unit(program: &Path, data_dir: &Path, run_dir: &Path, log: &LogConfig, flags:
          \n\
          [Service]\n\
          Type=notify\n\
+         ExecStartPre=-/bin/sh -c \"{}\" \"{}/orca.sock\"\n\
          ExecStart=\"{}\" daemon \"--data-dir={}\" \"--run-dir={}\"{}{}\n\
          KillMode=process\n\
          Delegate=yes\n\
@@ -42,6 +47,8 @@ fn unit(program: &Path, data_dir: &Path, run_dir: &Path, log: &LogConfig, flags:
          \n\
          [Install]\n\
          WantedBy=multi-user.target\n",
+        escape(LINK_SOCKET),
+        escape(&super::absolute(run_dir)),
         escape(&program.display().to_string()),
         escape(&super::absolute(data_dir)),
         escape(&super::absolute(run_dir)),
@@ -79,6 +86,7 @@ pub fn install(data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String
         });
     }
     std::fs::write(UNIT, unit).map_err(|source| Error::File { action: "write", path: UNIT.into(), source })?;
+    super::host_setup::prepare(&program);
     for arguments in [&["daemon-reload"][..], &["enable", "--now", "orca.service"]] {
         let status = Command::new("systemctl").args(arguments).status();
         let status = status.map_err(|source| Error::File { action: "run", path: "systemctl".into(), source })?;

@@ -1,5 +1,6 @@
 //! The `orca daemon` command: converts its flags to a [`daemon::Config`], or installs or upgrades a daemon.
 
+mod host_setup;
 mod install;
 mod metrics;
 mod networks;
