@@ -11,6 +11,7 @@ use std::path::Path;
 use api::client::{Connection, Endpoint};
 use api::exec_fastpath::ClientPipes;
 use api::tls::Identity;
+use tokio::io::AsyncWriteExt;
 use tonic::transport::Channel;
 
 use crate::docker_config::DockerConfig;
@@ -134,7 +135,7 @@ impl Client {
     }
 }
 
-/// Proxies standard input and output to the daemon's socket until both sides have closed.
+/// Proxies standard input and output to the daemon's socket until the daemon closes the connection.
 pub async fn dial_stdio(host: &DaemonTarget) -> Result<()> {
     let Endpoint::Unix(path) = Endpoint::parse(&host.address)? else {
         let instead = "this command is meant to be run through ssh on the daemon's host, with a unix:// address".into();
@@ -142,8 +143,19 @@ pub async fn dial_stdio(host: &DaemonTarget) -> Result<()> {
     };
     let socket = tokio::net::UnixStream::connect(&path).await;
     let mut socket = socket.map_err(|source| api::Error::Connect { path, source })?;
-    let mut stdio = tokio::io::join(tokio::io::stdin(), tokio::io::stdout());
-    let copied = tokio::io::copy_bidirectional(&mut stdio, &mut socket).await;
+    let (mut responses, mut requests) = socket.split();
+    let (mut stdin, mut stdout) = (tokio::io::stdin(), tokio::io::stdout());
+    let send = async {
+        // Output continues after the input has ended, or after the daemon has stopped reading it.
+        let _ = tokio::io::copy(&mut stdin, &mut requests).await;
+        let _ = requests.shutdown().await;
+        std::future::pending().await
+    };
+    // An attached client keeps its input open until it sees the end of the output, which is the exit of this process.
+    let copied = tokio::select! {
+        copied = tokio::io::copy(&mut responses, &mut stdout) => copied,
+        never = send => never,
+    };
     copied
         .map(drop)
         .map_err(|source| Error::Terminal { action: "proxy standard input and output to the daemon", source })
