@@ -2,6 +2,7 @@
 
 mod connection;
 pub mod retry;
+mod transport;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ use crate::network::networks_client::NetworksClient;
 use crate::node::node_client::NodeClient;
 
 pub use connection::Connection;
+pub use transport::Transport;
 
 /// The maximum size in bytes of a message that clients and servers decode. It is larger than tonic's default of 4 MiB,
 /// so that a whole stack or assignment set fits in one message.
@@ -311,7 +313,7 @@ pub struct CallPolicy {
 }
 
 /// A channel with a [`CallPolicy`] applied.
-pub type PolicyChannel = InterceptedService<Channel, CallPolicy>;
+pub type PolicyChannel = InterceptedService<Transport, CallPolicy>;
 
 impl Interceptor for CallPolicy {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -333,8 +335,8 @@ impl Interceptor for CallPolicy {
 }
 
 /// Creates a client for the managers' desired-state API.
-pub fn control_client(channel: Channel, policy: CallPolicy) -> ControlClient<PolicyChannel> {
-    ControlClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
+pub fn control_client(channel: impl Into<Transport>, policy: CallPolicy) -> ControlClient<PolicyChannel> {
+    ControlClient::new(InterceptedService::new(channel.into(), policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for an agent's session with the managers, which receives assignments and reports statuses.
@@ -343,33 +345,33 @@ pub fn dispatcher_client(channel: Channel) -> DispatcherClient<Channel> {
 }
 
 /// Creates a client for a node's containers, images and volumes.
-pub fn node_client(channel: Channel, policy: CallPolicy) -> NodeClient<PolicyChannel> {
-    NodeClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
+pub fn node_client(channel: impl Into<Transport>, policy: CallPolicy) -> NodeClient<PolicyChannel> {
+    NodeClient::new(InterceptedService::new(channel.into(), policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for inspecting and upgrading a node's daemon.
-pub fn daemon_client(channel: Channel, policy: CallPolicy) -> DaemonClient<PolicyChannel> {
-    DaemonClient::new(InterceptedService::new(channel, policy))
+pub fn daemon_client(channel: impl Into<Transport>, policy: CallPolicy) -> DaemonClient<PolicyChannel> {
+    DaemonClient::new(InterceptedService::new(channel.into(), policy))
 }
 
 /// Creates a client for the filesystems of a node's containers.
-pub fn files_client(channel: Channel, policy: CallPolicy) -> FilesClient<PolicyChannel> {
-    FilesClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
+pub fn files_client(channel: impl Into<Transport>, policy: CallPolicy) -> FilesClient<PolicyChannel> {
+    FilesClient::new(InterceptedService::new(channel.into(), policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for a node's networks.
-pub fn networks_client(channel: Channel, policy: CallPolicy) -> NetworksClient<PolicyChannel> {
-    NetworksClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
+pub fn networks_client(channel: impl Into<Transport>, policy: CallPolicy) -> NetworksClient<PolicyChannel> {
+    NetworksClient::new(InterceptedService::new(channel.into(), policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for a node's builds and build cache.
-pub fn builder_client(channel: Channel, policy: CallPolicy) -> BuilderClient<PolicyChannel> {
-    BuilderClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
+pub fn builder_client(channel: impl Into<Transport>, policy: CallPolicy) -> BuilderClient<PolicyChannel> {
+    BuilderClient::new(InterceptedService::new(channel.into(), policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 /// Creates a client for a node's registry, tag and archive operations.
-pub fn images_client(channel: Channel, policy: CallPolicy) -> ImagesClient<PolicyChannel> {
-    ImagesClient::new(InterceptedService::new(channel, policy)).max_decoding_message_size(MESSAGE_MAX)
+pub fn images_client(channel: impl Into<Transport>, policy: CallPolicy) -> ImagesClient<PolicyChannel> {
+    ImagesClient::new(InterceptedService::new(channel.into(), policy)).max_decoding_message_size(MESSAGE_MAX)
 }
 
 #[cfg(test)]

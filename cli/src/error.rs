@@ -143,6 +143,12 @@ pub enum Error {
 /// The gRPC metadata key that carries Docker's exit code when a container fails to start.
 pub const EXIT_CODE_KEY: &str = "orca-exit-code";
 
+impl From<docker_api::filters::InvalidFilter> for Error {
+    fn from(error: docker_api::filters::InvalidFilter) -> Self {
+        Self::Flag { flag: "--filter", value: error.filter, reason: error.reason }
+    }
+}
+
 impl From<tonic::Status> for Error {
     fn from(status: tonic::Status) -> Self {
         let code = status.metadata().get(EXIT_CODE_KEY).and_then(|value| value.to_str().ok()?.parse().ok());

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::listener::Caller;
-use http::Extensions;
 use parking_lot::Mutex;
-use tonic::transport::server::UdsConnectInfo;
+use tokio::net::UnixStream;
 
 /// How long a user name is cached. The cache avoids reading `/etc/passwd` for each of possibly thousands of requests
 /// per second.
@@ -18,15 +17,9 @@ const CACHE_TTL: Duration = Duration::from_secs(10);
 pub struct UserNameCache(Arc<Mutex<BTreeMap<u32, (Instant, String)>>>);
 
 impl UserNameCache {
-    /// Returns the caller's name for the audit log: for example `root@host1` on the Unix socket, or the certificate's
-    /// common name over TLS.
-    pub fn caller_name(&self, connection: &Extensions) -> String {
-        if let Some(Caller { certificate, address }) = connection.get() {
-            let name = certificate.as_ref().and_then(api::identity::common_name);
-            return name.unwrap_or_else(|| format!("unnamed certificate from {}", address.ip()));
-        }
-        let credentials = connection.get::<UdsConnectInfo>().and_then(|socket| socket.peer_cred);
-        let Some(user) = credentials.map(|credentials| credentials.uid()) else { return "unknown".into() };
+    /// Returns the name of a local client for the audit log, such as `root@host1`.
+    pub fn peer_name(&self, stream: &UnixStream) -> String {
+        let Ok(user) = stream.peer_cred().map(|credentials| credentials.uid()) else { return "unknown".into() };
         self.get_or_look_up(user, Instant::now(), || {
             let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
             let host = rustix::system::uname();
@@ -44,6 +37,12 @@ impl UserNameCache {
         names.insert(user, (now, name.clone()));
         name
     }
+}
+
+/// Returns the name of a TLS client for the audit log, which is the common name of its certificate.
+pub fn certificate_name(Caller { certificate, address }: &Caller) -> String {
+    let name = certificate.as_ref().and_then(api::identity::common_name);
+    name.unwrap_or_else(|| format!("unnamed certificate from {}", address.ip()))
 }
 
 /// Returns the name of a UID from passwd(5) text, or the UID itself if it has no entry.

@@ -51,6 +51,17 @@ impl Servers {
         });
     }
 
+    /// Runs an accept loop in a new task until shutdown.
+    pub fn spawn_listener(&mut self, accept: impl Future<Output = ()> + Send + 'static) {
+        let stopped = self.stopped();
+        self.spawn("accept clients", async move {
+            tokio::select! {
+                () = accept => Ok(()),
+                () = stopped => Ok(()),
+            }
+        });
+    }
+
     /// Waits until any server exits or panics, and returns the reason. Cancel safe.
     pub async fn failure(&mut self) -> Error {
         match self.tasks.join_next().await {

@@ -2,6 +2,7 @@
 //!
 //! - `serve`: startup, wiring and shutdown
 //! - `node`: cluster membership, role changes and certificates
+//! - `clients`: serves gRPC and the Docker Engine API on the same listeners
 //! - `router`, `caller`: route each request to the local manager or to the node's services
 //! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
 //! - `conditions`: monitors the node for problems such as disk pressure
@@ -12,6 +13,7 @@
 
 pub mod backup;
 mod caller;
+mod clients;
 mod conditions;
 mod config;
 mod demo_image;

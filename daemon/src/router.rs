@@ -8,13 +8,12 @@ use std::task::{Context, Poll};
 use api::client::NOT_A_MANAGER;
 use http::{Request, Response};
 use manager::middleware::{self, Actor, AuthProxyLayer};
+use model::access::Principal;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tower_service::Service;
-
-use crate::caller::UserNameCache;
 
 /// The error for a request that another manager forwarded because it still considers this node the leader. On this
 /// error, the forwarding manager looks for the new leader.
@@ -38,13 +37,12 @@ pub struct Router {
     manager: watch::Receiver<Option<AuthProxyLayer>>,
     locked: watch::Receiver<bool>,
     node_services: Option<Routes>,
-    names: UserNameCache,
 }
 
 impl Router {
     /// Creates a router that serves only the manager's API, for agents and other managers.
     pub fn manager_only(manager: watch::Receiver<Option<AuthProxyLayer>>, locked: watch::Receiver<bool>) -> Self {
-        Self { manager, locked, node_services: None, names: UserNameCache::default() }
+        Self { manager, locked, node_services: None }
     }
 
     /// Creates a router that serves the manager's API and `services`, for CLI clients.
@@ -53,7 +51,7 @@ impl Router {
         locked: watch::Receiver<bool>,
         services: Routes,
     ) -> Self {
-        Self { manager, locked, node_services: Some(services), names: UserNameCache::default() }
+        Self { manager, locked, node_services: Some(services) }
     }
 }
 
@@ -67,14 +65,10 @@ impl Service<Request<Body>> for Router {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if self.node_services.is_some() {
-            if is_manager_path(request.uri().path()) {
-                let actor = self.names.caller_name(request.extensions());
-                request.extensions_mut().insert(Actor(actor));
-            }
-            // Remove the caller's certificate, because it was not issued by the cluster CA. A client on the local
-            // socket or the TLS port already has root access to this node.
-            request.extensions_mut().remove::<api::listener::Caller>();
+        if is_manager_path(request.uri().path())
+            && let Some(actor) = request.extensions().get::<Principal>().map(|principal| principal.name.clone())
+        {
+            request.extensions_mut().insert(Actor(actor));
         }
         // Requests addressed to another node are also proxied through the manager.
         let for_manager =

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use agent::server::{ImagesService, NodeParts, NodeService};
 use agent::{Agent, AgentConfig};
 use builder::BuilderService;
-use futures::TryStreamExt;
 use image::Unpacker;
 use shim::SealedBinary;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,9 +15,10 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
+use crate::clients::ApiServer;
 use crate::config::Config;
 use crate::error::{Error, Result, failed};
-use crate::grpc::{Servers, server};
+use crate::grpc::Servers;
 use crate::metrics::Metrics;
 use crate::node::{self, ClusterNode, NodeConfig, SwarmApi, damage};
 use crate::reexec::SelfExec;
@@ -139,9 +139,8 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     let reset = Arc::new(Notify::new());
     let socket = run_dir.join("orca.sock");
     let pipe_listener = listen(&api::exec_fastpath::broker_socket_path(&socket), Access::Group)?;
-    let incoming = UnixListenerStream::new(listen(&socket, Access::Group)?);
-    let incoming = incoming.inspect_ok(api::client::grow_socket_buffers);
-    let node = node_service(&agent, data_dir, Arc::clone(&reset));
+    let listener = listen(&socket, Access::Group)?;
+    let node = node_service(&agent, data_dir.clone(), Arc::clone(&reset));
     tokio::spawn(node.pipe_broker().serve(pipe_listener));
     let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
     let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx);
@@ -156,12 +155,10 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         .add_service(node.into_server())
         .add_service(BuilderService::new(images.clone()).into_server())
         .add_service(images.into_server());
-    let router = cluster.client_layer(services);
-    let commands = server().layer(router.clone()).add_routes(Routes::default());
-    servers.spawn("serve its clients", commands.serve_with_incoming_shutdown(incoming, servers.stopped()));
+    let clients = ApiServer::start(cluster.client_router(services), &data_dir, &mut servers)?;
+    servers.spawn_listener(clients.clone().serve_local(listener));
     if let Some(remote) = remote {
-        let serving = server().layer(router).add_routes(Routes::default());
-        servers.spawn("serve its clients", serving.serve_with_incoming_shutdown(remote.accept(), servers.stopped()));
+        servers.spawn_listener(clients.serve_tls(remote.accept()));
     }
     tracing::info!(run_dir = %run_dir.display(), "ready");
     sd_notify::ready();

@@ -1,7 +1,6 @@
 //! The TCP listener for remote clients. A connected client has root access to this machine, so every client must
 //! present a certificate from the daemon's CA.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -10,7 +9,6 @@ use api::tls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt};
 
 use crate::error::{Error, Result};
 
@@ -42,12 +40,12 @@ pub struct BoundListeners {
 
 impl BoundListeners {
     /// Starts accepting connections. The stream yields only authenticated clients.
-    pub fn accept(self) -> impl Stream<Item = io::Result<Client>> {
+    pub fn accept(self) -> ReceiverStream<Client> {
         for listener in &self.listeners {
             tracing::info!(address = ?listener.local_addr().ok(), "listening for remote clients");
         }
         let (_, config) = watch::channel(self.config);
         // The handshake fails unless the client presents a certificate from the CA.
-        ReceiverStream::new(api::listener::accept("tcp://", self.listeners, config, |_| Stage::Trusted)).map(Ok)
+        ReceiverStream::new(api::listener::accept("tcp://", self.listeners, config, |_| Stage::Trusted))
     }
 }

@@ -1,43 +1,90 @@
-//! The `--filter` conditions of list commands. Pure.
+//! The conditions of list and prune requests: `--filter` in the CLI, `filters` in the API. Pure.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use regex::Regex;
+use serde::Deserialize;
 
-use super::ValueError;
-use crate::error::{Error, Result};
+/// A filter with an unknown key or an invalid value.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct InvalidFilter {
+    /// The filter as `KEY=VALUE`, or the part of it that is invalid.
+    pub filter: String,
+    pub reason: String,
+}
+
+type Result<T> = std::result::Result<T, InvalidFilter>;
+
+/// The values of one key in a request. Go clients send a set, and most other clients send a list.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Values {
+    List(Vec<String>),
+    Set(BTreeMap<String, bool>),
+}
+
+/// The maximum number of values that are compiled as patterns. Further values are matched as literal text.
+const PATTERNS_MAX: usize = 64;
 
 /// The maximum compiled size of a pattern, in bytes.
-const PATTERN_MAX: usize = 1 << 20;
+const PATTERN_MAX: usize = 256 << 10;
 
 /// A set of `--filter` conditions. Values of the same key are combined with OR, and different keys with AND.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Filters {
-    by_key: BTreeMap<String, Vec<(String, Regex)>>,
+    by_key: BTreeMap<String, Vec<Condition>>,
 }
+
+/// A value, and its regular expression once it has been used as a pattern.
+type Condition = (String, OnceLock<Option<Regex>>);
 
 impl Filters {
     /// Parses `KEY=VALUE` pairs. Rejects keys that are not in `keys`.
     pub fn parse(pairs: &[String], keys: &[&str]) -> Result<Self> {
         let mut filters = Self::default();
         for pair in pairs {
-            let invalid = |reason: String| Error::Flag { flag: "--filter", value: pair.clone(), reason };
+            let invalid = |reason: String| InvalidFilter { filter: pair.clone(), reason };
             let (key, value) = model::filter::parse_pair(pair).map_err(|error| invalid(error.to_string()))?;
-            if !keys.contains(&key.as_str()) {
-                return Err(invalid(format!("invalid filter '{key}': expected one of {}", keys.join(", "))));
+            check_key(&key, keys).map_err(invalid)?;
+            filters.add(&key, value);
+        }
+        Ok(filters)
+    }
+
+    /// Parses the `filters` query parameter, which may be empty. Rejects keys that are not in `keys`.
+    pub fn from_json(text: &str, keys: &[&str]) -> Result<Self> {
+        let mut filters = Self::default();
+        if text.is_empty() {
+            return Ok(filters);
+        }
+        let parsed: Option<BTreeMap<String, Option<Values>>> =
+            serde_json::from_str(text).map_err(|_| InvalidFilter {
+                filter: text.into(),
+                reason: r#"invalid filter: expected JSON such as {"label":["a=b"]}"#.into(),
+            })?;
+        for (key, values) in parsed.unwrap_or_default() {
+            check_key(&key, keys).map_err(|reason| InvalidFilter { filter: key.clone(), reason })?;
+            match values {
+                Some(Values::List(values)) => values.iter().for_each(|value| filters.add(&key, value)),
+                Some(Values::Set(values)) => values.keys().for_each(|value| filters.add(&key, value)),
+                None => {}
             }
-            filters.add(&key, value).map_err(|error| invalid(error.to_string()))?;
         }
         Ok(filters)
     }
 
     /// Adds a condition.
-    pub fn add(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
-        let pattern = |text: &str| regex::RegexBuilder::new(text).size_limit(PATTERN_MAX).build();
-        // If the value is not a valid regular expression, match it as literal text.
-        let regex = pattern(value).or_else(|_| pattern(&regex::escape(value))).map_err(|error| error.to_string())?;
-        self.by_key.entry(key.to_owned()).or_default().push((value.to_owned(), regex));
-        Ok(())
+    pub fn add(&mut self, key: &str, value: &str) {
+        let conditions = self.by_key.entry(key.to_owned()).or_default();
+        let regex = if conditions.len() < PATTERNS_MAX { OnceLock::new() } else { OnceLock::from(None) };
+        conditions.push((value.to_owned(), regex));
+    }
+
+    /// Returns every condition as a key and a value.
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.by_key.keys().flat_map(|key| self.values(key).map(|value| (key.as_str(), value)))
     }
 
     /// Returns whether there are no conditions.
@@ -62,8 +109,16 @@ impl Filters {
 
     /// Returns whether `text` equals or matches any pattern given for `key`, or `true` if the key was not given.
     pub fn matches(&self, key: &str, text: &str) -> bool {
-        let patterns = self.by_key.get(key).into_iter().flatten();
-        !self.has(key) || patterns.into_iter().any(|(value, regex)| value == text || regex.is_match(text))
+        let is_match = |(value, regex): &Condition| {
+            let compile =
+                || regex::RegexBuilder::new(value).size_limit(PATTERN_MAX).dfa_size_limit(PATTERN_MAX).build();
+            // If the value is not a valid regular expression, match it as literal text.
+            match regex.get_or_init(|| compile().ok()) {
+                Some(regex) => value == text || regex.is_match(text),
+                None => text.contains(value),
+            }
+        };
+        self.by_key.get(key).is_none_or(|conditions| conditions.iter().any(is_match))
     }
 
     /// Returns whether `labels` satisfies every `label=KEY` and `label=KEY=VALUE` condition.
@@ -76,10 +131,9 @@ impl Filters {
         let read = |value: &str| match value {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-            _ => Err(Error::Flag {
-                flag: "--filter",
-                value: format!("{key}={value}"),
-                reason: "expected true or false".into(),
+            _ => Err(InvalidFilter {
+                filter: format!("{key}={value}"),
+                reason: format!("invalid filter '{key}={value}': expected true or false"),
             }),
         };
         self.values(key).last().map(read).transpose()
@@ -89,12 +143,19 @@ impl Filters {
     pub fn check_values(&self, key: &str, allowed: &[&str]) -> Result<()> {
         match self.values(key).find(|value| !allowed.contains(value)) {
             None => Ok(()),
-            Some(value) => Err(Error::Flag {
-                flag: "--filter",
-                value: format!("{key}={value}"),
+            Some(value) => Err(InvalidFilter {
+                filter: format!("{key}={value}"),
                 reason: format!("invalid filter '{key}={value}': expected one of {}", allowed.join(", ")),
             }),
         }
+    }
+}
+
+fn check_key(key: &str, keys: &[&str]) -> std::result::Result<(), String> {
+    if keys.contains(&key) {
+        Ok(())
+    } else {
+        Err(format!("invalid filter '{key}': expected one of {}", keys.join(", ")))
     }
 }
 
@@ -115,6 +176,16 @@ mod tests {
         let labels = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         assert!(filters.matches_labels(&labels(&[("a", ""), ("b", "2")])));
         assert!(!filters.matches_labels(&labels(&[("a", ""), ("b", "3")])));
+    }
+
+    #[test]
+    fn json_filters_may_be_lists_or_sets() {
+        for text in [r#"{"label":["a=b"]}"#, r#"{"label":{"a=b":true}}"#] {
+            assert_eq!(Filters::from_json(text, &["label"]).unwrap().pairs().collect::<Vec<_>>(), [("label", "a=b")]);
+        }
+        for text in [r#"{"lable":[]}"#, r#"{"label":"a=b"}"#, r#"{"label":[1]}"#, "label=a", "[]"] {
+            assert!(Filters::from_json(text, &["label"]).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -1,10 +1,21 @@
-//! Docker's JSON formats. Pure: no I/O, no clock, no randomness.
+//! The Docker Engine API, implemented as a client of Orca's gRPC API (ADR 62).
 //!
-//! - [`types`] defines the objects of the Docker Engine API
-//! - [`convert`] builds them from `api` and `model` values
+//! These modules are pure, and the CLI shares them:
+//!
+//! - [`types`] defines the JSON objects, and [`json`] parses them by Go's rules
+//! - [`convert`] converts them from and to `api` and `model` values
+//! - [`filters`] selects the objects of a list or a prune
+//!
+//! The daemon uses these:
+//!
+//! - [`http`] serves connections, and has the extractors and responses
+//! - [`routes`] has the handlers
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod convert;
-pub mod parse;
+pub mod filters;
+pub mod http;
+pub mod json;
+pub mod routes;
 pub mod types;

@@ -1,10 +1,9 @@
 //! The typed clients that share one channel to a daemon.
 
 use tonic::metadata::AsciiMetadataValue;
-use tonic::transport::Channel;
 
 use super::{
-    CallPolicy, PolicyChannel, builder_client, control_client, daemon_client, files_client, images_client,
+    CallPolicy, PolicyChannel, Transport, builder_client, control_client, daemon_client, files_client, images_client,
     networks_client, node_client,
 };
 use crate::control::control_client::ControlClient;
@@ -32,16 +31,17 @@ pub struct Connection {
     /// The API for builds and the build cache.
     pub builder: BuilderClient<PolicyChannel>,
     /// The API for the node's cluster membership.
-    pub swarm: SwarmClient<Channel>,
+    pub swarm: SwarmClient<Transport>,
     /// The API for the daemon process.
     pub daemon: DaemonClient<PolicyChannel>,
-    channel: Channel,
+    channel: Transport,
     read_only: bool,
 }
 
 impl Connection {
     /// Creates the clients. With `read_only`, they reject mutating requests before sending them.
-    pub fn new(channel: Channel, read_only: bool) -> Self {
+    pub fn new(channel: impl Into<Transport>, read_only: bool) -> Self {
+        let channel = channel.into();
         let policy = CallPolicy { read_only, node: None };
         Self {
             node: node_client(channel.clone(), policy.clone()),

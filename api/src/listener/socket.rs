@@ -1,6 +1,7 @@
 //! A TCP stream that enforces the limits of its stage, below TLS and HTTP.
 
 use std::io::{self, IoSlice};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -51,6 +52,12 @@ impl Socket {
         self.closed = None;
         self.slot.close();
         io::Error::new(io::ErrorKind::ConnectionAborted, reason)
+    }
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -126,6 +127,12 @@ impl Client {
     /// Returns the connection's [`Slot`], which callers use to move it to another stage.
     pub fn slot(&self) -> &Slot {
         self.stream.get_ref().0.slot()
+    }
+}
+
+impl AsFd for Client {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.get_ref().0.as_fd()
     }
 }
 

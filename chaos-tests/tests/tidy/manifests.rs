@@ -22,7 +22,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("image", &["model"]),
     ("shim", &["model"]),
     ("template", &[]),
-    ("daemon", &["model", "api", "manager", "agent", "builder", "net", "registry", "image", "shim"]),
+    ("daemon", &["model", "api", "docker-api", "manager", "agent", "builder", "net", "registry", "image", "shim"]),
     (
         "cli",
         &[

@@ -3,7 +3,6 @@
 pub mod address_flags;
 pub mod attachment;
 pub mod detach_keys;
-pub mod filter;
 pub mod flags;
 pub mod log_driver;
 pub mod service_flags;

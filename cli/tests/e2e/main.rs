@@ -35,6 +35,7 @@ mod damaged_files;
 mod docs;
 mod doctor;
 mod dry_run;
+mod engine_api;
 mod faults;
 mod files;
 mod format;

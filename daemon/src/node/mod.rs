@@ -363,9 +363,9 @@ impl ClusterNode {
         }
     }
 
-    /// Returns the layer for client connections, which serves `services` and the manager's API.
-    pub fn client_layer(&self, services: Routes) -> impl tower::Layer<Routes, Service = Router> + Clone + use<> {
-        tower_layer(Router::with_services(self.gate.subscribe(), self.locked.subscribe(), services))
+    /// Returns the router for client connections, which serves `services` and the manager's API.
+    pub fn client_router(&self, services: Routes) -> Router {
+        Router::with_services(self.gate.subscribe(), self.locked.subscribe(), services)
     }
 
     /// Returns the layer for the local agent's connections, which serves only the manager's API.

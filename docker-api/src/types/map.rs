@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use indexmap::IndexMap;
+use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A JSON object whose keys are written in insertion order.
@@ -32,6 +33,13 @@ impl<V: Serialize> Serialize for OrderedMap<V> {
 impl<'de, V: Deserialize<'de>> Deserialize<'de> for OrderedMap<V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(BTreeMap::<String, V>::deserialize(deserializer)?.into_iter().collect())
+    }
+}
+
+impl<'de, V: DeserializeOwned> Deserialize<'de> for OrderedMap<V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let entries = serde_json::Map::deserialize(deserializer)?.into_iter();
+        entries.map(|(key, value)| Ok((key, crate::json::from_value(&value).map_err(D::Error::custom)?))).collect()
     }
 }
 

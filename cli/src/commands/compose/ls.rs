@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use api::node::{Container, ListContainersRequest};
 use clap::Args;
 use docker_api::convert::summary;
+use docker_api::filters::Filters;
 use model::compose_label::{CONFIG_FILES, CONFIG_HASH, PROJECT};
 use serde_json::{Value, json};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format};
 use crate::output::table::Table;
 

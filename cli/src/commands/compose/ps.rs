@@ -4,6 +4,7 @@ use api::node::Container;
 use clap::Args;
 use compose::containers::{self, is_one_off, service};
 use docker_api::convert::summary;
+use docker_api::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -15,7 +16,6 @@ use crate::clock;
 use crate::commands::container::ps::row;
 use crate::docker_config::listing_format;
 use crate::error::{Error, Result};
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::reporter;
 
@@ -62,11 +62,7 @@ const LISTING: Listing<'_> = Listing {
 pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Result<()> {
     let mut filters = Filters::parse(&args.filter, &["status"])?;
     for status in &args.status {
-        filters.add("status", status).map_err(|error| Error::Flag {
-            flag: "--status",
-            value: status.clone(),
-            reason: error.to_string(),
-        })?;
+        filters.add("status", status);
     }
     filters.check_values("status", STATES)?;
     let target = Target::new(project, &args.only)?;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use api::node::{Container, Image};
 use api::types::{ContainerPhase, PortSpec};
 use docker_api::convert::summary;
+use docker_api::filters::Filters;
 
 use crate::error::{Error, Result};
-use docker_api::filters::Filters;
 
 /// The supported `--filter` keys.
 pub const KEYS: &[&str] = &[

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::node::{Container, InspectImageRequest, ListContainersRequest, ListImagesRequest};
 use clap::Args;
 use docker_api::convert::summary;
+use docker_api::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -14,7 +15,6 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::{human, ports};
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::node::{Image, ListImagesRequest};
 use clap::{Args, Subcommand};
+use docker_api::filters::Filters;
 use model::Timestamp;
 use model::glob;
 use serde_json::{Value as Json, json};
@@ -14,7 +15,6 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::{Error, Result};
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 

@@ -3,6 +3,7 @@
 use api::network::{InspectRequest, Network};
 use api::types::{LocalNetwork, ServiceEndpoint};
 use docker_api::convert::{has_ip_family, network_scope};
+use docker_api::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value, json};
 use template::Value as Row;
@@ -13,7 +14,6 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 
 /// Arguments of `orca network ls`.

@@ -1,6 +1,7 @@
 //! `orca node ls`.
 
 use docker_api::convert::node_state;
+use docker_api::filters::Filters;
 use model::Node;
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -9,7 +10,6 @@ use super::{ClusterNodes, DUPLICATE_ADDRESS_HINT, capitalize, find_duplicate_add
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 
 /// Arguments of `orca node ls`.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::control::ListTasksRequest;
+use docker_api::filters::Filters;
 use model::{ContainerPhase, Health, Task, TaskState, Timestamp};
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -12,7 +13,6 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 

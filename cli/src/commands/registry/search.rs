@@ -1,12 +1,12 @@
 //! `orca search`.
 
 use clap::Args;
+use docker_api::filters::Filters;
 use registry::{InsecureRegistry, SearchResult};
 use serde_json::json;
 use template::Value;
 
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::registry::{direct_client, lookup_credentials, parse};
 

@@ -1,5 +1,6 @@
 //! The `orca secret ls` and `orca config ls` commands.
 
+use docker_api::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -8,7 +9,6 @@ use super::{Kind, SecretOrConfig, list_all};
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 

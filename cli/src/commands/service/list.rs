@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::control::{GetClusterRequest, ListTasksRequest};
+use docker_api::filters::Filters;
 use model::{Node, PortSpec, PublishMode, Service, ServiceMode, Task, TaskState};
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -11,7 +12,6 @@ use crate::client::services::list_all;
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human::display_name;
 

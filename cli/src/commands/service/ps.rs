@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::control::{GetClusterRequest, ListTasksRequest};
+use docker_api::filters::Filters;
 use model::{Node, Service, SlotKey, Task, TaskState};
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -14,7 +15,6 @@ use crate::clock;
 use crate::commands::node::task_row;
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 
 /// Flags shared by `orca service ps` and `orca stack ps`.

@@ -2,6 +2,7 @@
 
 use api::control::WatchAuditLogRequest;
 use api::types::AuditEvent;
+use docker_api::filters::Filters;
 use model::Timestamp;
 use serde_json::json;
 use template::Value;
@@ -9,7 +10,6 @@ use template::Value;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 
 /// Arguments of `orca system audit`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::control::AbandonVolumeRequest;
 use api::node::{ListVolumesRequest, Volume};
+use docker_api::filters::Filters;
 use futures::StreamExt;
 use model::{ClusterVolume, Node, NodeId, NodeRole, NodeState};
 use serde_json::json;
@@ -14,7 +15,6 @@ use crate::client::Client;
 use crate::commands::cluster_volumes::ClusterVolumes;
 use crate::commands::node;
 use crate::error::{Error, Result};
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use api::node::{ListVolumesRequest, Volume};
 use clap::Args;
+use docker_api::filters::Filters;
 use serde_json::{Value as Json, json};
 use template::Value;
 
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use docker_api::filters::Filters;
 use crate::output::format::{self, Format, Listing, natural_key};
 
 /// Arguments of `orca volume ls`.

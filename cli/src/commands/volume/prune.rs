@@ -3,11 +3,11 @@
 use api::control::ListServicesRequest;
 use api::node::{ListVolumesRequest, PruneVolumesRequest, VolumeSlots};
 use clap::Args;
+use docker_api::filters::Filters;
 
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config;
 use crate::error::{Error, Result};
-use docker_api::filters::Filters;
 use crate::output::{format, human, terminal};
 
 /// Arguments of `orca volume prune`.

@@ -1,0 +1,12 @@
+//! Tests of the Docker Engine API with plain HTTP. `make test-clients` uses real clients.
+
+mod build;
+mod containers;
+mod http;
+mod images;
+mod protocol;
+mod roles;
+mod socket;
+mod streams;
+mod swarm;
+mod users;

@@ -1,0 +1,42 @@
+//! Connects the Engine API's handlers to the gRPC router.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use api::client::Transport;
+use model::access::Principal;
+use tonic::Status;
+use tower::ServiceExt;
+use tower::util::BoxCloneSyncService;
+
+use crate::router::Router;
+
+/// A client of the Engine API.
+pub struct RestCaller {
+    pub principal: Arc<Principal>,
+    pub router: Router,
+    pub temp_dir: Arc<Path>,
+}
+
+impl docker_api::http::Caller for RestCaller {
+    fn principal(&self) -> &Principal {
+        &self.principal
+    }
+
+    fn transport(&self) -> Transport {
+        let principal = self.principal.clone();
+        let identify = move |mut request: http::Request<tonic::body::Body>| {
+            request.extensions_mut().insert(Principal::clone(&principal));
+            request
+        };
+        Transport::InProcess(BoxCloneSyncService::new(self.router.clone().map_request(identify)))
+    }
+
+    fn authorize(&self, _route: &str, _name: &str) -> Result<(), Status> {
+        Ok(())
+    }
+
+    fn temp_dir(&self) -> &Path {
+        &self.temp_dir
+    }
+}

@@ -1,0 +1,124 @@
+//! Request and response bodies.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::{FromRequest, Request};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::sync::mpsc;
+
+use super::error::{ApiError, Result};
+
+/// The maximum size in bytes of a body that is read into memory. A config of 1 MB fits, in base64.
+const BODY_MAX: usize = 2 << 20;
+/// How long a client may take to send such a body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A JSON body. A request is parsed by the rules of [`crate::json`], and an empty body counts as `null`.
+#[derive(Debug, Clone)]
+pub struct Json<T>(pub T);
+
+impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self> {
+        Ok(Self(crate::json::from_value(&read_json(request).await?)?))
+    }
+}
+
+async fn read_json(request: Request) -> Result<Value> {
+    let media_type = media_type(&request);
+    let bytes = read(request.into_body()).await?;
+    if bytes.is_empty() {
+        return Ok(Value::Null);
+    }
+    // A web page can send the other media types to any address without a CORS preflight.
+    if media_type != "application/json" {
+        return Err(ApiError::bad_request(format!(
+            "unsupported Content-Type header ({media_type}): must be 'application/json'"
+        )));
+    }
+    serde_json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("invalid JSON: {error}")))
+}
+
+/// Returns the `Content-Type` in lower case, without parameters.
+pub(super) fn media_type(request: &Request) -> String {
+    let header = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    header.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+}
+
+/// Reads a whole body, within [`BODY_MAX`] and [`BODY_TIMEOUT`].
+pub(super) async fn read(body: Body) -> Result<Bytes> {
+    let too_large =
+        || ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("the request body exceeds {BODY_MAX} bytes"));
+    if body.size_hint().lower() > BODY_MAX as u64 {
+        return Err(too_large());
+    }
+    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, BODY_MAX).collect()).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
+        Ok(Err(error)) => Err(unreadable(error)),
+        Err(_) => Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, "timed out reading the request body")),
+    }
+}
+
+fn unreadable(error: impl std::fmt::Display) -> ApiError {
+    ApiError::bad_request(format!("cannot read the request body: {error}"))
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        json_line(&self.0).map(|line| ([(CONTENT_TYPE, "application/json")], line)).into_response()
+    }
+}
+
+fn json_line(value: &impl Serialize) -> Result<Bytes> {
+    let mut line = serde_json::to_vec(value).map_err(ApiError::internal)?;
+    line.push(b'\n');
+    Ok(line.into())
+}
+
+/// Responds with one JSON object per line and chunk. The headers are sent before the first item.
+pub fn json_lines<T: Serialize>(items: impl Stream<Item = T> + Send + 'static) -> Response {
+    streaming("application/json", items.map(|item| json_line(&item)))
+}
+
+/// Responds with a chunked body. An error closes the connection, so that the client sees that the body is incomplete.
+/// The stream is dropped if the client disconnects.
+pub fn streaming(content_type: &'static str, chunks: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Response {
+    ([(CONTENT_TYPE, content_type)], Body::from_stream(chunks)).into_response()
+}
+
+/// Passes a request body to a client-streaming RPC, as a stream of chunks.
+///
+/// # Errors
+/// Returns the error of `call`. If the body is truncated, aborts the call instead of ending the stream.
+pub async fn upload<T, E, F>(body: Body, call: impl FnOnce(BoxStream<'static, Bytes>) -> F) -> Result<T>
+where
+    F: Future<Output = Result<T, E>>,
+    ApiError: From<E>,
+{
+    let (failed, mut failure) = mpsc::channel(1);
+    let chunks = body.into_data_stream().then(move |chunk| {
+        let chunk = chunk.map_err(|error| drop(failed.try_send(error)));
+        async {
+            match chunk {
+                Ok(chunk) => chunk,
+                Err(()) => std::future::pending().await,
+            }
+        }
+    });
+    tokio::select! {
+        result = call(chunks.boxed()) => Ok(result?),
+        Some(error) = failure.recv() => Err(unreadable(error)),
+    }
+}

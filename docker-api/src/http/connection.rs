@@ -1,0 +1,99 @@
+//! Serves one client connection.
+
+use std::convert::Infallible;
+use std::io::Cursor;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::response::Response;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::oneshot;
+
+use super::engine::Caller;
+use super::hijack::{RawStream, Takeover};
+use super::router::Routes;
+
+/// How long a connection may take to send the headers of its next request. Docker has the same limit.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a hijacked session may process the remaining input of a client that has disconnected.
+const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
+
+/// A client's connection.
+pub struct Link {
+    pub stream: RawStream,
+    /// Completes when the client has closed both directions. An idle response stream has no other way to notice that.
+    pub closed: BoxFuture<'static, ()>,
+    /// Whether a client that has closed only its sending side still gets its response. Set this only if `closed`
+    /// completes promptly, as it does for a Unix socket.
+    pub allows_half_close: bool,
+}
+
+/// Serves requests until the client disconnects or a hijacked session ends.
+pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
+    let Link { stream, mut closed, allows_half_close } = link;
+    let (hijack, hijacked) = oneshot::channel();
+    let hijack = Arc::new(Mutex::new(Some(hijack)));
+    let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
+        let (routes, caller, hijack) = (routes.clone(), caller.clone(), hijack.clone());
+        async move {
+            let response = routes.handle(caller, request.map(Body::new)).await;
+            let Some(session) = response.extensions().get().and_then(|Takeover(session)| session.lock().take()) else {
+                return Ok::<_, Infallible>(response);
+            };
+            // hyper only releases a connection after a 101, but Docker also hijacks after a 200. So hyper never gets
+            // this response.
+            let _ = hijack.lock().take().map(|hijack| hijack.send((encode_head(&response), session)));
+            std::future::pending().await
+        }
+        .boxed()
+    });
+    let mut connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .half_close(allows_half_close)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(stream), service);
+    let (head, session) = tokio::select! {
+        biased;
+        Ok(takeover) = hijacked => takeover,
+        _ = &mut connection => return,
+        () = &mut closed => return,
+    };
+    let http1::Parts { io, read_buf, .. } = connection.into_parts();
+    let mut stream = io.into_inner();
+    if !read_buf.is_empty() {
+        let (reader, writer) = tokio::io::split(stream);
+        stream = Box::new(tokio::io::join(Cursor::new(read_buf).chain(reader), writer));
+    }
+    let session = async {
+        if stream.write_all(&head).await.is_ok() && stream.flush().await.is_ok() {
+            session(stream).await;
+        }
+    };
+    tokio::select! {
+        () = session => {}
+        () = closed.then(|()| tokio::time::sleep(DISCONNECT_GRACE)) => {}
+    }
+}
+
+/// Encodes the status line and the headers. Some clients compare them with Docker's byte for byte.
+fn encode_head(response: &Response) -> Vec<u8> {
+    let is_raw = response.headers().get("upgrade").is_some_and(|protocol| protocol == "tcp");
+    let status = if is_raw { "101 UPGRADED".to_owned() } else { response.status().to_string() };
+    let mut head = format!("HTTP/1.1 {status}\r\n").into_bytes();
+    for (name, value) in response.headers() {
+        for byte in name.as_str().bytes() {
+            head.push(if matches!(head.last(), Some(b'\n' | b'-')) { byte.to_ascii_uppercase() } else { byte });
+        }
+        head.extend([b": ", value.as_bytes(), b"\r\n"].concat());
+    }
+    head.extend(b"\r\n");
+    head
+}

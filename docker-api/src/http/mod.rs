@@ -1,0 +1,19 @@
+//! Serves HTTP/1.1 with Docker's conventions for versions, parameters, errors and streams.
+
+mod body;
+mod connection;
+mod engine;
+mod error;
+mod hijack;
+mod query;
+mod router;
+mod version;
+
+pub use body::{Json, json_lines, streaming, upload};
+pub use connection::{Link, serve};
+pub use engine::{Caller, Engine};
+pub use error::{ApiError, Result};
+pub use hijack::{Hijack, Io, RawStream};
+pub use query::Query;
+pub use router::{Name, Routes};
+pub use version::ApiVersion;

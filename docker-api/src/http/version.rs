@@ -1,0 +1,55 @@
+//! API versions.
+
+use std::fmt;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+
+use super::error::{ApiError, Result};
+
+/// The minor API version of a request: `ApiVersion(41)` for a path that starts with `/v1.41`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ApiVersion(pub u32);
+
+impl ApiVersion {
+    /// The newest version, which also applies to paths without a version.
+    pub const CURRENT: Self = Self(47);
+    /// The oldest version that is accepted.
+    pub const MIN: Self = Self(24);
+
+    /// Splits the version prefix from a path. Clients parse the error messages to negotiate a version.
+    pub(super) fn split(path: &str) -> Result<(Self, &str)> {
+        let prefixed = path.strip_prefix("/v").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
+        let is_version = |text: &str| !text.is_empty() && text.bytes().all(|b| b == b'.' || b.is_ascii_digit());
+        let Some((text, rest)) = prefixed.filter(|(text, _)| is_version(text)) else {
+            return Ok((Self::CURRENT, path));
+        };
+        let mut numbers = text.split('.').map(|number| number.parse().unwrap_or(0));
+        let version: (u32, u32) = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        let problem = if version < (1, Self::MIN.0) {
+            format!(
+                "old. Minimum supported API version is {}, please upgrade your client to a newer version",
+                Self::MIN
+            )
+        } else if version > (1, Self::CURRENT.0) {
+            format!("new. Maximum supported API version is {}", Self::CURRENT)
+        } else {
+            return Ok((Self(version.1), rest));
+        };
+        Err(ApiError::bad_request(format!("client version {text} is too {problem}")))
+    }
+}
+
+impl fmt::Display for ApiVersion {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "1.{}", self.0)
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for ApiVersion {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        Ok(Self::split(parts.uri.path())?.0)
+    }
+}

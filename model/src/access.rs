@@ -1,0 +1,31 @@
+//! The identity and permissions of an API client.
+
+use std::collections::BTreeSet;
+
+/// What an API client may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// Reads state and logs, but no secrets, tokens or environment values.
+    Viewer,
+    /// Also changes its own stacks, with settings that grant no access to the host or to other stacks.
+    Deployer,
+    /// Has root access to every node.
+    Admin,
+}
+
+/// An authenticated API client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Principal {
+    /// The name in the audit log, such as `root@host1` or `ci`.
+    pub name: String,
+    pub role: Role,
+    /// The stacks that a deployer may change.
+    pub stacks: BTreeSet<String>,
+}
+
+impl Principal {
+    /// Creates a principal that has no stacks.
+    pub fn new(name: impl Into<String>, role: Role) -> Self {
+        Self { name: name.into(), role, stacks: BTreeSet::new() }
+    }
+}
