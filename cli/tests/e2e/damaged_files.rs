@@ -60,7 +60,8 @@ fn damage_each(node: &mut Node, is_selected: impl Fn(&str) -> bool) -> Vec<Strin
         fs::copy(&path, &saved).unwrap();
         let mut kinds = vec![
             ("empty", Some(Vec::new())),
-            ("truncated", Some(original[..original.len() * 2 / 3].to_vec())),
+            // The length is odd, because a database that has lost only whole, unused pages is still valid.
+            ("truncated", Some(original[..(original.len() * 2 / 3) | 1].to_vec())),
             ("corrupt", Some(vec![0xff; original.len()])),
         ];
         if let Some(text) = str::from_utf8(original).ok().filter(|text| text.contains(cluster)) {
