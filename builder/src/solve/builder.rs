@@ -4,6 +4,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use agent::Error;
+use api::image::BuildInstruction;
+use api::image::build_output::Output;
 use futures::future::try_join_all;
 use image::Reference;
 use image::manifest::Platform;
@@ -27,6 +29,8 @@ pub struct Builder {
     graph: Mutex<Graph>,
     graph_changed: Notify,
     stages: Vec<watch::Sender<StageResult>>,
+    /// Signals, for each stage, that another stage is waiting for it.
+    awaited: Vec<Notify>,
 }
 
 /// Gives access to the state shared by all platforms, which is most of what a step needs.
@@ -76,17 +80,22 @@ impl Builder {
             graph.add_stage(file, &options, stage)?;
         }
         let stages = file.stages.iter().map(|_| watch::Sender::new(None)).collect();
-        Ok(Arc::new(Builder { options, graph: Mutex::new(graph), graph_changed: Notify::new(), stages, job }))
+        let awaited = file.stages.iter().map(|_| Notify::new()).collect();
+        Ok(Arc::new(Builder { options, graph: Mutex::new(graph), graph_changed: Notify::new(), stages, awaited, job }))
     }
 
     /// Builds every required stage and returns the final state of the target.
     async fn build_stages(self: &Arc<Builder>) -> Result<Arc<StageState>> {
-        let (mut work, mut started) = (JoinSet::new(), 0);
+        for argument in &self.file.arguments {
+            self.report_instruction(&argument.text).await?;
+        }
+        let (mut work, mut started, mut last) = (JoinSet::new(), 0, None);
         loop {
             let order = self.graph().order.clone();
             for stage in order[started..].iter().copied() {
-                let builder = self.clone();
+                let (builder, previous) = (self.clone(), last.replace(stage));
                 work.spawn(async move {
+                    builder.wait_for_turn(stage, previous).await;
                     let outcome = builder.build_stage(stage).await;
                     builder.stages[stage].send_replace(Some(outcome.clone().map(Arc::new)));
                     outcome.map(drop)
@@ -104,6 +113,27 @@ impl Builder {
         }
         let target = self.graph().target;
         self.wait_for_stage(target).await
+    }
+
+    /// In a classic build, waits until the stage `previous` has succeeded. A stage that an `ONBUILD` trigger of an
+    /// earlier stage needs starts out of turn, because the two would otherwise wait for each other.
+    async fn wait_for_turn(&self, stage: usize, previous: Option<usize>) {
+        let Some(previous) = previous.filter(|_| self.start.classic) else { return };
+        let mut previous = self.stages[previous].subscribe();
+        tokio::select! {
+            _ = previous.wait_for(|result| matches!(result, Some(Ok(_)))) => {}
+            () = self.awaited[stage].notified() => {}
+        }
+    }
+
+    /// In a classic build, reports the start of an instruction.
+    pub(super) async fn report_instruction(&self, text: &str) -> Result<()> {
+        if !self.start.classic {
+            return Ok(());
+        }
+        let count = |stage: &usize| 1 + self.file.stages[*stage].instructions.len();
+        let total = self.file.arguments.len() + self.graph().order.iter().map(count).sum::<usize>();
+        self.client.send(Output::Instruction(BuildInstruction { text: text.to_owned(), total: total as u32 })).await
     }
 
     /// Locks the stage graph. Do not hold the guard across `.await`.
@@ -127,6 +157,7 @@ impl Builder {
 
     /// Waits for a stage to finish and returns its result.
     pub(super) async fn wait_for_stage(&self, stage: usize) -> Result<Arc<StageState>> {
+        self.awaited[stage].notify_one();
         let mut stages = self.stages[stage].subscribe();
         let outcome = stages.wait_for(Option::is_some).await.map_err(|_| Error::Thread("building"))?.clone();
         outcome.unwrap_or_else(|| Err(BuildError::invalid("a stage finished without a result")))

@@ -74,7 +74,12 @@ impl Builder {
             );
             self.client.send(Output::Warning(text)).await?;
         }
-        Ok(wire::BuildDone { id: Some(id.to_string()), digest: Some(digest), names: shown, warnings: Vec::new() })
+        Ok(wire::BuildDone {
+            id: Some(id.to_string()),
+            digest: Some(digest),
+            names: shown,
+            ..wire::BuildDone::default()
+        })
     }
 
     /// Stores a target stage as a local image. Returns the image ID and the manifest digest.
@@ -135,7 +140,7 @@ impl Builder {
             Ok(store.save_built(&images, &names, writer)?)
         });
         let digest = Some(saved.await?.to_string());
-        Ok(wire::BuildDone { id, digest, names: shown, warnings: Vec::new() })
+        Ok(wire::BuildDone { id, digest, names: shown, ..wire::BuildDone::default() })
     }
 
     /// Sends the root filesystem to the client. With several platforms, each goes in a directory named after it.

@@ -130,6 +130,20 @@ impl BuildJob {
         loaded.await.cloned()
     }
 
+    /// Returns the secret `id`, if the client has it.
+    pub(super) async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {
+        match self.start.secrets.get(id) {
+            None if self.start.request_mounts => self.client.secret(id).await,
+            given => Ok(given.cloned()),
+        }
+    }
+
+    /// Returns whether the client has the SSH agent `id`.
+    pub(super) async fn has_agent(&self, id: &str) -> Result<bool> {
+        let is_listed = self.start.ssh.iter().any(|listed| listed == id);
+        Ok(is_listed || (self.start.request_mounts && self.client.has_agent(id).await?))
+    }
+
     /// Returns the image with this name, pulling it if it is not present locally.
     pub(super) async fn image(&self, name: &str, platform: &Platform) -> Result<Image> {
         let key = (name.to_owned(), platform.to_string());

@@ -15,6 +15,9 @@ impl Builder {
     /// Reports lint findings as warnings before the build starts. Fails if the Dockerfile treats findings as errors.
     pub(super) async fn lint(&self) -> Result<()> {
         self.warn_unused_args().await?;
+        if self.start.classic {
+            return Ok(());
+        }
         let found = self.findings().await?;
         for finding in &found {
             self.client.send(Output::Warning(format!("WARN: {finding}"))).await?;
@@ -31,8 +34,16 @@ impl Builder {
             let lines = excerpt(&self.start.name, &self.text, finding.span);
             format!("WARNING: {} - {}\n{}\n{lines}", finding.rule, finding.url(), finding.message)
         };
-        let warnings = self.findings().await?.iter().map(explain).collect();
-        self.client.send(Output::Done(wire::BuildDone { warnings, ..wire::BuildDone::default() })).await
+        let to_wire = |finding: &Finding| wire::BuildFinding {
+            rule: finding.rule.to_owned(),
+            url: finding.url(),
+            message: finding.message.clone(),
+            first_line: finding.span.first as u32,
+            last_line: finding.span.last as u32,
+        };
+        let found = self.findings().await?;
+        let (warnings, findings) = found.iter().map(|finding| (explain(finding), to_wire(finding))).unzip();
+        self.client.send(Output::Done(wire::BuildDone { warnings, findings, ..wire::BuildDone::default() })).await
     }
 
     async fn findings(&self) -> Result<Vec<Finding>> {

@@ -215,7 +215,7 @@ impl Builder {
                 mounted.mounts.push(model::Mount { target, read_only: false, source });
             }
             MountKind::Secret { id, env, required, mode, uid, gid } => {
-                let Some(data) = self.start.secrets.get(&id) else {
+                let Some(data) = self.secret(&id).await? else {
                     return if required { Err(BuildError::invalid(format!("secret {id}: not found"))) } else { Ok(()) };
                 };
                 let mut files = Vec::new();
@@ -233,7 +233,7 @@ impl Builder {
                 }
             }
             MountKind::Ssh { id, required, mode, uid, gid } => {
-                if !self.start.ssh.contains(&id) {
+                if !self.has_agent(&id).await? {
                     let reason = format!("no SSH agent {id:?} was given to the build: use --ssh {id}");
                     return if required { Err(BuildError::invalid(reason)) } else { Ok(()) };
                 }

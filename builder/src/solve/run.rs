@@ -130,6 +130,7 @@ impl Builder {
         let network = match network.as_str() {
             "none" => NetworkMode::None,
             "host" => NetworkMode::Host,
+            name if self.start.classic && !matches!(name, "default" | "bridge") => named_network(name),
             _ => NetworkMode::default(),
         };
         let mut env = self.run_env(&state);
@@ -140,7 +141,8 @@ impl Builder {
             command: Some(mounted.command(&args)),
             env,
             labels: BTreeMap::from([(BUILD_LABEL.to_owned(), "run".to_owned())]),
-            hostname: (network != NetworkMode::Host).then(|| self.hostname().unwrap_or("buildkitsandbox").to_owned()),
+            hostname: (network != NetworkMode::Host && !network.is_shared())
+                .then(|| self.hostname().unwrap_or("buildkitsandbox").to_owned()),
             privileged: run.security.as_deref() == Some("insecure"),
             device_requests: self.devices(&run).await?,
             mounts: mounted.mounts.clone(),
@@ -249,6 +251,14 @@ impl Builder {
 /// Chooses the network mode of a `RUN`. As in BuildKit, `default` falls back to the build's network mode.
 fn effective_network<'a>(own: Option<&'a str>, all: Option<&'a str>) -> &'a str {
     own.filter(|own| *own != "default").or(all).unwrap_or("default")
+}
+
+/// Parses the network modes that only the classic builder has: `container:NAME` and the name of a network.
+fn named_network(name: &str) -> NetworkMode {
+    match name.strip_prefix("container:") {
+        Some(container) => NetworkMode::Container(container.to_owned()),
+        None => NetworkMode::Networks(vec![model::AttachmentSpec { network: name.to_owned(), ..Default::default() }]),
+    }
 }
 
 /// Fails if this machine cannot run binaries for `platform`, either natively or through emulation.

@@ -118,19 +118,30 @@ impl BuildSession {
 
     /// Forwards a message to one of the client's SSH agents and returns the response.
     pub async fn call_agent(&self, agent: &str, message: Vec<u8>) -> Result<Vec<u8>> {
-        let mut inputs = self.inputs.lock().await;
         let call = wire::BuildAgentCall { agent: agent.to_owned(), message };
-        self.request(&Origin::default(), What::Agent(call)).await?;
-        let mut response = Vec::new();
+        Ok(self.content(What::Agent(call)).await?.unwrap_or_default())
+    }
+
+    /// Returns whether the client has the SSH agent `id`.
+    pub async fn has_agent(&self, id: &str) -> Result<bool> {
+        Ok(self.content(What::HasAgent(id.to_owned())).await?.is_some())
+    }
+
+    /// Requests the secret `id`, if the client has it.
+    pub async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {
+        self.content(What::Secret(id.to_owned())).await
+    }
+
+    /// Sends a request whose response is at most one `content` message.
+    async fn content(&self, what: What) -> Result<Option<Vec<u8>>> {
+        let mut inputs = self.inputs.lock().await;
+        self.request(&Origin::default(), what).await?;
+        let mut response = None;
         loop {
             match BuildSession::next(&mut inputs).await? {
                 Input::End(_) => return Ok(response),
-                Input::Content(bytes) => response = bytes,
-                _ => {
-                    return Err(BuildError::invalid(
-                        "unexpected response from the client: expected an SSH agent message",
-                    ));
-                }
+                Input::Content(bytes) => response = Some(bytes),
+                _ => return Err(BuildError::invalid("unexpected response from the client: expected content")),
             }
         }
     }

@@ -50,6 +50,7 @@ impl Builder {
     /// Builds a stage and returns its final state.
     pub(super) async fn build_stage(self: &Arc<Builder>, index: usize) -> Result<StageState> {
         let stage = &self.file.stages[index];
+        self.report_instruction(&stage.text).await?;
         let mut state = self.base(index).await.map_err(|failure| failure.at(stage.span))?;
         let triggers = std::mem::take(&mut state.config.config.on_build);
         let triggers: std::result::Result<Vec<Instruction>, String> =
@@ -65,7 +66,10 @@ impl Builder {
             return Ok(state);
         }
         self.add_triggers(index, &triggers)?;
-        for instruction in triggers.iter().chain(&stage.instructions) {
+        for (position, instruction) in triggers.iter().chain(&stage.instructions).enumerate() {
+            if position >= triggers.len() {
+                self.report_instruction(&instruction.text).await?;
+            }
             let done = self.instruction(&mut cursor, &mut state, instruction).await;
             done.map_err(|failure| failure.at(instruction.span))?;
             // Yield so that thousands of metadata-only instructions, which never await, do not block a daemon thread.

@@ -225,9 +225,7 @@ impl BuildArgs {
             context_error: problem,
             pull: self.pull,
             ssh: agents.iter().map(|agent| agent.id.clone()).collect(),
-            cache_from: Vec::new(),
-            cache_to: 0,
-            push: false,
+            ..BuildStart::default()
         })
     }
 

@@ -270,6 +270,7 @@ fn send_response(
         Some(What::Credentials(image)) => {
             send(Input::Credentials(registry::credentials(&registry::parse(&image)?)?.unwrap_or_default()));
         }
+        Some(What::Secret(_) | What::HasAgent(_)) => {}
         None => return Err(Error::Files("the daemon sent a build request that this client does not support".into())),
     }
     Ok(())

@@ -326,9 +326,7 @@ fn build_job(
         context_error: no_context_reason,
         pull: build.pull || overrides.pull,
         ssh: agents.iter().map(|agent| agent.id.clone()).collect(),
-        cache_from: Vec::new(),
-        cache_to: 0,
-        push: false,
+        ..BuildStart::default()
     };
     let cache_from = build.cache_from.iter().map(|text| CacheLocation::parse(text)).collect::<Result<_, _>>();
     let cache_from = cache_from.map_err(|error| invalid("cache_from", error.to_string()))?;
