@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | [`dockerfile`] | pure | Dockerfiles, `.dockerignore` and the config instructions of `--change` |
 //! | [`layer`] | I/O | build contexts; file selection and layers for COPY and ADD; cache keys |
+//! | [`client`] | I/O | the client side of a build: contexts, remote sources and external caches |
 //! | `solve` | I/O | executes the stages of a build, with the agent's containers for RUN |
 //! | `cache` | I/O | lists and prunes the build cache |
 //! | `service` | I/O | the gRPC service, [`BuilderService`] |
@@ -11,6 +12,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod cache;
+pub mod client;
 pub mod dockerfile;
 #[cfg(test)]
 mod fuzz_tests;

@@ -157,6 +157,15 @@ impl From<tonic::Status> for Error {
     }
 }
 
+impl From<builder::client::Error> for Error {
+    fn from(error: builder::client::Error) -> Self {
+        match error {
+            builder::client::Error::Request(status) => status.into(),
+            other => Self::Files(other.to_string()),
+        }
+    }
+}
+
 impl From<compose::Error> for Error {
     fn from(error: compose::Error) -> Self {
         match error {

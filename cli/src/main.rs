@@ -29,14 +29,12 @@ mod context;
 mod demo;
 mod docker_config;
 mod error;
-mod git;
 mod log_mux;
 mod logging;
 mod opts;
 mod output;
 mod registry;
 mod stdio;
-mod watchdog;
 
 use std::process::ExitCode;
 

@@ -6,7 +6,7 @@ use image::archive::{Decoder, Kind, Limits, TarReader, decode_xz_or_bzip2};
 use image::{Digest, Hasher};
 use image::{Error, Result};
 
-use super::context::{ContextEntry, ContextKind};
+use super::context::{ContextEntry, ContextKind, ContextLimits};
 
 /// An archive entry and the location of its content in the spool file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<Tar
         .map_err(|error| Error::io("read", "the archive", error))?;
     let mut tar = TarReader::new(decoder, Limits::default());
     let mut files = Vec::new();
-    let mut offset = 0;
+    let (mut offset, mut limits) = (0, ContextLimits::default());
     while let Some(entry) = tar.next_entry()? {
         let kind = match entry.kind {
             Kind::Directory => ContextKind::Directory,
@@ -39,7 +39,9 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<Tar
         let size = if let ContextKind::File(size) = kind { size } else { 0 };
         io::copy(&mut tar, spool).map_err(|error| Error::io("store", "the archive's files", error))?;
         let (path, mode, uid, gid, mtime) = (entry.path, entry.mode, entry.uid, entry.gid, entry.mtime.0);
-        files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime, xattrs: entry.xattrs }, offset });
+        let entry = ContextEntry { path, kind, mode, uid, gid, mtime, xattrs: entry.xattrs };
+        limits.consume(entry.heap_bytes())?;
+        files.push(TarFile { entry, offset });
         offset += size;
     }
     Ok(files)

@@ -63,6 +63,18 @@ pub struct ContextEntry {
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
+impl ContextEntry {
+    /// Returns the memory that the path, the link target and the extended attributes use, in bytes.
+    pub fn heap_bytes(&self) -> usize {
+        let target = match &self.kind {
+            ContextKind::Symlink(target) | ContextKind::HardLink(target) => target.len(),
+            ContextKind::Directory | ContextKind::File(_) => 0,
+        };
+        let xattrs = self.xattrs.iter().map(|xattr| size_of_val(xattr) + xattr.0.len() + xattr.1.len());
+        self.path.len() + target + xattrs.sum::<usize>()
+    }
+}
+
 /// The type of a file in a build context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ContextKind {
@@ -104,19 +116,13 @@ impl Context {
     ///
     /// # Errors
     /// Returns [`Error::InvalidEntry`] or [`Error::ContextTooLarge`].
-    pub fn add(&mut self, number: u32, entry: ContextEntry) -> Result<()> {
+    pub fn add(&mut self, number: u32, mut entry: ContextEntry) -> Result<()> {
         let parts = components(&entry.path)?;
         if parts.is_empty() {
             return Ok(());
         }
-        let target = match &entry.kind {
-            ContextKind::Symlink(target) | ContextKind::HardLink(target) => target.len(),
-            ContextKind::Directory | ContextKind::File(_) => 0,
-        };
-        let mut xattrs = entry.xattrs;
-        xattrs.retain(|(name, _)| is_context_xattr(name));
-        let xattr_bytes: usize = xattrs.iter().map(|(name, value)| name.len() + value.len()).sum();
-        self.limits.consume(entry.path.len() + target + xattr_bytes)?;
+        entry.xattrs.retain(|(name, _)| is_context_xattr(name));
+        self.limits.consume(entry.heap_bytes())?;
         let path = parts.join(&b'/');
         let (mut number, mut content) = (number, None);
         let kind = match entry.kind {
@@ -138,7 +144,7 @@ impl Context {
         };
         let kind = content.unwrap_or(kind);
         let (mode, uid, gid, mtime) = (entry.mode & 0o7777, entry.uid, entry.gid, entry.mtime);
-        let info = FileInfo { kind, mode, uid, gid, mtime, xattrs, inode: None };
+        let info = FileInfo { kind, mode, uid, gid, mtime, xattrs: entry.xattrs, inode: None };
         for depth in 1..parts.len() {
             let dir = parts[..depth].join(&b'/');
             let known = match self.files.entry(dir) {

@@ -9,28 +9,21 @@ pub mod pull;
 mod pull_policy;
 mod push;
 pub mod remote;
-pub mod tunnel;
-
-use std::path::PathBuf;
-use std::time::Duration;
 
 use api::image::Credentials;
 use image::Reference;
 use registry::credentials::DockerConfig;
 use registry::login::CredentialStore;
-use registry::{InsecureRegistry, Proxies, Registries, Settings};
 
 use crate::docker_config;
 use crate::error::{Error, Result};
 
+pub use builder::client::{CERT_DIRS, direct_client, registry_dialer};
 pub use pin_digest::{ResolveImage, pin_image, pin_images, pull_private};
 pub use progress::ProgressBars;
 pub use pull::{pull_request, resolve_digest};
 pub use pull_policy::{PullFlags, create_container, find_image};
 pub use push::push_image;
-
-/// How long to wait for a registry that sends no data.
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 impl From<registry::Error> for Error {
     fn from(error: registry::Error) -> Self {
@@ -38,30 +31,10 @@ impl From<registry::Error> for Error {
     }
 }
 
-/// Returns a client that contacts registries directly, without the daemon. `insecure` lists the registries that do not
-/// need verified TLS.
-pub fn direct_client(insecure: Vec<InsecureRegistry>) -> Registries {
-    Registries::new(Settings {
-        mirrors: Vec::new(),
-        insecure,
-        certificates: CERT_DIRS.iter().map(PathBuf::from).collect(),
-        timeout: TIMEOUT,
-        proxies: Proxies::from_environment(),
-    })
-}
-
 /// Runs a future to completion on a dedicated thread and runtime. This lets synchronous code, such as the Compose file
 /// loader, make registry requests.
 pub fn block_on<T: Send>(work: impl Future<Output = Result<T>> + Send) -> Result<T> {
-    std::thread::scope(|scope| {
-        let thread = scope.spawn(|| {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            runtime
-                .map_err(|source| Error::Terminal { action: "start a runtime for a network request", source })?
-                .block_on(work)
-        });
-        thread.join().unwrap_or_else(|_| Err(Error::Registry("the thread running a network request panicked".into())))
-    })
+    builder::client::block_on(work)?
 }
 
 /// Opens the user's credential store.
@@ -110,6 +83,3 @@ pub fn to_proto(credentials: registry::Credentials) -> Credentials {
 pub fn parse(text: &str) -> Result<Reference> {
     text.parse::<Reference>().map_err(|error| Error::Registry(error.to_string()))
 }
-
-/// The default directories for registry certificates.
-pub const CERT_DIRS: [&str; 2] = ["/etc/orca/certs.d", "/etc/docker/certs.d"];

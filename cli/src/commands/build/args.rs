@@ -5,15 +5,16 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use api::image::{BuildDone, BuildStart};
+use builder::client::{BuildSources, DOCKERFILE, Dockerfile, keeps_git_dir};
 use clap::Args;
 use image::Reference;
 use model::{ContainerSpec, HostEntry, Limits, Resources, Ulimit};
 
-use super::input::{BuildSources, DOCKERFILE, NamedContexts, parse_remote};
+use super::input::{NamedContexts, parse_remote, read_dockerfile, resolve_sources};
 use super::output::Output;
 use super::progress::{BuildProgress, ProgressMode, report_check};
 use super::remote_cache::{CacheLocation, CacheTo};
-use super::session::{BuildJob, Dockerfile, execute, read_dockerfile};
+use super::session::{BuildJob, execute};
 use super::ssh_agent::SshAgent;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -169,7 +170,7 @@ impl BuildArgs {
         let named = self.file.as_ref().map(|file| file.to_string_lossy().into_owned());
         let name = named.as_deref().filter(|name| *name != "-").unwrap_or(DOCKERFILE);
         if self.path == "-" {
-            return BuildSources::from_reader(std::io::stdin().lock(), name, None);
+            return Ok(BuildSources::from_reader(std::io::stdin().lock(), name, None, &std::env::temp_dir())?);
         }
         let text = match &self.file {
             Some(_) if named.as_deref() == Some("-") => {
@@ -179,7 +180,7 @@ impl BuildArgs {
             Some(file) if parse_remote(&self.path)?.is_none() => Some(read_dockerfile(file)?),
             _ => None,
         };
-        BuildSources::resolve(&self.path, name, text, keep_git_dir)
+        resolve_sources(&self.path, name, text, keep_git_dir)
     }
 
     fn start(
@@ -320,11 +321,6 @@ pub fn source_date_epoch(args: &BTreeMap<String, String>) -> Result<Option<i64>>
     let Some(value) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
     let invalid = |_| Error::Flag { flag: NAME, value: value.clone(), reason: "expected seconds since 1970".into() };
     value.parse().map(Some).map_err(invalid)
-}
-
-/// Returns whether BuildKit's `BUILDKIT_CONTEXT_KEEP_GIT_DIR` argument requests keeping `.git` in the context.
-pub fn keeps_git_dir(args: &BTreeMap<String, String>) -> bool {
-    args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR").is_some_and(|value| matches!(value.as_str(), "1" | "true"))
 }
 
 /// Parses a `--secret` value, `id=ID[,src=FILE|,env=NAME]`, and returns the secret's ID and data. With `type=env`,

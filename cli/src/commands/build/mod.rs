@@ -3,8 +3,6 @@
 //! - [`args`]: command-line arguments
 //! - [`input`]: resolves the Dockerfile and the build context
 //! - [`session`]: sends the build to the daemon and serves the daemon's requests
-//! - [`context`]: context files from a directory or an archive
-//! - [`remote`]: git repositories and URLs
 //! - [`ssh_agent`]: SSH agent forwarding
 //! - [`progress`]: progress output, with [`rawjson`] for JSON and [`layer_progress`] for layer transfers
 //! - [`output`]: the destination of the result
@@ -15,26 +13,23 @@ mod args;
 mod builder;
 mod buildx;
 mod cache;
-mod context;
 mod input;
 mod layer_progress;
 mod output;
 mod progress;
 mod prune;
 mod rawjson;
-mod remote;
 mod remote_cache;
 mod session;
 mod ssh_agent;
 
-pub use args::{BuildArgs, build, keeps_git_dir, source_date_epoch};
+pub use args::{BuildArgs, build, source_date_epoch};
 pub use builder::{BuilderCommand, builder};
 pub use buildx::{BuildxCommand, buildx};
 pub use cache::{entries as cache_entries, kind as cache_kind, prune_cache};
-pub use context::spool;
-pub use input::{BuildSources, NamedContexts};
+pub use input::{NamedContexts, resolve_sources};
 pub use output::Output;
 pub use progress::{BuildProgress, ProgressMode, report_check};
 pub use remote_cache::{CacheLocation, CacheTo};
-pub use session::{BuildJob, Dockerfile, execute};
+pub use session::{BuildJob, execute};
 pub use ssh_agent::SshAgent;

@@ -6,8 +6,9 @@ use std::time::Instant;
 
 use api::image::build_output::Output as BuildEvent;
 use api::image::{BuildDone, LayerProgress};
+use builder::client::layer_status;
 
-use super::layer_progress::{format_transferred, status};
+use super::layer_progress::format_transferred;
 use super::rawjson::RawJson;
 use crate::clock;
 use crate::error::{Error, Result};
@@ -163,7 +164,7 @@ impl BuildProgress {
     }
 
     fn on_layer(&mut self, number: u32, layer: &LayerProgress) {
-        let (Some(step), Some((id, is_done))) = (self.steps.get_mut(&number), status(layer)) else { return };
+        let (Some(step), Some((id, is_done))) = (self.steps.get_mut(&number), layer_status(layer)) else { return };
         let (started_at, transferred, was_done) =
             step.layers.entry(id.clone()).or_insert((Instant::now(), String::new(), false));
         *transferred = format_transferred(layer);

@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 use api::image::build_output::Output as BuildEvent;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use builder::client::layer_status;
 use image::Digest;
 use serde_json::{Map, Value, json};
-
-use super::layer_progress::status;
 
 /// Encodes build events as `SolveStatus` objects, and tracks the steps seen so far.
 #[derive(Debug, Default)]
@@ -51,7 +50,7 @@ impl RawJson {
             }
             BuildEvent::Layer(layer) => {
                 let (vertex, progress) = (self.vertex(layer.step)?, layer.layer.as_ref()?);
-                let (id, is_done) = status(progress)?;
+                let (id, is_done) = layer_status(progress)?;
                 let started = self.layers.entry((layer.step, id.clone())).or_insert_with(|| now.to_owned()).clone();
                 let mut status = Map::new();
                 let fields = [

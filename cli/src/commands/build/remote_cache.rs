@@ -3,22 +3,21 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{Read, Seek};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use api::image::{BuildCacheExport, SaveRequest, TagRequest};
-use api::node::RemoveImageRequest;
+use api::client::Connection;
+use api::image::{BuildCacheExport, SaveRequest};
+use builder::client::{self, BlobStore, ImageSource, read_document, read_image, remove_cache_image, with_tag};
 use image::layout::{Layout, LayoutRef};
-use image::manifest::{DOCUMENT_LIMIT, Descriptor, Index, Manifest, NESTING_LIMIT, Platform};
+use image::manifest::{Descriptor, Index, Manifest, Platform};
 use image::{Digest, Reference};
-use registry::{Registries, RemoteRef};
 
-use super::context::spool;
 use super::output::{Output, Sink};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::opts::ValueError;
-use crate::registry::{block_on, find_image, lookup_credentials, push_image};
+use crate::registry::push_image;
 
 /// The location of an external build cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,33 +101,13 @@ impl CacheLocation {
         Ok(CacheLocation::Directory(path.into(), Some(Box::new(image))))
     }
 
-    /// Fetches the image's manifest and config. For an index, selects the image for `platform`.
-    pub fn manifest_and_config(&self, platform: &Platform, registries: &Registries) -> Result<(Vec<u8>, Vec<u8>)> {
+    /// Converts the location to a source that a build can read.
+    pub fn into_source(self) -> ImageSource {
         match self {
-            CacheLocation::Directory(path, image) => read_manifest_and_config(path, image.as_deref(), platform),
-            CacheLocation::Registry(name) => block_on(async {
-                let image = registries.remote_image(&registry_location(name)?, platform).await?;
-                Ok((image.manifest.bytes, image.config))
-            }),
-        }
-    }
-
-    /// Opens a layer blob for reading. The receiver of the data must verify it against `digest`.
-    pub fn blob(&self, digest: &str, registries: &Registries) -> Result<Box<dyn Read>> {
-        let digest: Digest = digest.parse().map_err(registry_error)?;
-        match self {
-            CacheLocation::Directory(path, _) => Ok(Box::new(open(&blob_path(path, &digest))?)),
-            CacheLocation::Registry(name) => {
-                let mut spool = spool()?;
-                let location = registry_location(name)?;
-                block_on(async { Ok(registries.blob(&location, &digest, &spool).await?) })?;
-                spool.rewind().map_err(|source| Error::File {
-                    action: "read",
-                    path: "the downloaded layer".into(),
-                    source,
-                })?;
-                Ok(Box::new(spool))
+            CacheLocation::Directory(path, image) => {
+                ImageSource::Store(Box::new(LayoutImage { path, image: image.map(|image| image.digest) }))
             }
+            CacheLocation::Registry(name) => ImageSource::Registry(name),
         }
     }
 }
@@ -156,7 +135,8 @@ impl CacheTo {
             None => Ok(()),
             Some(CacheLocation::Directory(path, _)) => save(client, id, path).await,
             Some(CacheLocation::Registry(name)) => {
-                push(client, id, &name.clone().with_default_tag().to_string(), quiet).await
+                let name = name.clone().with_default_tag().to_string();
+                with_tag(Connection::clone(client), id, &name, push_image(client, &name, quiet)).await?
             }
         }
     }
@@ -168,23 +148,8 @@ pub async fn export_all(client: &mut Client, id: &str, destinations: &[CacheTo],
     for to in destinations {
         sent = sent.and(to.export_image(client, id, quiet).await);
     }
-    let request = RemoveImageRequest { image: id.to_owned(), force: true, platform: None };
-    // The image may already have been removed along with its last tag.
-    let _ = client.node.remove_image(request).await;
+    remove_cache_image(client, id).await;
     sent
-}
-
-/// Tags image `id` as `name` and pushes it. If the local tag `name` referred to another image before, the tag is
-/// restored afterwards.
-async fn push(client: &mut Client, id: &str, name: &str, quiet: bool) -> Result<()> {
-    let before = find_image(client, name).await?.map(|image| image.id);
-    let tag = |source: &str| TagRequest { source: source.to_owned(), target: name.to_owned() };
-    client.images.tag(tag(id)).await?;
-    let pushed = push_image(client, name, quiet).await;
-    if let Some(before) = before {
-        client.images.tag(tag(&before)).await?;
-    }
-    pushed
 }
 
 /// Writes an image to a directory as an OCI layout, replacing the previous image.
@@ -204,10 +169,6 @@ async fn save(client: &mut Client, id: &str, path: &Path) -> Result<()> {
     Ok(())
 }
 
-fn registry_location(name: &Reference) -> Result<RemoteRef> {
-    Ok(RemoteRef { reference: name.clone(), credentials: lookup_credentials(name)? })
-}
-
 fn registry_error(error: impl std::error::Error) -> Error {
     Error::Registry(error.to_string())
 }
@@ -216,47 +177,39 @@ fn blob_path(layout: &Path, digest: &Digest) -> PathBuf {
     layout.join("blobs/sha256").join(digest.hex())
 }
 
-fn open(path: &Path) -> Result<File> {
-    File::open(path).map_err(|source| Error::File { action: "open", path: path.into(), source })
+fn open(path: &Path) -> client::Result<File> {
+    File::open(path).map_err(client::Error::file("open", path))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let read = open(path)?.take(DOCUMENT_LIMIT).read_to_end(&mut bytes);
-    read.map_err(|source| Error::File { action: "read", path: path.into(), source })?;
-    Ok(bytes)
+fn read_index(layout: &Path) -> client::Result<Index> {
+    let name = layout.display().to_string();
+    Ok(Index::parse(&name, &read_document(open(&layout.join("index.json"))?, &name)?)?)
 }
 
-fn read_index(layout: &Path) -> Result<Index> {
-    Index::parse(&layout.display().to_string(), &read(&layout.join("index.json"))?).map_err(registry_error)
+/// An image in an OCI layout directory.
+struct LayoutImage {
+    path: PathBuf,
+    /// `None` selects the first image.
+    image: Option<Digest>,
 }
 
-/// Reads the manifest and config of `image`, or of the layout's first image. For an index, selects the image for
-/// `platform`.
-fn read_manifest_and_config(
-    layout: &Path,
-    image: Option<&Descriptor>,
-    platform: &Platform,
-) -> Result<(Vec<u8>, Vec<u8>)> {
-    let layout_name = layout.display().to_string();
-    let mut image = match image {
-        Some(image) => Some(image.clone()),
-        None => read_index(layout)?.manifests.first().cloned(),
-    };
-    for _ in 0..NESTING_LIMIT {
-        let Some(outer) = image.as_ref().filter(|image| image.is_index()) else { break };
-        let index = Index::parse(&layout_name, &read(&blob_path(layout, &outer.digest))?).map_err(registry_error)?;
-        image = Some(index.pick(&layout_name, platform).map_err(registry_error)?.clone());
+impl BlobStore for LayoutImage {
+    fn root(&self) -> client::Result<Digest> {
+        if let Some(image) = self.image {
+            return Ok(image);
+        }
+        let first = read_index(&self.path)?.manifests.first().map(|image| image.digest);
+        first.ok_or_else(|| client::Error::Input(format!("{} has no image", self.path.display())))
     }
-    let image = image.ok_or_else(|| Error::Registry(format!("{layout_name} has no image")))?;
-    let manifest = read(&blob_path(layout, &image.digest))?;
-    let config = Manifest::parse(&layout_name, &manifest).map_err(registry_error)?.config;
-    Ok((manifest, read(&blob_path(layout, &config.digest))?))
+
+    fn open(&self, digest: &Digest) -> client::Result<Box<dyn Read + Send>> {
+        Ok(Box::new(open(&blob_path(&self.path, digest))?))
+    }
 }
 
 /// Returns the digests of all blobs of a layout's first image.
 fn blob_digests(layout: &Path) -> Result<BTreeSet<Digest>> {
-    let (bytes, _) = read_manifest_and_config(layout, None, &Platform::host())?;
+    let (bytes, _) = read_image(&LayoutImage { path: layout.to_owned(), image: None }, &Platform::host())?;
     let manifest = Manifest::parse("the cache", &bytes).map_err(registry_error)?;
     let parts = manifest.layers.iter().chain([&manifest.config]).map(|part: &Descriptor| part.digest);
     Ok(parts.chain([Digest::sha256(&bytes)]).collect())

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use builder::client::watchdog::Watchdog;
+
 use crate::error::{Error, Result};
-use crate::watchdog::Watchdog;
 
 /// The maximum size of an agent response in bytes, the same as in OpenSSH.
 const MAX_RESPONSE_BYTES: u32 = 256 << 10;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::image::{BuildDone, BuildStart};
+use builder::client::{BuildSources, Dockerfile, keeps_git_dir};
 use clap::Args;
 use compose::DryRunStep;
 use compose_spec::{BuildConfig, Service};
@@ -11,8 +12,8 @@ use model::compose_label;
 use super::project::{LoadMode, LoadedProject, ProjectArgs};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::build::{
-    BuildJob, BuildProgress, BuildSources, CacheLocation, CacheTo, Dockerfile, NamedContexts, Output, ProgressMode,
-    SshAgent, execute, keeps_git_dir, report_check, source_date_epoch,
+    BuildJob, BuildProgress, CacheLocation, CacheTo, NamedContexts, Output, ProgressMode, SshAgent, execute,
+    report_check, resolve_sources, source_date_epoch,
 };
 use crate::error::{Error, Result};
 use crate::opts::flags;
@@ -286,7 +287,7 @@ fn build_job(
     let mut args = build.args.clone();
     args.extend(overrides.args.clone());
     let BuildSources { dockerfile, context, no_context_reason } =
-        BuildSources::resolve(&build.context, &build.dockerfile, inline, keeps_git_dir(&args))?;
+        resolve_sources(&build.context, &build.dockerfile, inline, keeps_git_dir(&args))?;
     let contexts = build.contexts.iter().map(|(name, source)| (name.as_str(), source.as_str()));
     let NamedContexts { sources: contexts, files: mut trees, layouts } =
         NamedContexts::read(contexts, build.cache_from.len())?;

@@ -7,9 +7,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use builder::client::git::GitRef;
+
 use super::remote::{cache_path, create_private_dir};
 use crate::error::{Error, Result};
-use crate::git::GitRef;
 
 /// The default Compose file names, in order of preference.
 const COMPOSE_FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
@@ -32,7 +33,7 @@ fn check_out(repository: &GitRef, cache: &Path, commit: &str, destination: &Path
     let staging = cache.join(format!(".{}", std::process::id()));
     let _ = fs::remove_dir_all(&staging);
     create_private_dir(&staging)?;
-    let result = repository.check_out(&staging, commit).and_then(|()| {
+    let result = repository.check_out(&staging, commit).map_err(Error::from).and_then(|()| {
         create_private_dir(destination.parent().unwrap_or(cache))?;
         match fs::rename(&staging, destination) {
             // Another process may have checked out the same commit first.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use ::registry::artifact::{ArtifactLayer, ArtifactManifest};
+use builder::client::git::GitRef;
 use compose_spec::Project;
 use compose_spec::node::Node;
 use compose_spec::publish::{rewrite_references, summarize};
@@ -20,7 +21,6 @@ use parking_lot::Mutex;
 
 use super::{git, settings};
 use crate::error::{Error, Result};
-use crate::git::GitRef;
 use crate::registry;
 
 /// The artifact type of a Compose application. This and the following media types and annotations are defined by Docker
@@ -64,7 +64,9 @@ pub fn fetch_if_remote(path: &str) -> Option<Result<PathBuf>> {
         return Some(enabled.and_then(|()| fetch_once(path, || registry::block_on(fetch(name)))));
     }
     if let Some(repository) = GitRef::parse(path) {
-        return Some(repository.and_then(|repository| fetch_once(path, || git::fetch(&repository))));
+        return Some(
+            repository.map_err(Error::from).and_then(|repository| fetch_once(path, || git::fetch(&repository))),
+        );
     }
     compose_spec::publish::is_remote(path).then(|| {
         Err(Error::Unsupported {

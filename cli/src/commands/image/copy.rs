@@ -17,8 +17,8 @@ use crate::client::{Client, DaemonTarget};
 use crate::commands::node;
 use crate::error::{Error, Result};
 use crate::output::format;
+use crate::registry::registry_dialer;
 use crate::registry::remote::{InsecureArgs, parse_with_credentials};
-use crate::registry::tunnel::registry_dialer;
 use crate::registry::{self, push_image};
 
 /// The write buffer size for archives, in bytes.

@@ -7,7 +7,6 @@ use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use url::Url;
 
-use crate::commands::build;
 use crate::error::{Error, Result};
 use crate::registry;
 use crate::stdio::read_chunk;
@@ -32,7 +31,7 @@ impl Source {
     /// Downloads an archive from a URL. Fails if it exceeds the maximum archive size.
     pub async fn fetch(text: &str) -> Result<Self> {
         let url = Url::parse(text).map_err(|error| Error::Files(format!("{text}: {error}")))?;
-        let mut spool = build::spool()?;
+        let mut spool = builder::client::spool(&std::env::temp_dir())?;
         registry::direct_client(Vec::new()).download(&url, &spool).await?;
         let rewound = spool.rewind().map_err(|source| Error::File { action: "read", path: text.into(), source });
         rewound.map(|()| Self { path: text.into(), reader: Box::new(tokio::fs::File::from_std(spool)) })

@@ -4,18 +4,19 @@
 //! user's keys, proxies and network access.
 
 use std::fs::{DirBuilder, remove_dir_all};
-use std::io::{BufReader, ErrorKind, Read, Seek};
+use std::io::{BufReader, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use builder::layer::{ContextEntry, ContextKind, TarFile};
 use url::Url;
 
 use super::context::{BuildContext, spool};
-use crate::error::{Error, Result};
-use crate::git::GitRef;
-use crate::registry::{block_on, direct_client};
-use crate::watchdog::{REMOVE_DIRECTORY, Watchdog};
+use super::error::{Error, Result};
+use super::fetcher::Fetcher;
+use super::git::GitRef;
+use super::registries::direct_client;
+use super::watchdog::{REMOVE_DIRECTORY, Watchdog};
+use crate::layer::{ContextEntry, ContextKind, TarFile};
 
 /// A remote build source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,41 +29,55 @@ pub enum Remote {
 
 impl Remote {
     /// Parses a git reference or an HTTP URL. Returns `None` if `text` is a local path.
-    pub fn parse(text: &str) -> Option<Result<Remote>> {
+    pub fn parse(text: &str, fetcher: &Fetcher) -> Option<Result<Remote>> {
         if let Some(repository) = GitRef::parse(text) {
-            return Some(repository.map(Remote::Repository));
+            return Some(repository.and_then(|found| found.with_access(fetcher.access)).map(Remote::Repository));
         }
         let is_web = text.starts_with("http://") || text.starts_with("https://");
         is_web.then(|| match Url::parse(text) {
             Ok(url) => Ok(Remote::File(url)),
-            Err(error) => Err(Error::Files(format!("{}: {error}", builder::layer::redact_url(text)))),
+            Err(error) => Err(Error::Input(format!("{}: {error}", crate::layer::redact_url(text)))),
         })
+    }
+
+    /// Like [`Remote::parse`], but a local path is an error.
+    pub fn require(text: &str, fetcher: &Fetcher) -> Result<Remote> {
+        let local = || format!("cannot fetch {}: not a git repository or an HTTP URL", crate::layer::redact_url(text));
+        Remote::parse(text, fetcher).unwrap_or_else(|| Err(Error::Input(local())))
     }
 
     /// Returns the source's current version without downloading it.
     ///
     /// For a git repository, the version is a commit ID, and later fetches use that commit. For a URL, it is the
     /// version that the server reports, if any.
-    pub fn pin(&mut self) -> Result<Option<String>> {
+    pub fn pin(&mut self, fetcher: &Fetcher) -> Result<Option<String>> {
         match self {
             Remote::Repository(repository) => repository.pin().map(Some),
-            Remote::File(url) => block_on(async { Ok(direct_client(Vec::new()).web_file(url).await?.version) }),
+            Remote::File(url) => fetcher.run(async { Ok(direct_client(Vec::new()).web_file(url).await?.version) }),
+        }
+    }
+
+    /// Fetches a named context, which is a repository or an archive.
+    pub fn fetch_tree(&self, fetcher: &Fetcher) -> Result<BuildContext> {
+        match self {
+            Remote::Repository(_) => self.fetch(false, fetcher),
+            Remote::File(url) => BuildContext::from_archive(BufReader::new(fetcher.download(url)?), &fetcher.temp_dir),
         }
     }
 
     /// Fetches the repository's files or the single file. `.git` is included only if `keep_git_dir` is set.
-    pub fn fetch(&self, keep_git_dir: bool) -> Result<BuildContext> {
+    pub fn fetch(&self, keep_git_dir: bool, fetcher: &Fetcher) -> Result<BuildContext> {
         match self {
             Remote::Repository(repository) => {
-                let checkout = Checkout::new(repository, keep_git_dir)?;
+                let checkout = Checkout::new(repository, keep_git_dir, &fetcher.temp_dir)?;
                 let root = checkout.root.join(repository.subpath());
                 repository.check_contained(&checkout.root, &root)?;
-                BuildContext::snapshot(&root)
+                BuildContext::snapshot(&root, &fetcher.temp_dir)
             }
             Remote::File(url) => {
-                let spool = spool()?;
-                let file = block_on(async { Ok(direct_client(Vec::new()).download(url, &spool).await?) })?;
-                let size = spool.metadata().map_err(file_error("read", "the download"))?.len();
+                let spool = spool(&fetcher.temp_dir)?;
+                let file = fetcher.run(async { Ok(direct_client(Vec::new()).download(url, &spool).await?) })?;
+                let size = spool.metadata().map_err(Error::file("read", "the download"))?.len();
                 // As in BuildKit, a downloaded file is readable only by root unless `--chmod` is given.
                 let entry = ContextEntry {
                     path: file.name.into_bytes(),
@@ -79,19 +94,6 @@ impl Remote {
     }
 }
 
-/// Downloads a URL to a temporary file and returns a reader for it.
-pub fn open(url: &Url) -> Result<impl Read + use<>> {
-    let mut spool = spool()?;
-    block_on(async { Ok(direct_client(Vec::new()).download(url, &spool).await?) })?;
-    spool.rewind().map_err(file_error("read", "the download"))?;
-    Ok(BufReader::new(spool))
-}
-
-fn file_error(action: &'static str, what: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> Error {
-    let path = what.into();
-    move |source| Error::File { action, path, source }
-}
-
 /// A temporary checkout of a commit. The directory is removed on drop or when the process exits.
 struct Checkout {
     root: PathBuf,
@@ -99,33 +101,33 @@ struct Checkout {
 }
 
 impl Checkout {
-    fn new(repository: &GitRef, keep_git_dir: bool) -> Result<Checkout> {
+    fn new(repository: &GitRef, keep_git_dir: bool, temp_dir: &Path) -> Result<Checkout> {
         let commit = repository.commit()?;
-        let checkout = Checkout::create_dir()?;
+        let checkout = Checkout::create_dir(temp_dir)?;
         repository.check_out(&checkout.root, &commit)?;
         repository.check_out_submodules(&checkout.root)?;
         if !keep_git_dir {
             let git_dir = checkout.root.join(".git");
-            remove_dir_all(&git_dir).map_err(file_error("remove", git_dir))?;
+            remove_dir_all(&git_dir).map_err(Error::file("remove", git_dir))?;
         }
         Ok(checkout)
     }
 
     /// Creates an empty temporary directory with mode 0700. An existing directory is never reused, because it may
     /// belong to another user.
-    fn create_dir() -> Result<Checkout> {
+    fn create_dir(temp_dir: &Path) -> Result<Checkout> {
         for number in 0.. {
-            let root = std::env::temp_dir().join(format!("orca-{}-{number}", std::process::id()));
+            let root = temp_dir.join(format!("orca-{}-{number}", std::process::id()));
             match DirBuilder::new().mode(0o700).create(&root) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 created => {
                     let watchdog = created
                         .and_then(|()| Watchdog::new(REMOVE_DIRECTORY, &root))
-                        .map_err(file_error("create", &root))?;
+                        .map_err(Error::file("create", &root))?;
                     return Ok(Checkout { root, _watchdog: watchdog });
                 }
             }
         }
-        Err(Error::Files("cannot create a temporary directory for the git checkout: all names are in use".into()))
+        Err(Error::Input("cannot create a temporary directory for the git checkout: all names are in use".into()))
     }
 }

@@ -10,11 +10,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use api::image::{BuildFile, BuildFileKind, BuildFileXattr};
-use builder::dockerfile::{self, IGNORE_SIZE_LIMIT, IgnoreRules};
-use builder::layer::{ContextEntry, ContextKind, ContextLimits, TarFile, hash, is_context_xattr, read_archive};
 use image::content::Spool;
 
-use crate::error::{Error, Result};
+use super::error::{Error, Result};
+use crate::dockerfile::{self, IGNORE_SIZE_LIMIT, IgnoreRules};
+use crate::layer::{ContextEntry, ContextKind, ContextLimits, TarFile, hash, is_context_xattr, read_archive};
 
 /// The maximum number of bytes of file content in one message to the daemon.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -51,17 +51,23 @@ pub enum BuildContext {
     },
 }
 
-fn file_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> Error {
-    let path = path.to_path_buf();
-    move |source| Error::File { action, path, source }
+/// A build context whose files may first have to be fetched.
+pub trait LazyContext: Send {
+    /// Returns the context, in which at least the files with the indexes `needed` can be read.
+    fn load(&mut self, needed: &[u32]) -> Result<&mut BuildContext>;
 }
 
-/// Creates an anonymous temporary file, which is deleted when its last descriptor is closed.
-pub fn spool() -> Result<File> {
-    let dir = std::env::temp_dir();
+impl LazyContext for BuildContext {
+    fn load(&mut self, _needed: &[u32]) -> Result<&mut BuildContext> {
+        Ok(self)
+    }
+}
+
+/// Creates an anonymous temporary file in `dir`, which is deleted when its last descriptor is closed.
+pub fn spool(dir: &Path) -> Result<File> {
     let flags = rustix::fs::OFlags::TMPFILE | rustix::fs::OFlags::RDWR | rustix::fs::OFlags::CLOEXEC;
-    let spool = rustix::fs::open(&dir, flags, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR);
-    Ok(File::from(spool.map_err(|error| file_error("create a temporary file in", &dir)(error.into()))?))
+    let spool = rustix::fs::open(dir, flags, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR);
+    Ok(File::from(spool.map_err(|error| Error::file("create a temporary file in", dir)(error.into()))?))
 }
 
 /// Reads the ignore rules. `<Dockerfile>.dockerignore` next to the Dockerfile takes precedence over the context's
@@ -75,11 +81,11 @@ pub fn ignore_rules(context: &Path, dockerfile: Option<&Path>) -> Result<IgnoreR
     for path in specific.into_iter().chain([context.join(".dockerignore")]) {
         let file = match File::open(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-            file => file.map_err(file_error("open", &path))?,
+            file => file.map_err(Error::file("open", &path))?,
         };
         let mut text = String::new();
-        file.take(IGNORE_SIZE_LIMIT).read_to_string(&mut text).map_err(file_error("read", &path))?;
-        return IgnoreRules::parse(&text).map_err(|reason| Error::Files(format!("{}: {reason}", path.display())));
+        file.take(IGNORE_SIZE_LIMIT).read_to_string(&mut text).map_err(Error::file("read", &path))?;
+        return IgnoreRules::parse(&text).map_err(|reason| Error::Input(format!("{}: {reason}", path.display())));
     }
     Ok(IgnoreRules::default())
 }
@@ -87,28 +93,28 @@ pub fn ignore_rules(context: &Path, dockerfile: Option<&Path>) -> Result<IgnoreR
 impl BuildContext {
     /// Creates a context from a local directory.
     pub fn from_directory(root: &Path, ignore: IgnoreRules) -> Result<BuildContext> {
-        let metadata = std::fs::metadata(root).map_err(file_error("read the build context", root))?;
+        let metadata = std::fs::metadata(root).map_err(Error::file("read the build context", root))?;
         if !metadata.is_dir() {
-            return Err(Error::Files(format!("the build context must be a directory: {}", root.display())));
+            return Err(Error::Input(format!("the build context must be a directory: {}", root.display())));
         }
         Ok(BuildContext::Directory { root: root.to_path_buf(), ignore, listed: Vec::new() })
     }
 
     /// Creates a context by reading an entire archive into a temporary file.
-    pub fn from_archive(source: impl Read) -> Result<BuildContext> {
-        let spool = spool()?;
+    pub fn from_archive(source: impl Read, temp_dir: &Path) -> Result<BuildContext> {
+        let spool = spool(temp_dir)?;
         let mut writer = BufWriter::new(Spool::new(&spool));
         let files = read_archive(source, &mut writer)
-            .map_err(|error| Error::Files(format!("cannot read the build context: {error}")))?;
-        writer.flush().map_err(file_error("write", Path::new(SPOOL_NAME)))?;
+            .map_err(|error| Error::Input(format!("cannot read the build context: {error}")))?;
+        writer.flush().map_err(Error::file("write", Path::new(SPOOL_NAME)))?;
         drop(writer);
         Ok(BuildContext::Archive { spool, files })
     }
 
     /// Creates a context by copying the current contents of a directory into a temporary file.
-    pub fn snapshot(root: &Path) -> Result<BuildContext> {
+    pub fn snapshot(root: &Path, temp_dir: &Path) -> Result<BuildContext> {
         let mut tree = BuildContext::from_directory(root, IgnoreRules::default())?;
-        let spool = spool()?;
+        let spool = spool(temp_dir)?;
         let mut writer = BufWriter::new(Spool::new(&spool));
         let (mut files, mut offset) = (Vec::new(), 0);
         for (index, file) in tree.list()?.into_iter().enumerate() {
@@ -116,7 +122,7 @@ impl BuildContext {
                 BuildFileKind::Directory => ContextKind::Directory,
                 BuildFileKind::Symlink | BuildFileKind::HardLink => ContextKind::Symlink(file.target),
                 BuildFileKind::File => {
-                    let size = std::io::copy(&mut tree.open(index)?, &mut writer).map_err(file_error("copy", root))?;
+                    let size = std::io::copy(&mut tree.open(index)?, &mut writer).map_err(Error::file("copy", root))?;
                     ContextKind::File(size)
                 }
             };
@@ -126,7 +132,7 @@ impl BuildContext {
             files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime, xattrs }, offset });
             offset += size;
         }
-        writer.flush().map_err(file_error("write", Path::new(SPOOL_NAME)))?;
+        writer.flush().map_err(Error::file("write", Path::new(SPOOL_NAME)))?;
         drop(writer);
         Ok(BuildContext::Archive { spool, files })
     }
@@ -154,10 +160,10 @@ impl BuildContext {
             self.open(index)?
                 .take(dockerfile::SIZE_LIMIT as u64 + 1)
                 .read_to_end(&mut content)
-                .map_err(file_error("read", Path::new(path)))?;
+                .map_err(Error::file("read", Path::new(path)))?;
             return Ok(Some(content));
         }
-        Err(Error::Files(format!("cannot read {path} in the build context: too many levels of symlinks")))
+        Err(Error::Input(format!("cannot read {path} in the build context: too many levels of symlinks")))
     }
 
     /// Removes ignored files from an archive context. A directory context is returned unchanged.
@@ -184,9 +190,9 @@ impl BuildContext {
     }
 
     /// Opens the file at the given index for reading.
-    pub fn open(&self, index: usize) -> Result<Box<dyn Read>> {
+    pub fn open(&self, index: usize) -> Result<Box<dyn Read + Send>> {
         let missing =
-            || Error::Files(format!("the daemon requested file {index} of the build context, which does not exist"));
+            || Error::Input(format!("the daemon requested file {index} of the build context, which does not exist"));
         match self {
             BuildContext::Directory { root, listed, .. } => {
                 let path = root.join(&listed.get(index).ok_or_else(missing)?.0);
@@ -195,14 +201,14 @@ impl BuildContext {
                     | rustix::fs::OFlags::CLOEXEC
                     | rustix::fs::OFlags::NONBLOCK;
                 let file = rustix::fs::open(&path, flags, rustix::fs::Mode::empty());
-                Ok(Box::new(File::from(file.map_err(|error| file_error("open", &path)(error.into()))?)))
+                Ok(Box::new(File::from(file.map_err(|error| Error::file("open", &path)(error.into()))?)))
             }
             BuildContext::Archive { spool, files } => {
                 let file = files.get(index).ok_or_else(missing)?;
                 let size = if let ContextKind::File(size) = file.entry.kind { size } else { 0 };
                 let path = Path::new("the build context");
-                let mut spool = spool.try_clone().map_err(file_error("read", path))?;
-                spool.seek(SeekFrom::Start(file.offset)).map_err(file_error("read", path))?;
+                let mut spool = spool.try_clone().map_err(Error::file("read", path))?;
+                spool.seek(SeekFrom::Start(file.offset)).map_err(Error::file("read", path))?;
                 Ok(Box::new(spool.take(size)))
             }
         }
@@ -210,7 +216,7 @@ impl BuildContext {
 
     /// Returns the hex digest of a file's contents.
     pub fn digest(&self, index: usize) -> Result<String> {
-        let digest = hash(self.open(index)?).map_err(|error| Error::Files(format!("{}: {error}", self.name(index))))?;
+        let digest = hash(self.open(index)?).map_err(|error| Error::Input(format!("{}: {error}", self.name(index))))?;
         Ok(digest.hex())
     }
 
@@ -286,11 +292,11 @@ fn walk(
 ) -> Result<()> {
     let dir = root.join(relative);
     if relative.components().count() > MAX_DEPTH {
-        return Err(Error::Files(format!("{}: nested more than {MAX_DEPTH} directories deep", dir.display())));
+        return Err(Error::Input(format!("{}: nested more than {MAX_DEPTH} directories deep", dir.display())));
     }
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(&dir).map_err(file_error("read", &dir))? {
-        names.push(entry.map_err(file_error("read", &dir))?.file_name());
+    for entry in std::fs::read_dir(&dir).map_err(Error::file("read", &dir))? {
+        names.push(entry.map_err(Error::file("read", &dir))?.file_name());
     }
     names.sort();
     for name in names {
@@ -304,12 +310,12 @@ fn walk(
         let metadata = match std::fs::symlink_metadata(&full_path) {
             // The file was deleted after the directory was read.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-            metadata => metadata.map_err(file_error("read", &full_path))?,
+            metadata => metadata.map_err(Error::file("read", &full_path))?,
         };
         let kind = metadata.file_type();
         if !ignored && let Some(file) = build_file(&full_path, bytes, &metadata)? {
             let taken = limits.consume(file.path.len() + file.target.len());
-            taken.map_err(|error| Error::Files(format!("{}: {error}", root.display())))?;
+            taken.map_err(|error| Error::Input(format!("{}: {error}", root.display())))?;
             files.push(file);
             listed.push((path.clone(), metadata.len()));
         }
@@ -329,7 +335,7 @@ fn build_file(full_path: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Re
     } else if kind.is_file() {
         (BuildFileKind::File, metadata.len(), Vec::new())
     } else if kind.is_symlink() {
-        let target = std::fs::read_link(full_path).map_err(file_error("read", full_path))?;
+        let target = std::fs::read_link(full_path).map_err(Error::file("read", full_path))?;
         (BuildFileKind::Symlink, 0, OsStr::as_bytes(target.as_os_str()).to_vec())
     } else {
         return Ok(None);
@@ -370,7 +376,7 @@ pub fn send_all(source: &mut dyn Read, name: &str, mut send: impl FnMut(Vec<u8>)
     loop {
         let mut chunk = Vec::new();
         let read = source.take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
-        read.map_err(|error| Error::Files(format!("{name}: {error}")))?;
+        read.map_err(|error| Error::Input(format!("{name}: {error}")))?;
         if chunk.is_empty() || !send(chunk) {
             return Ok(());
         }
@@ -386,10 +392,10 @@ pub fn send_exactly(source: &mut dyn Read, size: u64, name: &str, mut send: impl
     while left > 0 {
         let mut chunk = vec![0; usize::try_from(left).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES)];
         let count = match source.read(&mut chunk) {
-            Ok(0) => return Err(Error::Files(format!("{name} was truncated while it was being read"))),
+            Ok(0) => return Err(Error::Input(format!("{name} was truncated while it was being read"))),
             Ok(count) => count,
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(Error::Files(format!("{name}: {error}"))),
+            Err(error) => return Err(Error::Input(format!("{name}: {error}"))),
         };
         chunk.truncate(count);
         left -= count as u64;

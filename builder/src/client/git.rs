@@ -3,15 +3,14 @@
 //! Runs the `git` executable non-interactively. Git uses the user's configuration and keys unless [`Access`] restricts
 //! them.
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Component, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::error::{Error, Result};
-use crate::output::table::printable;
-use crate::watchdog::{KILL_GROUP, Watchdog};
+use super::error::{Error, Result};
+use super::watchdog::{KILL_GROUP, Watchdog};
 
 /// The timeout for one git command.
 const GIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -31,6 +30,8 @@ pub struct Access {
 impl Access {
     /// Full access, for a repository that the user specified directly.
     pub const USER: Self = Self { ssh: true, http: true };
+    /// No credentials.
+    pub const NONE: Self = Self { ssh: false, http: false };
 }
 
 /// A revision and a path in a remote Git repository.
@@ -70,9 +71,8 @@ impl GitRef {
 
     fn from_parts(remote: String, scheme: &'static str, fragment: &str, query: &str) -> Result<Self> {
         let redacted = without_password(&remote);
-        let invalid = |what: &str, value: &str| {
-            Error::Files(format!("{redacted}: {what} {:?} cannot be fetched", printable(value)))
-        };
+        let invalid =
+            |what: &str, value: &str| Error::Input(format!("{redacted}: {what} {:?} cannot be fetched", value));
         let (mut reference, mut directory) = match fragment.split_once(':') {
             Some((reference, directory)) => (reference.to_owned(), directory.to_owned()),
             None => (fragment.to_owned(), String::new()),
@@ -108,9 +108,8 @@ impl GitRef {
     /// Fails for an SSH URL if `access` does not include SSH.
     pub fn with_access(self, access: Access) -> Result<Self> {
         if self.scheme == "ssh" && !access.ssh {
-            return Err(
-                self.fetch_error("a Dockerfile may use your SSH keys only if the build has --ssh: add --ssh default")
-            );
+            return Err(self
+                .fetch_error("a Dockerfile may use your SSH keys only in `orca build` with --ssh: add --ssh default"));
         }
         Ok(Self { access, ..self })
     }
@@ -134,7 +133,7 @@ impl GitRef {
 
     /// Creates an error that reports a failure to fetch this repository.
     pub fn fetch_error(&self, reason: impl std::fmt::Display) -> Error {
-        Error::Files(format!("cannot fetch {}: {reason}", self.redacted_url()))
+        Error::Input(format!("cannot fetch {}: {reason}", self.redacted_url()))
     }
 
     /// Resolves the reference to the commit that it currently points to.
@@ -143,7 +142,8 @@ impl GitRef {
             return Ok(self.reference.clone());
         }
         if matches!(self.scheme, "http" | "git") {
-            eprintln!(
+            let _ = writeln!(
+                std::io::stderr(),
                 "WARNING: {} is fetched without encryption and could be modified in transit",
                 self.redacted_url()
             );
@@ -290,7 +290,7 @@ impl GitRef {
         let mut error = lines.collect::<Vec<_>>().join("; ");
         if !self.access.http && error.contains("terminal prompts disabled") {
             error.push_str(
-                "; a Dockerfile may use your git credentials only if the build has --secret id=GIT_AUTH_TOKEN",
+                "; a Dockerfile may use your git credentials only in `orca build` with --secret id=GIT_AUTH_TOKEN",
             );
         }
         Ok(GitOutput { code: status.code(), output: text(output), error })
@@ -330,9 +330,14 @@ fn is_commit(text: &str) -> bool {
     text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
 }
 
+/// Replaces control characters in text from a server or a Dockerfile.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, "?")
+}
+
 /// Returns the URL with its password redacted.
 fn without_password(remote: &str) -> String {
-    printable(&builder::layer::redact_url(remote))
+    printable(&crate::layer::redact_url(remote))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A watchdog process that cleans up after the CLI, however the CLI exits. It waits for EOF on its standard input and
+//! A watchdog process that cleans up after its parent, however it exits. It waits for EOF on its standard input and
 //! then runs a cleanup command.
 
 use std::ffi::OsStr;

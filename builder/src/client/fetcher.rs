@@ -1,0 +1,63 @@
+//! Runs network transfers for the synchronous code that reads a build's inputs.
+
+use std::fs::File;
+use std::io::Seek;
+use std::path::PathBuf;
+
+use tokio::sync::watch;
+use url::Url;
+
+use super::context::spool;
+use super::error::{Error, Result};
+use super::git::Access;
+use super::registries::direct_client;
+
+/// The settings with which a build's remote inputs are fetched.
+#[derive(Debug, Clone)]
+pub struct Fetcher {
+    /// The directory for downloads and checkouts.
+    pub temp_dir: PathBuf,
+    /// Which of this process's credentials git may use.
+    pub access: Access,
+    /// Transfers are cancelled when the sender of this channel is dropped.
+    pub cancel: Option<watch::Receiver<()>>,
+}
+
+impl Fetcher {
+    /// Returns the settings for sources that the user of this process has named.
+    pub fn for_user() -> Fetcher {
+        Fetcher { temp_dir: std::env::temp_dir(), access: Access::USER, cancel: None }
+    }
+
+    /// Blocks until `transfer` completes or is cancelled. The transfer has its own thread, so it may block on files.
+    pub fn run<T: Send>(&self, transfer: impl Future<Output = Result<T>> + Send) -> Result<T> {
+        let Some(mut cancel) = self.cancel.clone() else { return block_on(transfer)? };
+        block_on(async {
+            tokio::select! {
+                result = transfer => result,
+                _ = cancel.changed() => Err(Error::input("the build was cancelled")),
+            }
+        })?
+    }
+
+    /// Downloads a URL to an anonymous temporary file.
+    pub fn download(&self, url: &Url) -> Result<File> {
+        let mut spool = spool(&self.temp_dir)?;
+        self.run(async { Ok(direct_client(Vec::new()).download(url, &spool).await?) })?;
+        spool.rewind().map_err(Error::file("read", "the download"))?;
+        Ok(spool)
+    }
+}
+
+/// Runs a future to completion on a dedicated thread and runtime, so that synchronous code can make network requests.
+///
+/// # Errors
+/// Fails if the thread or the runtime cannot be started.
+pub fn block_on<T: Send>(work: impl Future<Output = T> + Send) -> Result<T> {
+    let run = || tokio::runtime::Builder::new_current_thread().enable_all().build().map(|own| own.block_on(work));
+    let result = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, run)?;
+        thread.join().unwrap_or_else(|_| Err(std::io::Error::other("the thread panicked")))
+    });
+    result.map_err(Error::file("run", "a network request"))
+}
