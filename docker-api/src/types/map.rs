@@ -1,7 +1,5 @@
 //! JSON objects that have no fixed set of fields.
 
-use std::collections::BTreeMap;
-
 use indexmap::IndexMap;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -30,12 +28,6 @@ impl<V: Serialize> Serialize for OrderedMap<V> {
 }
 
 /// Sorts the keys, as Go does when it writes a map that it has read.
-impl<'de, V: Deserialize<'de>> Deserialize<'de> for OrderedMap<V> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(BTreeMap::<String, V>::deserialize(deserializer)?.into_iter().collect())
-    }
-}
-
 impl<'de, V: DeserializeOwned> Deserialize<'de> for OrderedMap<V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let entries = serde_json::Map::deserialize(deserializer)?.into_iter();
