@@ -9,6 +9,7 @@
 //! The daemon uses these:
 //!
 //! - [`http`] serves connections, and has the extractors and responses
+//! - [`registry_auth`] decodes the credentials in requests
 //! - [`routes`] has the handlers
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -17,5 +18,6 @@ pub mod convert;
 pub mod filters;
 pub mod http;
 pub mod json;
+pub mod registry_auth;
 pub mod routes;
 pub mod types;

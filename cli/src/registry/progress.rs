@@ -2,6 +2,8 @@
 //! change prints a line, without byte counts.
 
 use api::image::{LayerProgress, LayerState, Progress, progress};
+use docker_api::convert::{digest_status, layer_message};
+use docker_api::types::JsonMessage;
 use tonic::Streaming;
 
 use crate::error::Result;
@@ -68,7 +70,7 @@ impl ProgressBars {
                 Some(progress::Event::Message(message)) => self.print_message(&message),
                 Some(progress::Event::Layer(layer)) => self.update_layer(&layer),
                 Some(progress::Event::Done(tag)) => {
-                    self.done(&tag);
+                    self.print_message(&digest_status(&tag, self.push));
                     done.push(tag);
                 }
                 None => {}
@@ -85,15 +87,6 @@ impl ProgressBars {
         }
     }
 
-    fn done(&mut self, tag: &TransferDone) {
-        if self.push {
-            let name = tag.reference.rsplit(':').next().unwrap_or_default();
-            self.print_message(&format!("{name}: digest: {} size: {}", tag.digest, tag.size));
-        } else {
-            self.print_message(&format!("Digest: {}", tag.digest));
-        }
-    }
-
     /// Leaves the lines drawn so far on the screen, so that later progress starts on new lines.
     fn freeze_lines(&mut self) {
         self.lines.clear();
@@ -102,9 +95,10 @@ impl ProgressBars {
 
     /// Updates the line of a layer. In Compose style, layers are only shown on a terminal.
     pub fn update_layer(&mut self, layer: &LayerProgress) {
-        let id: String = layer.digest.trim_start_matches("sha256:").chars().take(12).collect();
+        let JsonMessage { id, status, .. } = layer_message(layer, self.push);
         let is_transferring = matches!(layer.state(), LayerState::Downloading | LayerState::Pushing);
-        self.update_line(&id, layer_status(layer, self.push), !is_transferring && self.separator != " ");
+        let text = if is_transferring { format!("{status} {}", bar(layer.current, layer.total)) } else { status };
+        self.update_line(&id, text, !is_transferring && self.separator != " ");
     }
 
     /// Sets the status text of the line `id`. When the display does not redraw lines in place, the new text is printed
@@ -156,25 +150,6 @@ impl ProgressBars {
             OutputStream::Stdout => drop(text.print()),
             OutputStream::Stderr => text.eprint(),
         }
-    }
-}
-
-/// Returns Docker's status text for a layer.
-fn layer_status(layer: &LayerProgress, push: bool) -> String {
-    let detail = layer.detail.as_deref().unwrap_or_default();
-    match layer.state() {
-        LayerState::Preparing => "Preparing".into(),
-        LayerState::Waiting => "Pulling fs layer".into(),
-        LayerState::Downloading => format!("Downloading {}", bar(layer.current, layer.total)),
-        LayerState::Downloaded => "Download complete".into(),
-        LayerState::Extracting => "Extracting".into(),
-        LayerState::Pulled => "Pull complete".into(),
-        LayerState::Exists if push => "Layer already exists".into(),
-        LayerState::Exists => "Already exists".into(),
-        LayerState::Pushing => format!("Pushing {}", bar(layer.current, layer.total)),
-        LayerState::Pushed => "Pushed".into(),
-        LayerState::Mounted => format!("Mounted from {detail}"),
-        LayerState::Retrying => format!("Retrying: {detail}"),
     }
 }
 

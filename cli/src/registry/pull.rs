@@ -1,6 +1,7 @@
 //! Pulls images through the daemon.
 
 use api::image::{PullRequest, ResolveRequest};
+use docker_api::convert::pull_status;
 
 use super::progress::ProgressBars;
 use super::{credentials, parse};
@@ -30,7 +31,6 @@ pub async fn pull_with(client: &mut Client, request: PullRequest, bars: &mut Pro
     let reference = parse(&request.reference)?;
     let name = if request.all_tags { reference } else { reference.with_default_tag() };
     let done = bars.follow(client.images.pull(request).await?.into_inner()).await?;
-    let what = if done.iter().any(|tag| tag.changed) { "Downloaded newer image" } else { "Image is up to date" };
-    bars.print_message(&format!("Status: {what} for {}", name.familiar()));
+    bars.print_message(&pull_status(&name.familiar(), done.iter().any(|tag| tag.changed)));
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::io::{BufRead, Read};
 
 use api::image::LoginRequest;
 use clap::Args;
+use docker_api::registry_auth::registry_host;
 use registry::Credentials;
 
 use crate::client::{Client, DaemonTarget};
@@ -11,9 +12,6 @@ use crate::error::{Error, Result};
 use crate::output::safe::SafeText;
 use crate::output::{format, terminal};
 use crate::registry::{logins, to_proto};
-
-/// Host names that refer to Docker Hub.
-const DOCKER_HUB: [&str; 4] = ["docker.io", "index.docker.io", "registry-1.docker.io", "hub.docker.com"];
 
 /// Maximum length of a password read from standard input, in bytes.
 const PASSWORD_MAX: u64 = 64 << 10;
@@ -80,20 +78,8 @@ pub async fn login(host: &DaemonTarget, args: LoginArgs) -> Result<()> {
 
 /// Extracts the registry host from the `SERVER` argument, which may also be a URL.
 pub fn domain(server: Option<&str>) -> Result<String> {
-    let Some(server) = server.filter(|server| !server.is_empty()) else { return Ok("docker.io".into()) };
-    let bare = server.strip_prefix("https://").or_else(|| server.strip_prefix("http://")).unwrap_or(server);
-    let host = bare.split('/').next().unwrap_or_default();
-    if DOCKER_HUB.contains(&host) {
-        return Ok("docker.io".into());
-    }
-    // The host is valid if it can be the domain of an image reference.
-    match format!("{host}/x").parse::<image::Reference>() {
-        Ok(name) if name.domain() == host => Ok(host.into()),
-        _ => match format!("{host}:443/x").parse::<image::Reference>() {
-            Ok(name) if !host.contains(':') && name.domain() == format!("{host}:443") => Ok(host.into()),
-            _ => Err(Error::Registry(format!("invalid registry {server:?}: expected HOST[:PORT]"))),
-        },
-    }
+    let server = server.unwrap_or_default();
+    registry_host(server).ok_or_else(|| Error::Registry(format!("invalid registry {server:?}: expected HOST[:PORT]")))
 }
 
 fn password_from_stdin() -> Result<String> {
