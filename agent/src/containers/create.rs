@@ -291,6 +291,12 @@ fn required_volumes(
         let volume = anonymous(&target, &VolumeSpec::default())?;
         wanted.push((target, volume));
     }
+    if let Some(stack) = record.spec.labels.get(model::confinement::CONFINED_LABEL) {
+        for (_, volume) in &mut wanted {
+            let existing = volumes.get(&volume.name);
+            super::confinement::confine_volume(stack, volume, existing)?;
+        }
+    }
     Ok(wanted)
 }
 

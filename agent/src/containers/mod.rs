@@ -4,6 +4,7 @@
 //! ([`StateMachine`](crate::task::Machine)). Each request becomes an event for one state machine. The resulting actions
 //! run as separate async tasks ([`driver`]) and report back as events.
 
+mod confinement;
 mod create;
 mod drain;
 mod driver;
