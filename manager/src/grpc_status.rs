@@ -3,6 +3,7 @@
 use tonic::{Code, Status};
 
 use crate::authz::Denial;
+use crate::deployer::Refusal;
 use crate::error::Error;
 use crate::state::ApplyError;
 use crate::worker_input::Rejection;
@@ -10,6 +11,15 @@ use crate::worker_input::Rejection;
 impl From<Denial> for Status {
     fn from(denial: Denial) -> Self {
         Self::permission_denied(denial.to_string())
+    }
+}
+
+impl From<Refusal> for Status {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Invalid(error) => to_status(&Error::Rejected(*error)),
+            refusal => Self::permission_denied(format!("permission denied: {refusal}")),
+        }
     }
 }
 

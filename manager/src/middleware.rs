@@ -4,6 +4,7 @@
 mod in_flight;
 mod leader_contact;
 mod quorum;
+mod scope;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -161,6 +162,7 @@ impl AuthProxyLayer {
             };
         }
         authz::check(&path, caller)?;
+        scope::check_supported(&request, || self.shared.store.snapshot())?;
         request.extensions_mut().insert(caller);
         if !authz::requires_leader(&path) {
             let request = request.map(|body| self.authorize_each_frame(body, &origin, path));
@@ -450,6 +452,7 @@ async fn serve_locally(services: &mut Routes, request: Request<Body>) -> Result<
 
 /// Adds the headers that carry the actor, the request ID and the original caller's certificate to the leader.
 fn add_forwarding_headers(mut request: Request<Body>, origin: &Origin) -> Result<Request<Body>, Status> {
+    scope::add_header(&mut request)?;
     if let Some(Actor(actor)) = request.extensions().get()
         && let Ok(actor) = HeaderValue::from_bytes(actor.as_bytes())
     {
@@ -470,6 +473,7 @@ fn add_forwarding_headers(mut request: Request<Body>, origin: &Origin) -> Result
 
 /// Moves the actor and request ID headers into request extensions. Discards the headers unless the sender is a manager.
 fn accept_forwarding_headers(request: &mut Request<Body>, is_manager: bool) {
+    scope::accept_header(request, is_manager);
     let (actor, request_id) =
         (request.headers_mut().remove(ACTOR_HEADER), request.headers_mut().remove(REQUEST_ID_HEADER));
     if let Some(actor) = actor.filter(|_| is_manager) {

@@ -16,6 +16,7 @@ const PURE: &[&str] = &[
     "manager/src/scheduler",
     "manager/src/allocator",
     "manager/src/assignment",
+    "manager/src/deployer",
     "manager/src/dry_run",
     "manager/src/import",
     "manager/src/worker_input",

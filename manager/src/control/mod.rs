@@ -1,6 +1,7 @@
 //! The control API, which clients call on the managers. It validates requests, proposes them to Raft and converts the
 //! results to protobuf.
 
+mod admission;
 mod audit;
 mod backup;
 mod imports;
@@ -45,10 +46,11 @@ use api::control::{
 use api::control::{ListImportsRequest, ListImportsResponse, SetImportApprovalRequest, SetImportApprovalResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use model::{ServiceId, TaskId};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, RwLock};
 use tonic::{Request, Response, Status};
 
 use crate::ca::external::OptionalSigner;
+use crate::deployer::Scope;
 use crate::error::Error;
 use crate::import::PendingImports;
 use crate::leader::NodeMonitor;
@@ -67,6 +69,10 @@ pub struct ControlApi {
     store: Arc<Store>,
     nodes: Arc<NodeMonitor>,
     request_meta: RequestMeta,
+    /// The caller's stacks, if the caller is a deployer.
+    scope: Option<Scope>,
+    /// Held during each proposal: exclusively for a deployer, and shared for an admin.
+    admission_lock: Arc<RwLock<()>>,
     /// Serializes updates of the cluster settings, because each one reads the result of the previous one.
     settings_lock: Arc<Mutex<()>>,
     signers: OptionalSigner,
@@ -82,19 +88,21 @@ impl ControlApi {
         signers: OptionalSigner,
         imports: Arc<PendingImports>,
     ) -> Self {
-        Self { store, nodes, request_meta: RequestMeta::default(), settings_lock: Arc::default(), signers, imports }
+        let (request_meta, scope, admission_lock, settings_lock) = Default::default();
+        Self { store, nodes, request_meta, scope, admission_lock, settings_lock, signers, imports }
     }
 
     /// Returns a copy of the service that attributes its proposals to the actor and request ID of the given gRPC
     /// request.
     fn for_request<T>(&self, request_id: &Request<T>) -> Self {
+        let scope = request_id.extensions().get::<Scope>().cloned();
         let actor = request_id.extensions().get::<Actor>().map(|Actor(actor)| actor.clone()).unwrap_or_default();
         let request_id = request_id.extensions().get::<RequestId>().map_or(0, |RequestId(number)| *number);
-        Self { request_meta: RequestMeta { actor, request_id }, ..self.clone() }
+        Self { request_meta: RequestMeta { actor, request_id }, scope, ..self.clone() }
     }
 
     async fn propose(&self, command: Command) -> Result<crate::raft::Applied, Status> {
-        self.store.propose_for(&self.request_meta, vec![command]).await.map_err(|error| to_status(&error))
+        self.propose_all(vec![command]).await
     }
 
     /// Returns whether this request is a retry of one that was already applied, but whose response was lost.
@@ -257,7 +265,7 @@ impl Control for ControlApi {
     }
 
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
-        plan::plan(self, request.into_inner()).map(Response::new)
+        plan::plan(&self.for_request(&request), request.into_inner()).map(Response::new)
     }
 
     async fn watch_audit_log(

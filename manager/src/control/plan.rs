@@ -22,7 +22,7 @@ pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Stat
         _ if save => return Err(Status::invalid_argument("only the plan of a stack can be saved")),
         _ => None,
     };
-    let (stack, command) = match change {
+    let (stack, mut command) = match change {
         Change::ApplyStack(request) => {
             let apply = stacks::parse_apply_request(&state, request)?;
             (apply.stack.name.clone(), Command::ApplyStack(Box::new(apply)))
@@ -36,6 +36,7 @@ pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Stat
             (stack_of(&state, &command).unwrap_or_default(), command)
         }
     };
+    api.admit(&state, std::slice::from_mut(&mut command))?;
     let mut reply = dry_run_reply(&state, &stack, command)?;
     if let Some(request) = saved {
         reply.saved = saved_plan::encrypt(&api.store, request, &reply)?;

@@ -6,7 +6,7 @@ use api::control::{RebalanceRequest, RebalanceResponse, TaskMove};
 use model::{NodeId, ServiceId};
 use tonic::Status;
 
-use super::{ControlApi, parse, to_status};
+use super::{ControlApi, parse};
 use crate::scheduler::rebalance::{Move, plan_moves};
 use crate::state::{Command, State};
 
@@ -24,7 +24,7 @@ pub async fn rebalance(api: &ControlApi, request: RebalanceRequest) -> Result<Re
         .map(|service| Command::SetRebalance { service: service.id, on: true, expected_version: service.meta.version })
         .collect();
     if !request.plan && !commands.is_empty() {
-        api.store.propose_for(&api.request_meta, commands).await.map_err(|error| to_status(&error))?;
+        api.propose_all(commands).await?;
     }
     let stays = stay
         .into_iter()

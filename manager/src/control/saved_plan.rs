@@ -7,12 +7,11 @@ use api::control::{ApplyPlanResponse, ApplyStackRequest, PlanKind, PlanResponse,
 use model::RootCa;
 use prost::Message;
 use ring::hmac;
-use tonic::Status;
+use tonic::{Code, Status};
 
-use super::{ControlApi, plan, stacks, to_status};
-use crate::error::Error;
+use super::{ControlApi, plan, stacks};
 use crate::raft::encryption::{ClusterCipher, RecordAad};
-use crate::state::{ApplyError, ApplyStack, Command, State};
+use crate::state::{ApplyStack, Command, State};
 use crate::store::Store;
 
 /// The saved plan format that this release writes.
@@ -86,7 +85,8 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
     loop {
         let state = api.store.snapshot();
         let apply = ApplyStack { expected_version: Some(state.version), ..declared.clone() };
-        let command = Command::ApplyStack(Box::new(apply));
+        let mut command = Command::ApplyStack(Box::new(apply));
+        api.admit(&state, std::slice::from_mut(&mut command))?;
         let now = plan::dry_run_reply(&state, &stack, command.clone())?;
         let drift = describe_drift(&state, &saved, &now);
         if !drift.is_empty() {
@@ -95,13 +95,14 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
                 "the plan was not applied because the cluster has changed since it was created: {drift}. Create a new plan"
             )));
         }
-        match api.store.propose_for(&api.request_meta, vec![command]).await {
+        match api.propose(command).await {
             Ok(applied) => {
                 let version = applied.after.version;
                 return Ok(ApplyPlanResponse { stack, services: saved.services, declared: names, version });
             }
-            Err(Error::Rejected(ApplyError::Stale { .. })) if tries < MAX_RETRIES => tries += 1,
-            Err(error) => return Err(to_status(&error)),
+            // The stack has changed since the snapshot.
+            Err(status) if status.code() == Code::Aborted && tries < MAX_RETRIES => tries += 1,
+            Err(status) => return Err(status),
         }
     }
 }

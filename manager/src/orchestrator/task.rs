@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use model::confinement::CONFINED_LABEL;
 use model::{
     Availability, Health, Meta, RestartCondition, RunRequest, Service, SlotKey, Task, TaskId, TaskSpec, TaskState,
     TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
@@ -248,6 +249,10 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
     let mut spec = TaskSpec::from(&service.spec);
     let container = &mut spec.container;
     container.restart.ends_unhealthy = service.spec.uses_rolling_updates() && state.has_feature_level(1);
+    // The label is on the service, so that adding it does not replace running tasks.
+    if let Some(stack) = service.spec.labels.get(CONFINED_LABEL) {
+        container.labels.insert(CONFINED_LABEL.into(), stack.clone());
+    }
     for file in container.secrets.iter_mut().filter(|file| file.id.is_none()) {
         file.id = state.secret_named(&file.secret).map(|secret| secret.id);
     }

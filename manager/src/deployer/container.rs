@@ -1,0 +1,151 @@
+//! The container settings that a deployer may use. Every struct is destructured without `..`, so that a new field does
+//! not compile until it has a rule.
+
+use model::confinement::metadata_prefixes;
+use model::{
+    CgroupnsMode, ContainerSpec, Hook, HostAddress, HostEntry, IpcMode, Limits, LogConfig, LogDriver, Mount,
+    MountSource, NamespaceMode, PidMode, Resources, SeccompProfile, SecurityOptions, VolumeSpec,
+};
+
+use super::ownership::check_labels;
+use super::{Verdict, forbid};
+
+/// The default capabilities that a hardened service may add back after it has dropped all capabilities.
+const RESTORABLE_CAPABILITIES: [&str; 8] =
+    ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "NET_BIND_SERVICE", "SETGID", "SETUID"];
+
+/// Checks that a container of `stack` stays within the default isolation.
+pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
+    #[rustfmt::skip]
+    let ContainerSpec {
+        // These act only inside the container. An image can get the systemd mode through detection anyway.
+        image: _, entrypoint: _, command: _, env: _, unset_env: _, working_dir: _, user: _, group_add: _, hostname: _,
+        domainname: _, tty: _, open_stdin: _, stop_signal: _, stop_grace_period: _, read_only: _, healthcheck: _,
+        dns: _, dns_search: _, dns_options: _, shm_size: _, restart: _, exposed: _, init: _, systemd: _,
+        labels, annotations, privileged, cap_add, cap_drop, security, mounts, secrets, configs, extra_hosts, sysctls,
+        ulimits, devices, device_requests, resources, device_cgroup_rules, pid, ipc, uts, userns, cgroupns,
+        cgroup_parent, runtime, oom_score_adj, log, post_start, pre_stop,
+    } = spec;
+    let mut files = secrets.iter().map(|it| &it.file).chain(configs.iter().map(|it| &it.file));
+    let is_priority = |name: &String| ["rtprio", "nice"].iter().any(|it| name.to_ascii_lowercase().ends_with(it));
+    forbid([
+        (*privileged, "privileged mode"),
+        (adds_capabilities(cap_add, cap_drop), "added capabilities (cap_add)"),
+        (!devices.is_empty() || !device_requests.is_empty() || !device_cgroup_rules.is_empty(), "devices"),
+        (*pid != PidMode::Private, "the PID namespace of the host or another container"),
+        (
+            !matches!(ipc, IpcMode::Private | IpcMode::None | IpcMode::Shareable),
+            "the IPC namespace of the host or another container",
+        ),
+        (*uts != NamespaceMode::Private, "the host's UTS namespace"),
+        (*userns != NamespaceMode::Private, "the host's user namespace"),
+        (*cgroupns == CgroupnsMode::Host, "the host's cgroup namespace"),
+        (cgroup_parent.is_some(), "cgroup_parent"),
+        (runtime.is_some(), "another runtime"),
+        // Some runtimes take hooks and systemd properties from annotations.
+        (!annotations.is_empty(), "annotations"),
+        (oom_score_adj.is_some_and(|score| score < 0), "a negative oom_score_adj"),
+        (ulimits.keys().any(is_priority), "the ulimits rtprio and nice"),
+        (!sysctls.keys().all(|name| is_namespaced_sysctl(name)), "sysctls outside the network and IPC namespaces"),
+        (extra_hosts.iter().any(opens_host), "host-gateway or a cloud metadata address in extra_hosts"),
+        (post_start.iter().chain(pre_stop).any(is_privileged), "privileged hooks"),
+        (files.any(|file| file.mode > 0o777), "a secret or config with a mode above 0777"),
+    ])?;
+    check_labels(labels, stack)?;
+    check_security(security)?;
+    check_resources(resources)?;
+    check_logging(log)?;
+    mounts.iter().try_for_each(|mount| check_mount(mount, stack))
+}
+
+fn adds_capabilities(added: &[String], dropped: &[String]) -> bool {
+    let drops_all = dropped.iter().any(|name| name.eq_ignore_ascii_case("ALL"));
+    let is_restored = |name: &String| {
+        drops_all && RESTORABLE_CAPABILITIES.contains(&name.to_ascii_uppercase().trim_start_matches("CAP_"))
+    };
+    !added.iter().all(is_restored)
+}
+
+/// The node has the exact list. This check rejects the request before it stops a task.
+fn is_namespaced_sysctl(name: &str) -> bool {
+    let prefixes = ["net.", "fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm"];
+    prefixes.iter().any(|prefix| name.starts_with(prefix)) && !name.contains('/') && !name.contains("..")
+}
+
+/// Returns whether the entry makes the node's firewall open the host's ports or the machine's cloud credentials.
+fn opens_host(HostEntry { host: _, address }: &HostEntry) -> bool {
+    match address {
+        HostAddress::HostGateway => true,
+        HostAddress::Ip(address) => metadata_prefixes(address.is_ipv4()).any(|prefix| prefix.contains(*address)),
+    }
+}
+
+fn is_privileged(Hook { privileged, command: _, user: _, working_dir: _, env: _ }: &Hook) -> bool {
+    *privileged
+}
+
+fn check_security(options: &SecurityOptions) -> Verdict {
+    let SecurityOptions { seccomp, apparmor, labels, systempaths_unconfined, writable_cgroups, no_new_privileges: _ } =
+        options;
+    forbid([
+        (*seccomp != SeccompProfile::Default, "the security option seccomp"),
+        (apparmor.is_some(), "the security option apparmor"),
+        (!labels.is_empty(), "the security option label"),
+        (*systempaths_unconfined, "the security option systempaths"),
+        (*writable_cgroups, "the security option writable-cgroups"),
+    ])
+}
+
+fn check_resources(Resources { limits, reservations: _ }: &Resources) -> Verdict {
+    #[rustfmt::skip]
+    let Limits {
+        nano_cpus: _, cpu_shares: _, cpuset: _, memory: _, memory_swap: _, pids: _, cpu_period: _, cpu_quota: _,
+        cpuset_mems: _, memory_swappiness: _, block_io: _, cpu_rt_period, cpu_rt_runtime, oom_kill_disable,
+    } = limits;
+    forbid([
+        (cpu_rt_period.is_some() || cpu_rt_runtime.is_some(), "real-time scheduling"),
+        (*oom_kill_disable, "oom_kill_disable"),
+    ])
+}
+
+/// A remote driver runs as root on the host, where it would connect to any socket and read any TLS key. The node's
+/// default driver may be a remote one, so its options are restricted too.
+fn check_logging(LogConfig { driver, options }: &LogConfig) -> Verdict {
+    const OPTIONS: [&str; 10] = [
+        "max-size",
+        "max-file",
+        "compress",
+        "mode",
+        "max-buffer-size",
+        "tag",
+        "labels",
+        "labels-regex",
+        "env",
+        "env-regex",
+    ];
+    if !matches!(driver, LogDriver::Default | LogDriver::JsonFile | LogDriver::Local | LogDriver::None) {
+        return Err(format!("the logging driver {}", driver.name()));
+    }
+    let other = options.keys().find(|option| !OPTIONS.contains(&option.as_str()));
+    other.map_or(Ok(()), |option| Err(format!("the logging option {option}")))
+}
+
+fn check_mount(Mount { source, target: _, read_only: _ }: &Mount, stack: &str) -> Verdict {
+    match source {
+        // This includes the API sockets.
+        MountSource::Bind { path, .. } => Err(format!("a bind mount of the host path {path}")),
+        MountSource::VolumesOf { .. } => Err("volumes_from".into()),
+        MountSource::Image { image: _, id: _, subpath: _ } => Ok(()),
+        MountSource::Tmpfs { options, size: _, mode: _, long_syntax: _ } => {
+            let is_unsafe = |it: &&String| !model::is_tmpfs_option(it) || *it == "dev" || it.ends_with("shared");
+            options.iter().find(is_unsafe).map_or(Ok(()), |option| Err(format!("the tmpfs option {option}")))
+        }
+        MountSource::Volume { name, spec: VolumeSpec { labels, driver_opts, external: _ }, no_copy: _, subpath: _ } => {
+            forbid([
+                (!driver_opts.is_empty(), "volume driver options (driver_opts), which can mount host paths"),
+                (name.as_ref().is_some_and(|it| it.contains(".Service.Labels")), "service labels in a volume name"),
+            ])?;
+            check_labels(labels, stack)
+        }
+    }
+}

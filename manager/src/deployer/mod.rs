@@ -1,0 +1,175 @@
+//! Decides which changes a user with the deployer role may make (ADR 65). Pure.
+//!
+//! A request is checked twice. The first check covers the objects that it names and declares. The second applies it to
+//! a copy of the state and covers every object that changed, which includes rollbacks and effects on other services.
+
+mod container;
+mod network;
+mod ownership;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use model::confinement::CONFINED_LABEL;
+use model::{ServiceId, ServiceSpec, TaskId, Timestamp};
+
+use self::ownership::{Object, check_name};
+use crate::state::{ApplyError, Command, Entry, Event, State, next_state};
+
+/// The stacks that a deployer may change.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Scope(pub BTreeSet<String>);
+
+/// The reason why a deployer's request fails. `object` is a kind and a name, such as `service shop_web`.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    #[error("this change requires the admin role")]
+    AdminOnly,
+    #[error("{object} is outside the stacks that you may change ({stacks})")]
+    OutOfScope { object: String, stacks: String },
+    #[error("{object}: a deployer cannot use {setting}; remove the setting, or ask an admin to deploy it")]
+    Setting { object: String, setting: String },
+    #[error("{object} uses or can roll back to {setting}, so only an admin can change it; you can remove it")]
+    AdminService { object: String, setting: String },
+    #[error("{object}: a deployer must use a name that starts with {stack}_")]
+    Unprefixed { object: String, stack: String },
+    #[error("{object}: names that start with {other}_ are reserved for stack {other}; choose another name")]
+    ReservedName { object: String, other: String },
+    #[error(
+        "{object} does not belong to stack {stack}; an admin can share it with the label {}={stack}",
+        model::confinement::SHARED_WITH_LABEL
+    )]
+    NotShared { object: String, stack: String },
+    #[error("volume {name} belongs to stack {owner}; choose another name")]
+    ForeignVolume { name: String, owner: String },
+    /// The request would also fail for an admin.
+    #[error(transparent)]
+    Invalid(Box<ApplyError>),
+}
+
+/// Checks that a deployer may apply `commands` to `state`, and marks the services that they declare as confined.
+///
+/// # Errors
+/// Returns the first violation, or [`Refusal::Invalid`] if the state machine rejects the commands.
+pub fn admit(state: &State, scope: &Scope, commands: &mut [Command], now: Timestamp) -> Result<(), Refusal> {
+    commands.iter_mut().try_for_each(|command| admit_command(state, scope, command))?;
+    let outcome = next_state(state, &Entry::new(now, commands.to_vec()));
+    let Some((after, events)) = outcome.map_err(|error| Refusal::Invalid(Box::new(error)))? else { return Ok(()) };
+    let change = Change { scope, before: state, after: &after };
+    events.into_iter().try_for_each(|event| change.check(event))
+}
+
+/// Checks the objects that a command names. Without this check, a command that changes nothing would succeed, and so
+/// confirm a guess of another stack's secret.
+fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<(), Refusal> {
+    let check_service = |id: &ServiceId| scope.check(state.services.get(id).map(|it| &it.spec));
+    match command {
+        Command::ApplyStack(apply) => {
+            scope.check_stack(&apply.stack.name)?;
+            apply.stack.services.iter_mut().try_for_each(|spec| confine(scope, spec))
+        }
+        Command::RemoveStack { stack, .. } | Command::RollbackStack { stack, .. } => scope.check_stack(stack),
+        Command::CreateService { spec, .. } => confine(scope, spec),
+        Command::UpdateService { service, spec, .. } => check_service(service).and_then(|()| confine(scope, spec)),
+        Command::RollbackService { service, .. }
+        | Command::WithdrawService { service, .. }
+        | Command::SetRebalance { service, .. } => check_service(service),
+        Command::SetIntent { tasks, .. } => {
+            tasks.iter().filter_map(|id| state.tasks.get(id)).try_for_each(|task| check_service(&task.service))
+        }
+        Command::CreateSecret { spec, .. } => scope.check(Some(&**spec)),
+        Command::CreateConfig { spec, .. } => scope.check(Some(&**spec)),
+        Command::CreateNetwork { spec, .. } => scope.check(Some(&**spec)),
+        Command::UpdateSecret { secret, .. } | Command::WithdrawSecret { secret, .. } => {
+            scope.check(state.secret(*secret).map(|it| &it.spec))
+        }
+        Command::UpdateConfig { config, .. } | Command::WithdrawConfig { config, .. } => {
+            scope.check(state.config(*config).map(|it| &it.spec))
+        }
+        Command::WithdrawNetwork { network } => scope.check(state.networks.get(&*network).map(|it| &it.spec)),
+        _ => Err(Refusal::AdminOnly),
+    }
+}
+
+fn confine(scope: &Scope, spec: &mut ServiceSpec) -> Result<(), Refusal> {
+    let stack = scope.stack_of(&*spec)?.to_owned();
+    service::check_settings(spec, &stack).map_err(|setting| spec.forbids(setting))?;
+    spec.labels.insert(CONFINED_LABEL.into(), stack);
+    Ok(())
+}
+
+/// The states before and after a deployer's request.
+struct Change<'a> {
+    scope: &'a Scope,
+    before: &'a State,
+    after: &'a State,
+}
+
+impl<'a> Change<'a> {
+    fn check(&self, event: Event) -> Result<(), Refusal> {
+        match event {
+            Event::Service(id) => self.check_service(id),
+            Event::Task(id) => self.check_task(id),
+            Event::Secret(id) => self.check_ownership(|state| state.secret(id).map(|it| &it.spec)),
+            Event::Config(id) => self.check_ownership(|state| state.config(id).map(|it| &it.spec)),
+            Event::Network(id) => {
+                let find = |state: &'a State| state.networks.get(&id).map(|it| &it.spec);
+                self.check_ownership(find)?;
+                let Some(spec) = find(self.after) else { return Ok(()) };
+                network::check_network(self.before, spec).map_err(|setting| spec.forbids(setting))
+            }
+            _ => Err(Refusal::AdminOnly),
+        }
+    }
+
+    /// Checks that the object that `find` returns is in scope in both states, and that its name and labels do not
+    /// claim another stack.
+    fn check_ownership<T: Object + 'a>(&self, find: impl Fn(&'a State) -> Option<&'a T>) -> Result<(), Refusal> {
+        let before = find(self.before);
+        self.scope.check(before)?;
+        let Some(after) = find(self.after).filter(|after| Some(*after) != before) else { return Ok(()) };
+        let stack = self.scope.stack_of(after)?;
+        ownership::check_labels(after.labels(), stack).map_err(|setting| after.forbids(setting))?;
+        // An admin may have given the stack an object with any name.
+        match T::named(self.before, after.name()).is_some_and(|known| known.stack() == Some(stack)) {
+            true => Ok(()),
+            false => check_name(self.before, T::KIND, after.name(), stack),
+        }
+    }
+
+    fn check_service(&self, id: ServiceId) -> Result<(), Refusal> {
+        self.check_ownership(|state| state.services.get(&id).map(|it| &it.spec))?;
+        let before = self.before.services.get(&id).map(|it| &it.spec);
+        let Some(after) = self.after.services.get(&id) else { return Ok(()) };
+        if after.removing && before == Some(&after.spec) {
+            return Ok(());
+        }
+        let stack = self.scope.stack_of(&after.spec)?;
+        // A deployer can make an update fail, and the managers would then restore the previous spec.
+        for spec in [before, after.previous_spec(), Some(&after.spec)].into_iter().flatten() {
+            service::check_settings(spec, stack)
+                .map_err(|setting| Refusal::AdminService { object: spec.describe(), setting })?;
+        }
+        service::check_references(self.before, self.after, &after.spec, stack)
+    }
+
+    fn check_task(&self, id: TaskId) -> Result<(), Refusal> {
+        let task = self.after.tasks.get(&id).or_else(|| self.before.tasks.get(&id));
+        let service = task.and_then(|task| self.after.services.get(&task.service));
+        let (task, service) = task.zip(service).ok_or(Refusal::AdminOnly)?;
+        let stack = self.scope.stack_of(&service.spec)?;
+        container::check(&task.spec.container, stack)
+            .and_then(|()| network::check_mode(&task.spec.network))
+            .map_err(|setting| Refusal::AdminService { object: service.spec.describe(), setting })
+    }
+}
+
+/// The result of checking settings. The error names the first forbidden setting.
+type Verdict = Result<(), String>;
+
+/// Fails with the name of the first rule whose condition is true.
+fn forbid<const N: usize>(rules: [(bool, &str); N]) -> Verdict {
+    rules.into_iter().find(|(is_used, _)| *is_used).map_or(Ok(()), |(_, setting)| Err(setting.to_owned()))
+}

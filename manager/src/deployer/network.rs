@@ -1,0 +1,90 @@
+//! The networks, attachments and published ports that a deployer may use.
+
+use std::net::SocketAddr;
+
+use model::{AttachmentSpec, IpSubnet, Ipam, NetworkMode, NetworkSpec, PortSpec};
+
+use super::{Verdict, forbid};
+use crate::state::{BRIDGE, State};
+
+/// The driver options that affect only the network's own containers.
+const OPTIONS: [&str; 2] = ["encrypted", "com.docker.network.driver.mtu"];
+
+/// Checks a network that a deployer creates or changes. `state` is the state before the change.
+pub fn check_network(state: &State, spec: &NetworkSpec) -> Verdict {
+    let NetworkSpec { name, subnets, options, ipam, driver: _, labels: _, stack: _, internal: _, attachable: _ } = spec;
+    let Ipam { gateways, ranges, auxiliary, no_ipv4: _, ipv6: _, options: _ } = ipam;
+    check_driver(spec)?;
+    if let Some(option) = options.keys().find(|option| !OPTIONS.contains(&option.as_str())) {
+        return Err(format!("the driver option {option}"));
+    }
+    // Nodes route a subnet to its containers, so a free choice would capture the traffic to any address.
+    let pools = state.cluster.iter().flat_map(|cluster| &cluster.address_pools).map(|pool| pool.base);
+    let current = state.network_named(name).into_iter().flat_map(|network| network.spec.subnets.iter().copied());
+    let allowed: Vec<IpSubnet> = pools.chain(current).collect();
+    if let Some(subnet) = subnets.iter().find(|subnet| !is_within(subnet, &allowed)) {
+        return Err(format!("the subnet {subnet}, which is outside the cluster's address pools"));
+    }
+    let mut addresses = gateways.iter().chain(auxiliary.values());
+    let are_inside = addresses.all(|address| subnets.iter().any(|subnet| subnet.contains(*address)))
+        && ranges.iter().all(|range| is_within(range, subnets));
+    forbid([(!are_inside, "addresses outside the network's subnets")])
+}
+
+fn is_within(inner: &IpSubnet, outer: &[IpSubnet]) -> bool {
+    outer.iter().any(|outer| outer.contains(inner.network()) && outer.prefix() <= inner.prefix())
+}
+
+/// Rejects the drivers that attach containers to an interface of the host.
+pub fn check_driver(spec: &NetworkSpec) -> Verdict {
+    match spec.driver.as_str() {
+        "" | "overlay" => Ok(()),
+        driver => Err(format!("the network driver {driver}")),
+    }
+}
+
+/// Checks that a container has its own network namespace, attached only to networks that the managers know.
+pub fn check_mode(mode: &NetworkMode) -> Verdict {
+    match mode {
+        NetworkMode::None => Ok(()),
+        NetworkMode::Host => Err("the host network".into()),
+        NetworkMode::Container(_) | NetworkMode::Service(_) => Err("the network namespace of another container".into()),
+        NetworkMode::Networks(attachments) => attachments.iter().try_for_each(check_attachment),
+    }
+}
+
+fn check_attachment(attachment: &AttachmentSpec) -> Verdict {
+    #[rustfmt::skip]
+    let AttachmentSpec {
+        // The state machine keeps static addresses inside the network's subnets.
+        ipv4_address: _, ipv6_address: _, aliases: _, links: _, mac_address: _, gateway_priority: _,
+        network, interface_name, sysctls, link_local, local,
+    } = attachment;
+    let plain = AttachmentSpec { network: network.clone(), ..AttachmentSpec::default() };
+    forbid([
+        (*local, "a node-local network"),
+        // A link on the default bridge copies the other container's environment.
+        (network == BRIDGE && *attachment != plain, "links, aliases or addresses on the default bridge"),
+        (!link_local.is_empty(), "link_local_ips"),
+        (interface_name.as_ref().is_some_and(|it| !model::is_valid_interface_name(it)), "an invalid interface name"),
+        (sysctls.iter().any(|(key, value)| model::check_endpoint_sysctl(key, value).is_err()), "an invalid sysctl"),
+    ])
+}
+
+/// Rejects published ports that would receive the cluster's own traffic, or traffic to another machine.
+pub fn check_ports(state: &State, ports: &[PortSpec]) -> Verdict {
+    let managers = state.nodes.values().filter_map(|node| node.manager.as_ref()?.address.parse::<SocketAddr>().ok());
+    let mut reserved: Vec<u16> = managers.map(|address| address.port()).collect();
+    reserved.extend(state.cluster.iter().map(|cluster| cluster.data_path_port).chain([api::client::TLS_PORT]));
+    for PortSpec { host_ip, published, choose_from, target: _, protocol: _, mode: _, name: _, snat: _ } in ports {
+        let may_take =
+            |port: u16| *published == Some(port) || choose_from.is_some_and(|it| (it.first..=it.last).contains(&port));
+        if let Some(port) = reserved.iter().find(|port| may_take(**port)) {
+            return Err(format!("port {port}, which is reserved for the cluster"));
+        }
+        if let Some(address) = host_ip.filter(|address| !address.is_unspecified() && !address.is_loopback()) {
+            return Err(format!("a port on the host address {address}"));
+        }
+    }
+    Ok(())
+}

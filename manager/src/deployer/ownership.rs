@@ -1,0 +1,118 @@
+//! The stack that an object belongs to, and the names and labels that a stack may use.
+
+use std::collections::BTreeMap;
+
+use model::confinement::{CONFINED_LABEL, SHARED_WITH_LABEL};
+use model::{CACHE_VOLUME_LABEL, ConfigSpec, NetworkSpec, STACK_LABEL, SecretSpec, ServiceSpec, compose_label};
+
+use super::{Refusal, Scope, Verdict};
+use crate::state::State;
+
+/// The spec of an object that can belong to a stack.
+pub trait Object: PartialEq {
+    const KIND: &'static str;
+
+    /// Returns the spec of the object that has this name now.
+    fn named<'a>(state: &'a State, name: &str) -> Option<&'a Self>;
+    fn name(&self) -> &str;
+    fn labels(&self) -> &BTreeMap<String, String>;
+    fn stack(&self) -> Option<&str>;
+
+    fn describe(&self) -> String {
+        format!("{} {}", Self::KIND, self.name())
+    }
+
+    /// Returns the error for a forbidden setting of this object.
+    fn forbids(&self, setting: String) -> Refusal {
+        Refusal::Setting { object: self.describe(), setting }
+    }
+
+    fn is_shared_with(&self, stack: &str) -> bool {
+        self.labels().get(SHARED_WITH_LABEL).is_some_and(|list| list.split(',').any(|it| it.trim() == stack))
+    }
+
+    /// Checks that the services of `stack` may use this object.
+    fn check_usable_by(&self, stack: &str) -> Result<(), Refusal> {
+        match self.stack() == Some(stack) || self.is_shared_with(stack) {
+            true => Ok(()),
+            false => Err(Refusal::NotShared { object: self.describe(), stack: stack.to_owned() }),
+        }
+    }
+}
+
+macro_rules! impl_object {
+    ($spec:ty, $kind:literal, $named:ident) => {
+        impl Object for $spec {
+            const KIND: &'static str = $kind;
+
+            fn named<'a>(state: &'a State, name: &str) -> Option<&'a Self> {
+                state.$named(name).map(|object| &object.spec)
+            }
+
+            fn name(&self) -> &str {
+                &self.name
+            }
+
+            fn labels(&self) -> &BTreeMap<String, String> {
+                &self.labels
+            }
+
+            fn stack(&self) -> Option<&str> {
+                self.owning_stack()
+            }
+        }
+    };
+}
+
+impl_object!(ServiceSpec, "service", service_named);
+impl_object!(NetworkSpec, "network", network_named);
+impl_object!(SecretSpec, "secret", secret_named);
+impl_object!(ConfigSpec, "config", config_named);
+
+impl Scope {
+    /// Returns the stack of `object`, if that stack is in scope.
+    pub(super) fn stack_of<'a>(&self, object: &'a impl Object) -> Result<&'a str, Refusal> {
+        object.stack().filter(|stack| self.0.contains(*stack)).ok_or_else(|| self.excludes(object.describe()))
+    }
+
+    /// Checks that `object` is in scope. A missing object passes, so that the state machine reports it.
+    pub(super) fn check(&self, object: Option<&impl Object>) -> Result<(), Refusal> {
+        object.map_or(Ok(()), |object| self.stack_of(object).map(|_| ()))
+    }
+
+    pub(super) fn check_stack(&self, stack: &str) -> Result<(), Refusal> {
+        if self.0.contains(stack) { Ok(()) } else { Err(self.excludes(format!("stack {stack}"))) }
+    }
+
+    fn excludes(&self, object: String) -> Refusal {
+        Refusal::OutOfScope { object, stacks: Vec::from_iter(self.0.iter().cloned()).join(", ") }
+    }
+}
+
+/// Checks that `stack` may take a new name. The name `a_b_c` fits the stacks `a` and `a_b`, and belongs to `a_b` if
+/// that stack has any object.
+pub fn check_name(state: &State, kind: &str, name: &str, stack: &str) -> Result<(), Refusal> {
+    let fits = |stack: &str| name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'));
+    let object = format!("{kind} {name}");
+    if !fits(stack) {
+        return Err(Refusal::Unprefixed { object, stack: stack.to_owned() });
+    }
+    let owners = (state.services.values().map(|it| it.spec.owning_stack()))
+        .chain(state.networks.values().map(|it| it.spec.owning_stack()))
+        .chain(state.secrets.values().map(|it| it.spec.owning_stack()))
+        .chain(state.configs.values().map(|it| it.spec.owning_stack()));
+    match owners.flatten().find(|other| other.len() > stack.len() && fits(other)) {
+        Some(other) => Err(Refusal::ReservedName { object, other: other.to_owned() }),
+        None => Ok(()),
+    }
+}
+
+/// Rejects the labels with which an object would pose as part of another stack, or as one that Orca created.
+pub fn check_labels(labels: &BTreeMap<String, String>, stack: &str) -> Verdict {
+    let is_forged = |(key, value): &(&String, &String)| match key.as_str() {
+        STACK_LABEL | compose_label::PROJECT | CONFINED_LABEL => value.as_str() != stack,
+        CACHE_VOLUME_LABEL | SHARED_WITH_LABEL => false,
+        key => key.starts_with("io.orca.") || key.starts_with("com.docker.swarm."),
+    };
+    labels.iter().find(is_forged).map_or(Ok(()), |(key, value)| Err(format!("the label {key}={value}")))
+}

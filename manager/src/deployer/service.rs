@@ -1,0 +1,67 @@
+//! The service settings that a deployer may use, and the objects that its services may refer to.
+
+use model::{MountSource, STACK_LABEL, ServiceSpec, VolumeSpec};
+
+use super::ownership::{Object, check_labels, check_name};
+use super::{Refusal, Verdict, container, forbid, network};
+use crate::state::{BRIDGE, State};
+
+/// Checks the settings of a service of `stack` that do not depend on other objects.
+pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
+    #[rustfmt::skip]
+    let ServiceSpec {
+        // These are checked against the state.
+        name: _, stack: _, ports: _, container_name: _,
+        // These affect only the stack's own tasks. Only Compose projects use the container prefix.
+        mode: _, endpoint_mode: _, balancing: _, depends_on: _, step_of: _, rollback: _, force_update: _, singleton: _,
+        container_prefix: _, verbatim: _,
+        labels, container, network, placement, update,
+    } = spec;
+    container::check(container, stack)?;
+    network::check_mode(network)?;
+    check_labels(labels, stack)?;
+    forbid([(update.is_none() || placement.node.is_some(), "a Compose project (`orca up`) in place of a stack")])
+}
+
+/// Checks the secrets, configs, networks, volumes and ports of `spec`, a service of `stack` in the state `after`.
+pub fn check_references(before: &State, after: &State, spec: &ServiceSpec, stack: &str) -> Result<(), Refusal> {
+    // Tasks use the ID, and a later update resolves the name again, so both must be allowed.
+    for file in &spec.container.secrets {
+        let found = [file.id.and_then(|id| after.secret(id)), after.secret_named(&file.secret)];
+        found.into_iter().flatten().try_for_each(|secret| secret.spec.check_usable_by(stack))?;
+    }
+    for file in &spec.container.configs {
+        let found = [file.id.and_then(|id| after.config(id)), after.config_named(&file.config)];
+        found.into_iter().flatten().try_for_each(|config| config.spec.check_usable_by(stack))?;
+    }
+    let attachments = spec.network.attachments().iter().filter(|on| on.network != BRIDGE);
+    for found in attachments.filter_map(|on| after.network_of(on)).filter(|it| !it.spec.is_shared_with(stack)) {
+        found.spec.check_usable_by(stack)?;
+        network::check_driver(&found.spec).map_err(|setting| spec.forbids(setting))?;
+    }
+    named_volumes(spec).try_for_each(|(name, _)| check_volume(before, name, stack))?;
+    spec.container_name.iter().try_for_each(|name| check_name(before, "container", name, stack))?;
+    network::check_ports(before, &spec.ports).map_err(|setting| spec.forbids(setting))
+}
+
+fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &VolumeSpec)> {
+    spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Volume { name: Some(name), spec, .. } => Some((name.as_str(), spec)),
+        _ => None,
+    })
+}
+
+/// Checks a volume by its name and by the services that declare it. Only a node knows the labels and options of an
+/// existing volume, so the node checks those.
+fn check_volume(state: &State, name: &str, stack: &str) -> Result<(), Refusal> {
+    let mounts = state.services.values().flat_map(|service| named_volumes(&service.spec));
+    let owners: Vec<&String> =
+        mounts.filter(|(other, _)| *other == name).filter_map(|(_, spec)| spec.labels.get(STACK_LABEL)).collect();
+    if owners.is_empty() {
+        return check_name(state, "volume", name, stack);
+    }
+    match owners.into_iter().find(|owner| *owner != stack) {
+        Some(owner) => Err(Refusal::ForeignVolume { name: name.to_owned(), owner: owner.clone() }),
+        None => Ok(()),
+    }
+}

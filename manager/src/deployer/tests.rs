@@ -1,0 +1,230 @@
+use model::confinement::SHARED_WITH_LABEL;
+use model::{
+    CgroupnsMode, ContainerSpec, Hook, HostAddress, HostEntry, IpcMode, LogDriver, Mount, MountSource, NamespaceMode,
+    NetworkMode, NetworkSpec, PidMode, STACK_LABEL, SeccompProfile, SecretSpec, Stack, StackMember, VolumeSpec,
+};
+
+use super::*;
+use crate::state::{IdSource, IntentAction, Recreate};
+use crate::test_fixture::{
+    STACK, TestCluster, config, config_file, network, on, port, rolling, secret, secret_file, stack,
+};
+
+/// A change to a valid object, and part of the error that it must cause.
+type Case<T> = (&'static str, fn(&mut T));
+
+fn web(change: impl FnOnce(&mut ServiceSpec)) -> ServiceSpec {
+    let mut spec = ServiceSpec { name: "shop_web".into(), ..rolling("web", |_| ()) };
+    change(&mut spec);
+    spec
+}
+
+fn mount(source: MountSource) -> Mount {
+    Mount { target: "/data".into(), read_only: false, source }
+}
+
+fn volume(name: &str, spec: VolumeSpec) -> Mount {
+    mount(MountSource::Volume { name: Some(name.into()), no_copy: false, subpath: None, spec })
+}
+
+fn pair(key: &str, value: &str) -> std::collections::BTreeMap<String, String> {
+    [(key.into(), value.into())].into()
+}
+
+/// Returns the stack `shop_eu`, whose names also fit the deployer's stack `shop`.
+fn other_stack() -> Stack {
+    let owner = || Some("shop_eu".to_owned());
+    let db = web(|db| {
+        db.name = "shop_eu_db".into();
+        db.stack = Some(StackMember { stack: "shop_eu".into(), key: "db".into() });
+        db.network = NetworkMode::Networks(vec![on("shop_eu_net")]);
+        let spec = VolumeSpec { labels: pair(STACK_LABEL, "shop_eu"), ..VolumeSpec::default() };
+        db.container.mounts = vec![volume("shop_orders", spec)];
+    });
+    let proxy = NetworkSpec { stack: owner(), labels: pair(SHARED_WITH_LABEL, "blog, shop"), ..network("proxy", &[]) };
+    Stack {
+        name: "shop_eu".into(),
+        services: vec![db],
+        networks: vec![NetworkSpec { stack: owner(), ..network("shop_eu_net", &[]) }, proxy],
+        secrets: vec![SecretSpec { stack: owner(), ..secret("shop_eu_key", "x") }],
+        configs: vec![model::ConfigSpec { stack: owner(), ..config("shop_eu_conf", "x") }],
+        ..Stack::default()
+    }
+}
+
+fn cluster() -> TestCluster {
+    let mut world = TestCluster::new(1);
+    world.up(other_stack()).unwrap();
+    world
+}
+
+/// Runs a command as the deployer of `shop`.
+fn run(world: &mut TestCluster, command: Command) -> Result<(), Refusal> {
+    let mut commands = [command];
+    admit(&world.state, &Scope([STACK.into()].into()), &mut commands, world.now)?;
+    world.apply(commands);
+    Ok(())
+}
+
+fn deploy(world: &mut TestCluster, stack: Stack) -> Result<(), Refusal> {
+    let command = world.apply_command(stack, |_| ());
+    run(world, command)
+}
+
+#[track_caller]
+fn assert_denied(result: Result<(), Refusal>, expected: &str) {
+    let error = result.expect_err(expected);
+    assert!(!matches!(error, Refusal::Invalid(_)) && error.to_string().contains(expected), "{expected}: {error}");
+}
+
+#[test]
+fn deployer_deploys_rolls_back_and_removes_its_stack() {
+    let mut world = cluster();
+    for image in ["one", "two"] {
+        let spec = web(|it| {
+            it.container.image = image.into();
+            it.container.secrets = vec![secret_file("shop_key")];
+            it.container.mounts = vec![volume("shop_data", VolumeSpec::default())];
+            (it.container.cap_drop, it.container.cap_add) = (vec!["ALL".into()], vec!["cap_chown".into()]);
+            it.network = NetworkMode::Networks(vec![on("shop_default"), on("proxy")]);
+            it.ports = vec![port(Some(80))];
+        });
+        deploy(&mut world, Stack { secrets: vec![secret("shop_key", image)], ..stack([spec]) }).unwrap();
+    }
+    run(&mut world, Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }).unwrap();
+    world.reconcile();
+    assert_eq!(world.task("web").spec.container.labels[CONFINED_LABEL], STACK);
+    run(&mut world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() }).unwrap();
+}
+
+#[test]
+fn container_settings_that_reach_the_host_are_denied() {
+    fn host(address: HostAddress) -> HostEntry {
+        HostEntry { host: "h".into(), address }
+    }
+    let cases: &[Case<ContainerSpec>] = &[
+        ("privileged mode", |it| it.privileged = true),
+        ("cap_add", |it| it.cap_add = vec!["ALL".into()]),
+        ("cap_add", |it| (it.cap_drop, it.cap_add) = (vec!["ALL".into()], vec!["SYS_ADMIN".into()])),
+        ("devices", |it| it.device_cgroup_rules = vec!["a *:* rwm".into()]),
+        ("PID", |it| it.pid = PidMode::Host),
+        ("PID", |it| it.pid = PidMode::Container("db".into())),
+        ("IPC", |it| it.ipc = IpcMode::Host),
+        ("UTS", |it| it.uts = NamespaceMode::Host),
+        ("user namespace", |it| it.userns = NamespaceMode::Host),
+        ("cgroup namespace", |it| it.cgroupns = CgroupnsMode::Host),
+        ("cgroup_parent", |it| it.cgroup_parent = Some("/".into())),
+        ("runtime", |it| it.runtime = Some("crun".into())),
+        ("annotations", |it| it.annotations = pair("run.oci.hooks.stdout", "/etc/passwd")),
+        ("oom_score_adj", |it| it.oom_score_adj = Some(-1)),
+        ("real-time", |it| it.resources.limits.cpu_rt_runtime = Some(-1)),
+        ("sysctls", |it| it.sysctls = pair("kernel.core_pattern", "|/x")),
+        ("sysctls", |it| it.sysctls = pair("net./../kernel/core_pattern", "|/x")),
+        ("extra_hosts", |it| it.extra_hosts = vec![host(HostAddress::HostGateway)]),
+        ("extra_hosts", |it| it.extra_hosts = vec![host(HostAddress::Ip([169, 254, 169, 254].into()))]),
+        ("hooks", |it| it.pre_stop = vec![Hook { privileged: true, ..Hook::default() }]),
+        ("seccomp", |it| it.security.seccomp = SeccompProfile::Custom("{}".into())),
+        ("apparmor", |it| it.security.apparmor = Some("unconfined".into())),
+        ("option label", |it| it.security.labels = vec!["disable".into()]),
+        ("systempaths", |it| it.security.systempaths_unconfined = true),
+        ("writable-cgroups", |it| it.security.writable_cgroups = true),
+        ("logging driver", |it| it.log.driver = LogDriver::Syslog),
+        ("logging option", |it| it.log.options = pair("syslog-address", "unix:///run/orca/orca.sock")),
+        ("volumes_from", |it| it.mounts = vec![mount(MountSource::VolumesOf { container: "db".into() })]),
+        ("bind mount", |it| {
+            let (create, propagation, recursive, relabel) = Default::default();
+            it.mounts = vec![mount(MountSource::Bind { path: "/".into(), create, propagation, recursive, relabel })];
+        }),
+        ("driver_opts", |it| {
+            it.mounts = vec![volume("shop_a", VolumeSpec { driver_opts: pair("device", "/"), ..Default::default() })];
+        }),
+    ];
+    let mut world = cluster();
+    for (expected, change) in cases {
+        assert_denied(deploy(&mut world, stack([web(|it| change(&mut it.container))])), expected);
+    }
+}
+
+#[test]
+fn objects_names_and_labels_of_other_stacks_are_denied() {
+    let cases: &[Case<ServiceSpec>] = &[
+        ("secret shop_eu_key does not", |it| it.container.secrets = vec![secret_file("shop_eu_key")]),
+        ("config shop_eu_conf does not", |it| it.container.configs = vec![config_file("shop_eu_conf")]),
+        ("network shop_eu_net does not", |it| it.network = NetworkMode::Networks(vec![on("shop_eu_net")])),
+        ("host network", |it| it.network = NetworkMode::Host),
+        ("another container", |it| it.network = NetworkMode::Container("db".into())),
+        ("node-local", |it| it.network = NetworkMode::Networks(vec![model::AttachmentSpec { local: true, ..on("a") }])),
+        ("belongs to stack shop_eu", |it| it.container.mounts = vec![volume("shop_orders", Default::default())]),
+        ("reserved for stack shop_eu", |it| it.container.mounts = vec![volume("shop_eu_new", Default::default())]),
+        ("starts with shop_", |it| it.container.mounts = vec![volume("shopping", Default::default())]),
+        ("reserved for stack shop_eu", |it| it.name = "shop_eu_web".into()),
+        ("starts with shop_", |it| it.container_name = Some("blog_db.1".into())),
+        ("the label", |it| it.labels = pair(STACK_LABEL, "shop_eu")),
+        ("the label", |it| it.labels = pair(CONFINED_LABEL, "shop_eu")),
+        ("the label", |it| it.container.labels = pair(model::compose_label::PROJECT, "blog")),
+        ("the label", |it| it.container.labels = pair("io.orca.build", "")),
+        ("port 2378", |it| it.ports = vec![port(Some(2378))]),
+        ("Compose project", |it| it.update = None),
+    ];
+    let mut world = cluster();
+    for (expected, change) in cases {
+        assert_denied(deploy(&mut world, stack([web(change)])), expected);
+    }
+}
+
+#[test]
+fn networks_cannot_use_host_interfaces_or_capture_addresses() {
+    let cases: &[Case<NetworkSpec>] = &[
+        ("driver macvlan", |it| (it.driver, it.options) = ("macvlan".into(), pair("parent", "eth0"))),
+        ("driver option", |it| it.options = pair("com.docker.network.bridge.enable_ip_masquerade", "false")),
+        ("address pools", |it| it.subnets = vec!["203.0.113.0/24".parse().unwrap()]),
+    ];
+    for (expected, change) in cases {
+        let mut stack = stack([web(|_| ())]);
+        change(&mut stack.networks[0]);
+        assert_denied(deploy(&mut cluster(), stack), expected);
+    }
+}
+
+#[test]
+fn other_stacks_cannot_be_changed_or_probed() {
+    let mut world = cluster();
+    let (unchanged, ids) = (world.apply_command(other_stack(), |_| ()), IdSource::new(9));
+    assert_denied(run(&mut world, unchanged), "outside the stacks");
+    world.reconcile();
+    let db = world.state.service_named("shop_eu_db").unwrap().clone();
+    let (service, expected_version) = (db.id, db.meta.version);
+    let tasks = world.state.tasks_of(service).map(|task| task.id).collect();
+    for command in [
+        Command::RemoveStack { stack: "shop_eu".into(), services: Vec::new() },
+        Command::UpdateService { service, spec: Box::new(web(|_| ())), expected_version },
+        Command::WithdrawService { service, expected_version },
+        Command::SetIntent { tasks, action: IntentAction::Stop, ids },
+        Command::CreateService { spec: Box::new(web(|it| it.stack = None)), ids },
+    ] {
+        assert_denied(run(&mut world, command), "outside the stacks");
+    }
+    assert_denied(run(&mut world, Command::FinishRotation), "admin role");
+}
+
+#[test]
+fn privileged_spec_of_an_admin_cannot_be_kept_restored_or_reconfigured() {
+    let with_script =
+        |text, services: Vec<ServiceSpec>| Stack { configs: vec![config("shop_sh", text)], ..stack(services) };
+    let privileged = web(|it| (it.container.privileged, it.container.configs) = (true, vec![config_file("shop_sh")]));
+    let mut world = cluster();
+    world.up(with_script("good", vec![privileged])).unwrap();
+    assert_denied(deploy(&mut world, with_script("evil", Vec::new())), "only an admin");
+    let keep = world.apply_command(stack([web(|_| ())]), |apply| apply.recreate = Recreate::Never);
+    assert_denied(run(&mut world, keep), "only an admin");
+
+    world.up(stack([web(|_| ())])).unwrap();
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    for command in [
+        Command::RollbackService { service, failed: None, expected_version },
+        Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) },
+    ] {
+        assert_denied(run(&mut world, command), "only an admin");
+    }
+    run(&mut world, Command::WithdrawService { service, expected_version }).unwrap();
+}
