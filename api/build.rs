@@ -61,6 +61,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.image.v1.Credentials",
         "orca.types.v1.RootCa",
         "orca.types.v1.RootRotation",
+        "orca.log.v1.UserCa",
         "orca.swarm.v1.JoinRequest",
         "orca.swarm.v1.RestoreHeader",
         "orca.swarm.v1.UnlockRequest",

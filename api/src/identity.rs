@@ -25,6 +25,8 @@ use crate::Error;
 
 /// The DNS name that every manager's certificate contains.
 pub const MANAGER_NAME: &str = "manager.orca";
+/// The common name of the CA that issues the certificates of users and of the `tcp://` listener.
+pub const USER_CA_NAME: &str = "orca-user-ca";
 const SUFFIX: &str = "orca";
 /// Maximum length of a common name, in bytes.
 const COMMON_NAME_MAX: usize = 127;
@@ -68,6 +70,20 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
     let name = std::str::from_utf8(certificate.subject().iter_common_name().next()?.as_slice()).ok()?;
     (1..=COMMON_NAME_MAX).contains(&name.len()).then(|| name.to_owned())
+}
+
+/// Returns whether the certificate names the user CA of any cluster as its issuer. Does not verify the signature.
+pub fn is_from_user_ca(certificate: &CertificateDer<'_>) -> bool {
+    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
+    certificate.issuer().iter_common_name().any(|name| name.as_slice() == USER_CA_NAME.as_bytes())
+}
+
+/// Returns whether `name` may appear in the certificate of the `tcp://` listener: an IP address, or a hostname outside
+/// the domain that identifies nodes.
+pub fn is_server_name(name: &str) -> bool {
+    let is_reserved =
+        name.rsplit_once('.').is_some_and(|(_, last)| last.is_empty() || last.eq_ignore_ascii_case(SUFFIX));
+    !is_reserved && rustls::pki_types::ServerName::try_from(name).is_ok()
 }
 
 /// Returns the certificate's expiry time, or `None` if the certificate is malformed.

@@ -1,5 +1,4 @@
-//! Mutual TLS between the CLI and a remote daemon. Both sides present a certificate from the same CA. Such a
-//! certificate grants root on the daemon's machine.
+//! Mutual TLS between the CLI and a remote daemon. Both sides present a certificate.
 
 mod node_verifier;
 
@@ -214,6 +213,18 @@ pub fn dns_names(certificate: &CertificateDer<'_>) -> Vec<String> {
     certificate.map_or_else(|_| Vec::new(), |own| own.valid_dns_names().map(str::to_owned).collect())
 }
 
+/// Returns whether `chain` is a valid client certificate chain from one of the CAs in `ca` (PEM).
+pub fn is_client_of(ca: &str, chain: &[CertificateDer<'_>]) -> bool {
+    let (Ok(roots), Some((first, rest))) = (roots(ca), chain.split_first()) else { return false };
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(ring::default_provider()));
+    verifier.build().is_ok_and(|verifier| verifier.verify_client_cert(first, rest, UnixTime::now()).is_ok())
+}
+
+/// Returns only the certificates in PEM text, which may also contain a private key.
+pub fn certificates_only(text: &str) -> String {
+    certificates("CA", text).iter().flatten().map(crate::identity::to_pem).collect()
+}
+
 /// Verifies `chain` against the CAs in `ca` (both PEM), as a client certificate and as a server certificate for `name`.
 ///
 /// # Errors
@@ -238,7 +249,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
     let Some(error) = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>()) else {
         return match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                "the server closed the connection: is it an Orca daemon started with --tlsverify?".into()
+                "the server closed the connection: is it an Orca daemon started with --tlsverify? Users can only connect to an unlocked manager".into()
             }
             _ => error.to_string(),
         };

@@ -51,6 +51,7 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.image.v1.Images/RegistryTunnel",
     "/orca.image.v1.Images/ListPulls",
     "/orca.daemon.v1.Daemon/GetState",
+    "/orca.daemon.v1.Daemon/ListAuditEvents",
     "/orca.node.v1.Node/MissingImages",
     "/orca.network.v1.Networks/Diagnose",
     "/orca.files.v1.Files/StatPath",

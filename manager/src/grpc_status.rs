@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 use crate::authz::Denial;
 use crate::deployer::Refusal;
 use crate::error::Error;
-use crate::state::ApplyError;
+use crate::state::{ApplyError, UserRejection};
 use crate::worker_input::Rejection;
 
 impl From<Denial> for Status {
@@ -20,6 +20,13 @@ impl From<Refusal> for Status {
             Refusal::Invalid(error) => to_status(&Error::Rejected(*error)),
             refusal => Self::permission_denied(format!("permission denied: {refusal}")),
         }
+    }
+}
+
+impl From<UserRejection> for Status {
+    fn from(rejection: UserRejection) -> Self {
+        let code = if rejection == UserRejection::Unconfirmed { Code::Unavailable } else { Code::PermissionDenied };
+        Self::new(code, rejection.to_string())
     }
 }
 

@@ -5,6 +5,7 @@ mod in_flight;
 mod leader_contact;
 mod quorum;
 mod scope;
+mod users;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -76,6 +77,8 @@ struct ProxyState {
     node_proxy: Arc<NodeProxy>,
     leader_contact: LeaderContact,
     in_flight: InFlight,
+    /// A time up to which the local state is known to include every committed revocation.
+    users_current_at: tokio::sync::Mutex<Option<Instant>>,
     /// The TLS configuration for calling other managers, or `None` before `swarm init`.
     tls: watch::Receiver<Option<Arc<ClientConfig>>>,
     /// The cached connection to the leader, with the leader's address.
@@ -90,8 +93,19 @@ impl AuthProxyLayer {
         node_proxy: Arc<NodeProxy>,
         tls: watch::Receiver<Option<Arc<ClientConfig>>>,
     ) -> Self {
-        let (leader_contact, in_flight, leader) = Default::default();
-        Self { inner, shared: Arc::new(ProxyState { store, node_proxy, leader_contact, in_flight, tls, leader }) }
+        let (leader_contact, in_flight, users_current_at, leader) = Default::default();
+        Self {
+            inner,
+            shared: Arc::new(ProxyState {
+                store,
+                node_proxy,
+                leader_contact,
+                in_flight,
+                users_current_at,
+                tls,
+                leader,
+            }),
+        }
     }
 }
 

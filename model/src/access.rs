@@ -13,6 +13,32 @@ pub enum Role {
     Admin,
 }
 
+impl std::fmt::Display for Role {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Viewer => "viewer",
+            Self::Deployer => "deployer",
+            Self::Admin => "admin",
+        })
+    }
+}
+
+/// The error returned for an unknown role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the role must be viewer, deployer or admin")]
+pub struct ParseRoleError;
+
+impl std::str::FromStr for Role {
+    type Err = ParseRoleError;
+
+    fn from_str(text: &str) -> Result<Self, ParseRoleError> {
+        [Self::Viewer, Self::Deployer, Self::Admin]
+            .into_iter()
+            .find(|role| role.to_string() == text)
+            .ok_or(ParseRoleError)
+    }
+}
+
 /// An authenticated API client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {

@@ -13,7 +13,8 @@ pub struct AuditEvent {
     /// The user who made the change: `root@host1` over the daemon's socket, or the name in a client certificate. Empty
     /// if the managers made it.
     pub actor: String,
-    /// The object type: `service`, `node`, `secret`, `config`, `network`, `task` or `cluster`.
+    /// The object type: `service`, `node`, `secret`, `config`, `network`, `task`, `user` or `cluster`. A node's own
+    /// log also has `container`, `image` and other local objects.
     pub kind: String,
     /// The action: `create`, `update` or `remove`. For tasks: `start`, `stop` or `restart`.
     pub action: String,

@@ -19,6 +19,7 @@ pub mod access;
 mod address;
 mod address_reservation;
 pub mod api_socket;
+mod api_user;
 mod assignment;
 mod audit;
 pub mod backoff;
@@ -77,6 +78,7 @@ mod volume_move;
 
 pub use address::*;
 pub use address_reservation::*;
+pub use api_user::*;
 pub use assignment::*;
 pub use audit::*;
 pub use cluster::*;

@@ -8,7 +8,7 @@
 //! - `container`, `security`, `mount`, `resources`, `limits`: container specs
 //! - `network`, `service`, `secret`: user-specified specs
 //! - `object`, `task`, `volume`, `assignment`: store objects and agent assignments
-//! - `cluster`: nodes and cluster settings
+//! - `cluster`, `user`: nodes, users and cluster settings
 //! - `audit`: the audit log and stack releases
 //! - `macros`: messages whose fields are identical on both sides
 
@@ -26,6 +26,7 @@ mod secret;
 mod security;
 mod service;
 mod task;
+mod user;
 mod volume;
 
 use std::collections::BTreeMap;

@@ -60,6 +60,7 @@ macro_rules! redact_debug {
 }
 
 redact_debug!(
+    crate::log::UserCa,
     crate::swarm::RestoreHeader,
     crate::swarm::UnlockRequest,
     crate::control::BackupRequest,

@@ -212,8 +212,8 @@ impl Slot {
         self.connection.bytes_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
-    /// Removes the connection from its pool and marks it as closed.
-    pub(super) fn close(&self) {
+    /// Removes the connection from its pool and marks it as closed. All further I/O on its [`Socket`] fails.
+    pub fn close(&self) {
         let mut pools = self.admission.pools.lock();
         self.leave(&mut pools);
         self.connection.state.send_replace(None);

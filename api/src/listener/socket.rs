@@ -35,6 +35,11 @@ impl Socket {
         &self.slot
     }
 
+    /// Returns the address that the peer connected to.
+    pub fn local_addr(&self) -> io::Result<std::net::SocketAddr> {
+        self.stream.local_addr()
+    }
+
     /// Waits for the peer's first byte without consuming it. Returns `false` if the peer closes the connection instead.
     pub async fn has_data(&mut self) -> bool {
         self.stream.peek(&mut [0]).await.is_ok_and(|count| count > 0)

@@ -17,11 +17,11 @@ pub enum Stage {
     Anonymous,
     /// The peer is using a registry that allows anonymous access.
     Public,
-    /// The peer has presented the password or token of a registry user.
+    /// The peer has presented the password or token of a registry user, or the certificate of a viewer or deployer.
     User,
     /// The peer has presented this worker's certificate.
     Worker(NodeId),
-    /// The peer has presented a certificate that grants root on the node: that of a manager or of a `tcp://` client.
+    /// The peer has presented a certificate that grants root on the node: that of a manager or of an admin.
     Trusted,
 }
 

@@ -119,6 +119,11 @@ impl Client {
         self.stream.get_ref().1.alpn_protocol() == Some(ALPN_H2)
     }
 
+    /// Returns the certificate chain that the client presented, starting with its own certificate.
+    pub fn certificates(&self) -> &[CertificateDer<'static>] {
+        self.stream.get_ref().1.peer_certificates().unwrap_or_default()
+    }
+
     /// Returns whether the client is a node that wants to copy volumes.
     pub fn copies_volumes(&self) -> bool {
         self.stream.get_ref().1.alpn_protocol() == Some(ALPN_VOLUME)

@@ -66,6 +66,7 @@ round_trips! {
     service_endpoint: ServiceEndpoint
     assignments_diff: AssignmentsDiff
     note: AuditEvent
+    api_user: ApiUser
     release: Release
 }
 

@@ -1,7 +1,8 @@
 //! The cluster's certificate authority (CA). Its key is in the replicated state, so every manager can issue
-//! certificates. [`external`] supports a CA whose key is outside the cluster.
+//! certificates. [`external`] supports a CA whose key is outside the cluster. [`users`] is a separate CA for clients.
 
 pub mod external;
+pub mod users;
 
 use std::time::Duration;
 
@@ -33,6 +34,13 @@ fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).map_err(|_| Error::Random)?;
     Ok(bytes)
+}
+
+fn serial_number() -> Result<SerialNumber, Error> {
+    // Clear the top bit, because the serial number must be positive (RFC 5280, 4.1.2.2).
+    let mut serial = random::<16>()?;
+    serial[0] &= 0x7f;
+    Ok(SerialNumber::from_slice(&serial))
 }
 
 /// Generates a random secret for a join token.
@@ -203,10 +211,7 @@ pub fn issue(identity: &RootCa, request: Request<'_>, now: Timestamp) -> Result<
     params.distinguished_name.push(DnType::CommonName, node.to_string());
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    // Clear the top bit, because the serial number must be positive (RFC 5280, 4.1.2.2).
-    let mut serial = random::<16>()?;
-    serial[0] &= 0x7f;
-    params.serial_number = Some(SerialNumber::from_slice(&serial));
+    params.serial_number = Some(serial_number()?);
     let validity = validity.max(EXPIRY_MIN);
     set_validity(&mut params, now, validity);
     // Sign with a throwaway issuer first. `sign` then replaces the issuer and signature, copying the name exactly from

@@ -17,6 +17,7 @@ mod secrets;
 mod services;
 mod stacks;
 mod unlock_key;
+mod users;
 mod volumes;
 mod watch;
 
@@ -42,6 +43,9 @@ use api::control::{
     RotateCaResponse, SetFirewallRuleRequest, SetFirewallRuleResponse, UnlockKeyRequest, UnlockKeyResponse,
     UpdateClusterRequest, UpdateClusterResponse, UpdateNodeRequest, UpdateNodeResponse, UpdateServiceRequest,
     UpdateServiceResponse, WatchAuditLogRequest, WatchStackRequest,
+};
+use api::control::{
+    CreateUserRequest, CreateUserResponse, ListUsersRequest, ListUsersResponse, RevokeUserRequest, RevokeUserResponse,
 };
 use api::control::{ListImportsRequest, ListImportsResponse, SetImportApprovalRequest, SetImportApprovalResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
@@ -228,6 +232,18 @@ impl Control for ControlApi {
         request: Request<CancelVolumeMoveRequest>,
     ) -> Result<Response<CancelVolumeMoveResponse>, Status> {
         volumes::cancel_move(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn create_user(&self, request: Request<CreateUserRequest>) -> Result<Response<CreateUserResponse>, Status> {
+        users::create(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn list_users(&self, request: Request<ListUsersRequest>) -> Result<Response<ListUsersResponse>, Status> {
+        Ok(Response::new(users::list(&self.store.snapshot(), request.into_inner().name.as_deref())))
+    }
+
+    async fn revoke_user(&self, request: Request<RevokeUserRequest>) -> Result<Response<RevokeUserResponse>, Status> {
+        users::revoke(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn list_imports(

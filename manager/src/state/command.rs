@@ -7,7 +7,7 @@ use model::{
     TaskStatus, Timestamp, UpdateStatus,
 };
 
-use super::IdSource;
+use super::{IdSource, UserCa};
 
 /// A log entry. Its commands are applied atomically.
 #[derive(Debug, Clone, PartialEq)]
@@ -229,6 +229,16 @@ pub enum Command {
     RotateCa(RootRotation),
     /// Finishes a CA rotation once every node has a new certificate. The old CA is no longer trusted.
     FinishRotation,
+    /// Creates a user, or replaces an expired one.
+    CreateUser {
+        user: Box<model::ApiUser>,
+        /// The CA that issued the user's certificate. It is stored if the cluster has none yet.
+        ca: Box<UserCa>,
+    },
+    /// Deletes a user, which invalidates its certificate.
+    RevokeUser { name: String },
+    /// Deletes all users and their CA.
+    RevokeAllUsers,
     /// Approves an import for one use, or revokes the approval.
     SetImportApproval {
         /// The import ID, as computed by [`import_id`](super::codec::import_id).

@@ -14,6 +14,7 @@ mod index;
 pub mod invariants;
 mod ring;
 mod tasks;
+mod users;
 mod volumes;
 
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub use ids::IdSource;
 use index::{Index, NameKey};
 pub use index::{Load, uses_routing_mesh};
 pub use tasks::Tasks;
+pub use users::{UserCa, UserRejection, Users};
 pub use volumes::Volumes;
 
 /// The cluster state that all managers replicate through Raft.
@@ -61,6 +63,7 @@ pub struct State {
     pub requests: AppliedRequests,
     /// Approvals of `swarm join --import`, by import id.
     pub import_approvals: OrdMap<String, ImportApproval>,
+    pub users: Users,
     index: Index,
 }
 

@@ -432,6 +432,15 @@ prop_compose! {
 }
 
 prop_compose! {
+    pub fn api_user()(
+        name in text(), role in one_of(&[access::Role::Viewer, access::Role::Deployer, access::Role::Admin]),
+        stacks in texts(), certificate in text(), created_at in timestamp(), expires_at in timestamp(),
+    ) -> ApiUser {
+        ApiUser { name, role, stacks: stacks.into_iter().collect(), certificate, created_at, expires_at }
+    }
+}
+
+prop_compose! {
     pub fn release()(
         stack in text(), (number, rollback_of) in any::<(u64, u64)>(), at in timestamp(), actor in text(),
         services in few(service_spec()), networks in few(network_spec()), keep_replicas in few(text()),

@@ -19,6 +19,7 @@ mod stack_label;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod users;
 mod validate_stack;
 mod volumes;
 
@@ -176,6 +177,9 @@ impl Draft<'_> {
                 let specs = projects.services.iter().map(|service| &service.spec);
                 self.within_cluster_limit(specs, |draft| draft.import_projects(*node, projects))
             }
+            Command::CreateUser { user, ca } => self.create_user(user, ca),
+            Command::RevokeUser { name } => self.revoke_user(name),
+            Command::RevokeAllUsers => self.revoke_all_users(),
             Command::SetUnlockKey { key } => self.set_unlock_key(key),
         }
     }

@@ -9,7 +9,7 @@ use model::{Availability, FirewallRule, NodeRole, SecretData, TaskState};
 
 use super::{CodecError, FORMAT};
 use crate::state::{
-    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, State,
+    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, State, UserCa,
 };
 
 fn parse<T: FromStr>(text: String) -> Result<T, CodecError> {
@@ -193,6 +193,12 @@ impl TryFrom<wire::Command> for Command {
                 force,
                 volumes: NodeVolumes::from_flags(keep_volumes, accept_data_loss),
             },
+            Wire::CreateUser(wire::CreateUser { user, ca }) => Self::CreateUser {
+                user: Box::new(required(user, "user")?),
+                ca: Box::new(required_field(ca, "ca")?.into()),
+            },
+            Wire::RevokeUser(name) => Self::RevokeUser { name },
+            Wire::RevokeAllUsers(_) => Self::RevokeAllUsers,
             Wire::PutMove(next) => Self::PutMove(Box::new(next.try_into()?)),
             Wire::AbandonVolume(wire::AbandonVolume { name, node }) => Self::AbandonVolume { name, node: parse(node)? },
             Wire::SetManager(wire::SetManager { node, manager }) => {
@@ -327,6 +333,12 @@ impl From<control::IntentAction> for IntentAction {
     }
 }
 
+impl From<wire::UserCa> for UserCa {
+    fn from(wire::UserCa { certificate, key, server_names }: wire::UserCa) -> Self {
+        Self { certificate, key: SecretData::new(key), server_names: server_names.into_iter().collect() }
+    }
+}
+
 impl TryFrom<wire::State> for State {
     type Error = CodecError;
 
@@ -347,6 +359,8 @@ impl TryFrom<wire::State> for State {
             import_approvals,
             volumes,
             moves,
+            users,
+            user_ca,
         } = state;
         check_format(format)?;
         let cluster = cluster.map(model::Cluster::try_from).transpose()?.map(Into::into);
@@ -375,6 +389,10 @@ impl TryFrom<wire::State> for State {
         }
         for volume in volumes {
             state.volumes.insert(volume.try_into()?);
+        }
+        state.users.ca = user_ca.map(|ca| Arc::new(ca.into()));
+        for user in users {
+            state.users.by_name.insert(user.name.clone(), Arc::new(user.try_into()?));
         }
         for note in audit_log {
             state.audit_log.add(note.try_into()?);

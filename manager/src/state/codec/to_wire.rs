@@ -7,7 +7,7 @@ use model::{FirewallAction, FirewallRule, Task};
 
 use super::FORMAT;
 use crate::state::{
-    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, State,
+    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, State, UserCa,
 };
 
 fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
@@ -111,6 +111,11 @@ impl From<Command> for wire::Command {
                 accept_data_loss: volumes == NodeVolumes::Abandon,
                 keep_volumes: volumes == NodeVolumes::Keep,
             }),
+            Command::CreateUser { user, ca } => {
+                Wire::CreateUser(wire::CreateUser { user: Some((*user).into()), ca: Some((*ca).into()) })
+            }
+            Command::RevokeUser { name } => Wire::RevokeUser(name),
+            Command::RevokeAllUsers => Wire::RevokeAllUsers(true),
             Command::PutMove(next) => Wire::PutMove((*next).into()),
             Command::AbandonVolume { name, node } => {
                 Wire::AbandonVolume(wire::AbandonVolume { name, node: node.to_string() })
@@ -265,6 +270,12 @@ impl From<IntentAction> for control::IntentAction {
     }
 }
 
+impl From<UserCa> for wire::UserCa {
+    fn from(UserCa { certificate, key, server_names }: UserCa) -> Self {
+        Self { certificate, key: key.reveal().to_vec(), server_names: strings(server_names) }
+    }
+}
+
 impl From<State> for wire::State {
     fn from(state: State) -> Self {
         // The index is not stored. It is rebuilt from the objects.
@@ -283,6 +294,7 @@ impl From<State> for wire::State {
             import_approvals,
             volumes,
             moves,
+            users,
             index: _,
         } = state;
         let approval = |(id, approval): (String, crate::state::ImportApproval)| wire::ImportApproval {
@@ -306,6 +318,8 @@ impl From<State> for wire::State {
             moves: moves.iter().map(|it| model::VolumeMove::clone(it).into()).collect(),
             audit_log: audit_log.events().cloned().map(Into::into).collect(),
             releases: releases.map(|release| (*release).clone().into()).collect(),
+            users: users.by_name.values().map(|user| model::ApiUser::clone(user).into()).collect(),
+            user_ca: users.ca.as_deref().cloned().map(Into::into),
             requests: requests.ids().collect(),
             import_approvals: import_approvals.into_iter().map(approval).collect(),
         }

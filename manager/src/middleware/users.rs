@@ -1,0 +1,82 @@
+//! Authenticates users. A manager that is cut off from the leader may have missed a revocation, so it trusts its own
+//! state only after comparing the version with the leader's (ADR 64).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::control::ListUsersRequest;
+use api::control::control_client::ControlClient;
+use model::ApiUser;
+use tokio::time::{sleep, timeout};
+
+use super::{AuthProxyLayer, LEADER_TIMEOUT, RETRY_DELAY};
+use crate::state::{UserCa, UserRejection};
+use crate::store::now;
+
+/// How often the state is compared with the leader's while any user is connected.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
+
+impl AuthProxyLayer {
+    /// Returns the user CA, or `None` if no user has been created.
+    pub fn user_ca(&self) -> Option<Arc<UserCa>> {
+        self.shared.store.snapshot().users.ca.clone()
+    }
+
+    /// Returns the user `name` if `certificate` (PEM) is its own. Sees every change committed before the call.
+    ///
+    /// # Errors
+    /// Fails if the certificate was revoked or has expired, or if no leader responds.
+    pub async fn authenticate_user(&self, name: &str, certificate: &str) -> Result<Arc<ApiUser>, UserRejection> {
+        self.catch_up(name, Instant::now()).await?;
+        self.shared.store.snapshot().users.authenticate(name, certificate, now()).cloned()
+    }
+
+    /// Waits until an authenticated user loses access, and returns the reason.
+    pub async fn user_rejected(&self, user: &ApiUser) -> UserRejection {
+        let store = &self.shared.store;
+        let rejected = async {
+            let mut changes = store.watch();
+            loop {
+                if let Err(rejection) = store.snapshot().users.authenticate(&user.name, &user.certificate, now()) {
+                    return rejection;
+                }
+                // Limit the wait, because the wall clock may jump past the expiry time.
+                let _ = timeout(user.expires_at.since(now()).min(CONFIRM_INTERVAL), changes.changed()).await;
+            }
+        };
+        let cut_off = async {
+            loop {
+                let since = Instant::now();
+                sleep(CONFIRM_INTERVAL).await;
+                if let Err(rejection) = self.catch_up(&user.name, since).await {
+                    return rejection;
+                }
+            }
+        };
+        tokio::select! {
+            rejection = rejected => rejection,
+            rejection = cut_off => rejection,
+            () = store.stopped() => UserRejection::Unconfirmed,
+        }
+    }
+
+    /// Waits until the local state includes everything that was committed before `since`. Concurrent callers share one
+    /// request to the leader. `name` only keeps the response small.
+    async fn catch_up(&self, name: &str, since: Instant) -> Result<(), UserRejection> {
+        let caught_up = async {
+            let mut current_at = self.shared.users_current_at.lock().await;
+            while current_at.is_none_or(|at| at < since) {
+                let (asked_at, request) = (Instant::now(), ListUsersRequest { name: Some(name.to_owned()) });
+                let Ok(reply) = ControlClient::new(self.clone()).list_users(request).await else {
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                };
+                let (store, version) = (&self.shared.store, reply.into_inner().version);
+                store.watch().wait_for(|_| store.snapshot().version >= version).await.ok()?;
+                *current_at = Some(asked_at);
+            }
+            Some(())
+        };
+        timeout(LEADER_TIMEOUT, caught_up).await.ok().flatten().ok_or(UserRejection::Unconfirmed)
+    }
+}

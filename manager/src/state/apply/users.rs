@@ -1,0 +1,155 @@
+//! Creates and revokes users.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::access::Role;
+use model::{ApiUser, AuditEvent};
+
+use super::{ApplyError, Draft};
+use crate::state::{Event, UserCa, Users};
+
+const KIND: &str = "user";
+const USERS_MAX: usize = 1000;
+const STACKS_MAX: usize = 32;
+const SERVER_NAMES_MAX: usize = 64;
+/// The maximum length of a common name in bytes (RFC 5280, `ub-common-name`).
+const NAME_MAX: usize = 64;
+
+/// Returns the reason why `user` cannot be added to `users`, if any.
+fn problem(users: &Users, user: &ApiUser, ca: &UserCa) -> Option<String> {
+    Some(match (user.role, user.stacks.len()) {
+        (Role::Deployer, 0) => "a deployer needs at least one stack: add --stack".into(),
+        (Role::Viewer | Role::Admin, 1..) => "only a deployer can be limited to stacks: remove --stack".into(),
+        (_, stacks) if stacks > STACKS_MAX => format!("at most {STACKS_MAX} stacks are allowed"),
+        _ if user.name.len() > NAME_MAX => format!("the name is longer than {NAME_MAX} characters"),
+        _ if users.by_name.len() >= USERS_MAX && !users.by_name.contains_key(&user.name) => {
+            format!("the cluster already has {USERS_MAX} users: revoke some, such as the expired ones")
+        }
+        _ if ca.server_names.len() > SERVER_NAMES_MAX => {
+            format!("bundles already name {SERVER_NAMES_MAX} different hosts: pass one of them to --address")
+        }
+        _ if users.ca.as_ref().is_some_and(|current| current.certificate != ca.certificate) => {
+            "the user CA was replaced concurrently: try again".into()
+        }
+        _ => return None,
+    })
+}
+
+impl Draft<'_> {
+    pub(super) fn create_user(&mut self, user: &ApiUser, ca: &UserCa) -> Result<(), ApplyError> {
+        model::check_object_name(KIND, &user.name)?;
+        user.stacks.iter().try_for_each(|stack| model::check_project_name(stack))?;
+        let (users, name) = (&mut self.state.users, user.name.clone());
+        if let Some(reason) = problem(users, user, ca) {
+            return Err(ApplyError::Invalid { kind: KIND, name, reason });
+        }
+        if users.by_name.get(&name).is_some_and(|existing| !existing.is_expired(self.now)) {
+            return Err(ApplyError::AlreadyExists { kind: KIND, name });
+        }
+        users.ca = Some(Arc::new(ca.clone()));
+        users.by_name.insert(name, Arc::new(user.clone()));
+        let stacks: String = user.stacks.iter().flat_map(|stack| [" ", stack.as_str()]).collect();
+        self.audit_user("create", &user.name, [("detail".into(), format!("{}{stacks}", user.role))].into());
+        Ok(())
+    }
+
+    pub(super) fn revoke_user(&mut self, name: &str) -> Result<(), ApplyError> {
+        self.state.users.by_name.remove(name).ok_or_else(|| ApplyError::NotFound { kind: KIND, name: name.into() })?;
+        self.audit_user("revoke", name, BTreeMap::new());
+        Ok(())
+    }
+
+    pub(super) fn revoke_all_users(&mut self) -> Result<(), ApplyError> {
+        // One event for all users, because one for each could evict the rest of the audit log.
+        if std::mem::take(&mut self.state.users).ca.is_some() {
+            self.audit_user("revoke", "*", BTreeMap::new());
+        }
+        Ok(())
+    }
+
+    fn audit_user(&mut self, action: &str, name: &str, attributes: BTreeMap<String, String>) {
+        self.events.insert(Event::Cluster);
+        self.state.audit_log.add(AuditEvent {
+            version: self.version,
+            at: self.now,
+            actor: self.actor.to_owned(),
+            kind: KIND.into(),
+            action: action.into(),
+            id: name.into(),
+            name: name.into(),
+            attributes,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{SecretData, Timestamp};
+
+    use super::*;
+    use crate::state::codec::{decode_entry, decode_state, encode_entry, encode_state};
+    use crate::state::{Command, Entry, State, UserRejection, apply};
+
+    fn ann(certificate: &str) -> ApiUser {
+        ApiUser {
+            name: "ann".into(),
+            role: Role::Deployer,
+            stacks: ["shop".into()].into(),
+            certificate: certificate.into(),
+            created_at: Timestamp(1),
+            expires_at: Timestamp(10),
+        }
+    }
+
+    fn create(user: ApiUser, ca: &str) -> Command {
+        let ca = UserCa { certificate: ca.into(), key: SecretData::new(vec![1]), server_names: ["m1".into()].into() };
+        Command::CreateUser { user: Box::new(user), ca: Box::new(ca) }
+    }
+
+    /// Applies a command. Also checks the encodings that the log, snapshots and backups use.
+    fn run(state: &mut State, now: i64, command: Command) -> Result<(), String> {
+        let entry = Entry::new(Timestamp(now), vec![command]);
+        assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
+        apply(state, &entry).map_err(|error| error.to_string())?;
+        assert_eq!(decode_state(&encode_state(state)).unwrap(), *state);
+        Ok(())
+    }
+
+    #[test]
+    fn name_is_reusable_after_revocation_or_expiry_but_the_certificate_is_not() {
+        let mut state = State::default();
+        let rejection = |state: &State, pem, now| state.users.authenticate("ann", pem, Timestamp(now)).err();
+        run(&mut state, 1, create(ann("first"), "ca")).unwrap();
+        assert_eq!(run(&mut state, 2, create(ann("second"), "ca")).unwrap_err(), "user ann already exists");
+        run(&mut state, 3, Command::RevokeUser { name: "ann".into() }).unwrap();
+        run(&mut state, 4, create(ann("second"), "ca")).unwrap();
+        assert_eq!(rejection(&state, "first", 9), Some(UserRejection::Revoked));
+        assert_eq!(rejection(&state, "second", 9), None);
+        assert_eq!(rejection(&state, "second", 10), Some(UserRejection::Expired));
+        run(&mut state, 10, create(ann("third"), "ca")).unwrap();
+    }
+
+    #[test]
+    fn ca_changes_only_after_all_users_are_revoked() {
+        let mut state = State::default();
+        run(&mut state, 1, create(ann("first"), "old")).unwrap();
+        assert!(run(&mut state, 2, create(ann("second"), "new")).unwrap_err().contains("user CA"));
+        run(&mut state, 3, Command::RevokeAllUsers).unwrap();
+        run(&mut state, 4, create(ann("second"), "new")).unwrap();
+    }
+
+    #[test]
+    fn invalid_users_are_rejected() {
+        for (user, expected) in [
+            (ApiUser { name: "root@host".into(), ..ann("") }, "not a valid user name"),
+            (ApiUser { name: "a".repeat(65), ..ann("") }, "longer than"),
+            (ApiUser { stacks: [].into(), ..ann("") }, "add --stack"),
+            (ApiUser { stacks: ["*".into()].into(), ..ann("") }, "not a valid project name"),
+            (ApiUser { role: Role::Admin, ..ann("") }, "remove --stack"),
+        ] {
+            let error = run(&mut State::default(), 1, create(user, "ca")).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
