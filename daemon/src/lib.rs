@@ -5,12 +5,14 @@
 //! - `clients`: serves gRPC and the Docker Engine API on the same listeners
 //! - `router`, `caller`: route each request to the local manager or to the node's services
 //! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
+//! - `audit`: records local changes and denied requests
 //! - `conditions`: monitors the node for problems such as disk pressure
 //! - `metrics`: the Prometheus endpoint
 //! - [`backup`]: verifies backup files offline
 //! - [`upgrade`]: replaces the binary of a running daemon
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod audit;
 pub mod backup;
 mod caller;
 mod clients;

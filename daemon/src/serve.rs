@@ -15,6 +15,7 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
+use crate::audit::Recorder;
 use crate::clients::ApiServer;
 use crate::config::Config;
 use crate::error::{Error, Result, failed};
@@ -80,7 +81,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     upgrade::reap()?;
     create_run_dir(&run_dir)?;
     let listening = remote.iter().flat_map(|remote| remote.addresses.iter().copied()).chain(metrics).collect();
-    let remote = match remote {
+    let tcp = match &remote {
         Some(remote) => Some(remote.bind().await?),
         None => None,
     };
@@ -143,7 +144,8 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     let node = node_service(&agent, data_dir.clone(), Arc::clone(&reset));
     tokio::spawn(node.pipe_broker().serve(pipe_listener));
     let (upgrade_tx, mut upgrade_rx) = mpsc::channel(1);
-    let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx);
+    let audit = Recorder::new(&data_dir);
+    let daemon_api = DaemonApi::new(program.clone(), cluster.clone(), upgrade_tx, audit.clone(), remote);
     let proxied_routes = Routes::new(node.files_server()).add_service(node.networks_server());
     let images = ImagesService::new(Arc::clone(agent.node()));
     let proxied_routes = proxied_routes.add_service(images.clone().into_server());
@@ -157,8 +159,8 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         .add_service(images.into_server());
     let clients = ApiServer::start(cluster.client_router(services), &data_dir, &mut servers)?;
     servers.spawn_listener(clients.clone().serve_local(listener));
-    if let Some(remote) = remote {
-        servers.spawn_listener(clients.serve_tls(remote.accept()));
+    if let Some(tcp) = tcp {
+        servers.spawn_listener(tcp.serve(clients, cluster.manager_services(), audit));
     }
     tracing::info!(run_dir = %run_dir.display(), "ready");
     sd_notify::ready();

@@ -11,16 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use docker_api::http::{Link, RawStream, Routes};
-use futures::{Stream, StreamExt};
 use model::access::{Principal, Role};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::server::Connected;
 
 use self::rest::RestCaller;
 use self::stream::{ClientStream, Hangup};
-use crate::caller::{UserNameCache, certificate_name};
+use crate::caller::UserNameCache;
 use crate::error::{Error, Result};
 use crate::grpc::{Servers, server};
 use crate::router::Router;
@@ -80,13 +78,13 @@ impl ApiServer {
         }
     }
 
-    /// Serves clients that have completed a TLS handshake.
-    pub async fn serve_tls(self, mut clients: impl Stream<Item = api::listener::Client> + Unpin) {
-        while let Some(client) = clients.next().await {
-            let principal = Principal::new(certificate_name(&client.connect_info()), Role::Admin);
-            if let Ok(hangup) = Hangup::tcp(client.as_fd()) {
-                tokio::spawn(self.clone().serve_connection(principal, Box::new(client), hangup));
-            }
+    /// Serves a TLS client that has been authenticated.
+    pub async fn serve_tls(self, client: api::listener::Client, principal: Principal) {
+        // Do not wait for the first bytes of a gRPC client, because the CLI waits for those of the server.
+        if client.speaks_grpc() {
+            let _ = self.grpc.send(Ok(ClientStream::http2(Box::new(client), principal))).await;
+        } else if let Ok(hangup) = Hangup::tcp(client.as_fd()) {
+            self.serve_connection(principal, Box::new(client), hangup).await;
         }
     }
 

@@ -36,6 +36,11 @@ impl ClientStream {
         Ok(Self { first, replayed: 0, stream, principal })
     }
 
+    /// Wraps a connection that has negotiated HTTP/2 through ALPN.
+    pub fn http2(stream: RawStream, principal: Principal) -> Self {
+        Self { first: PREFACE, replayed: PREFACE.len(), stream, principal }
+    }
+
     pub fn is_http2(&self) -> bool {
         self.first == PREFACE
     }

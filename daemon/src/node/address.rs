@@ -202,7 +202,7 @@ fn source_towards(addresses: &[SocketAddr]) -> Option<IpAddr> {
 }
 
 /// Returns the source address of the default route.
-fn default_route_source() -> Option<IpAddr> {
+pub fn default_route_source() -> Option<IpAddr> {
     // Documentation addresses (RFC 5737, RFC 3849) are never assigned, so they match the default route.
     source_towards(&["192.0.2.1:9".parse().ok()?, "[2001:db8::1]:9".parse().ok()?])
 }

@@ -373,6 +373,20 @@ impl ClusterNode {
         tower_layer(Router::manager_only(self.gate.subscribe(), self.locked.subscribe()))
     }
 
+    /// Returns a watch of the local manager's API, which is `None` on a worker or a locked manager.
+    pub fn manager_services(&self) -> watch::Receiver<Option<AuthProxyLayer>> {
+        self.gate.subscribe()
+    }
+
+    /// Returns the address at which other machines probably reach a socket that is bound to `bound`.
+    pub fn reachable_address(&self, bound: SocketAddr) -> SocketAddr {
+        if !bound.ip().is_unspecified() {
+            return bound;
+        }
+        let ip = self.membership().map(|membership| membership.address.ip()).or_else(address::default_route_source);
+        SocketAddr::new(ip.unwrap_or(std::net::Ipv4Addr::LOCALHOST.into()), bound.port())
+    }
+
     /// Returns the local manager, if one is running.
     pub async fn manager(&self) -> Option<Arc<Manager>> {
         self.running.lock().await.manager.clone()

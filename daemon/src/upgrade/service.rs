@@ -8,15 +8,20 @@ use std::sync::Arc;
 
 use api::daemon::daemon_server::{Daemon, DaemonServer};
 use api::daemon::{
-    GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, UpgradeRequest, UpgradeResponse,
+    GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, ListAuditEventsRequest, UpgradeRequest,
+    UpgradeResponse,
 };
+use api::types::AuditEvent;
+use futures::stream::BoxStream;
 use manager::state::codec;
 use model::Timestamp;
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{compat, trampoline};
+use crate::audit::Recorder;
 use crate::node::ClusterNode;
+use crate::tcp::TcpConfig;
 
 /// The maximum size of an uploaded binary in bytes.
 const MAX_BINARY_BYTES: u64 = 1 << 30;
@@ -30,6 +35,8 @@ struct Inner {
     cluster: Arc<ClusterNode>,
     started_at: Timestamp,
     rollback_reason: String,
+    audit: Recorder,
+    tcp: Option<TcpConfig>,
     /// Sends the path of the staged binary to the main loop, which then shuts the daemon down. An upload holds the
     /// mutex, so only one upgrade runs at a time.
     upgrade_tx: Mutex<mpsc::Sender<PathBuf>>,
@@ -37,7 +44,13 @@ struct Inner {
 
 impl DaemonApi {
     /// Creates the service for a daemon whose binary is at `program`.
-    pub fn new(program: PathBuf, cluster: Arc<ClusterNode>, upgrade_tx: mpsc::Sender<PathBuf>) -> Self {
+    pub(crate) fn new(
+        program: PathBuf,
+        cluster: Arc<ClusterNode>,
+        upgrade_tx: mpsc::Sender<PathBuf>,
+        audit: Recorder,
+        tcp: Option<TcpConfig>,
+    ) -> Self {
         let rollback_reason = std::env::var(trampoline::ROLLBACK_REASON_VAR).unwrap_or_default();
         if !rollback_reason.is_empty() {
             tracing::error!(
@@ -46,7 +59,7 @@ impl DaemonApi {
             );
         }
         let (started_at, upgrade_tx) = (agent::clock::wall(), Mutex::new(upgrade_tx));
-        Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, upgrade_tx }))
+        Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, audit, tcp, upgrade_tx }))
     }
 
     /// Creates the tonic server for this service.
@@ -57,12 +70,18 @@ impl DaemonApi {
 
 #[tonic::async_trait]
 impl Daemon for DaemonApi {
+    type ListAuditEventsStream = BoxStream<'static, Result<AuditEvent, Status>>;
+
     async fn get_daemon(&self, _: Request<GetDaemonRequest>) -> Result<Response<GetDaemonResponse>, Status> {
+        let address = self.0.tcp.iter().flat_map(|tcp| &tcp.addresses).next();
+        let operator = self.0.tcp.as_ref().and_then(|tcp| tcp.operator.as_ref());
         Ok(Response::new(GetDaemonResponse {
             release: env!("CARGO_PKG_VERSION").into(),
             pid: std::process::id(),
             started_at: self.0.started_at.0,
             rollback_reason: self.0.rollback_reason.clone(),
+            tcp_address: address.map(|it| self.0.cluster.reachable_address(*it).to_string()).unwrap_or_default(),
+            tcp_ca: operator.map(|operator| api::tls::certificates_only(&operator.ca)).unwrap_or_default(),
         }))
     }
 
@@ -74,6 +93,17 @@ impl Daemon for DaemonApi {
         let digest = tokio::task::spawn_blocking(move || codec::digest(&state)).await;
         let digest = digest.map_err(|error| Status::internal(error.to_string()))?.to_vec();
         Ok(Response::new(GetStateResponse { version, digest, level }))
+    }
+
+    async fn list_audit_events(
+        &self,
+        request: Request<ListAuditEventsRequest>,
+    ) -> Result<Response<Self::ListAuditEventsStream>, Status> {
+        let (audit, since) = (self.0.audit.clone(), request.into_inner().since);
+        let events = tokio::task::spawn_blocking(move || audit.events(since)).await;
+        let events = events.map_err(io::Error::other).flatten();
+        let events = events.map_err(|error| Status::internal(format!("cannot read the audit log: {error}")))?;
+        Ok(Response::new(Box::pin(futures::stream::iter(events.map(Ok)))))
     }
 
     async fn upgrade(&self, request: Request<Streaming<UpgradeRequest>>) -> Result<Response<UpgradeResponse>, Status> {

@@ -1,16 +1,17 @@
 //! The flags of the TCP listener for remote clients: `orca daemon -H tcp://HOST:TLS_PORT --tlsverify`.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 
 use api::client::TLS_PORT;
-use api::tls::ClientAuth;
+use api::tls::{ClientAuth, Identity};
 use clap::Args;
 use daemon::TcpConfig;
 
 use crate::client::read_pem;
 use crate::error::{Error, Result};
+
+const DEFAULT_DIR: &str = "/etc/orca/tls";
 
 /// TCP listener and TLS options of the daemon
 #[derive(Debug, Args)]
@@ -18,18 +19,19 @@ pub struct TcpArgs {
     /// Also listen for remote clients on tcp://ADDRESS[:TLS_PORT] (requires --tlsverify)
     #[arg(short = 'H', long = "host", id = "listen", value_name = "tcp://ADDRESS[:TLS_PORT]")]
     listen: Vec<String>,
-    /// Accept only clients with a certificate signed by the CA (required with -H)
+    /// Require client certificates (required with -H). Without TLS files, the cluster issues the daemon's certificate
+    /// and only users from `orca user create` can connect
     #[arg(long)]
     tlsverify: bool,
-    /// Trust client certificates signed only by this CA
-    #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/ca.pem")]
-    tlscacert: PathBuf,
-    /// Path to the daemon's TLS certificate file
-    #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/cert.pem")]
-    tlscert: PathBuf,
-    /// Path to the daemon's TLS key file
-    #[arg(long, value_name = "FILE", default_value = "/etc/orca/tls/key.pem")]
-    tlskey: PathBuf,
+    /// Accept clients with a certificate from this CA as admins (default: /etc/orca/tls/ca.pem)
+    #[arg(long, value_name = "FILE")]
+    tlscacert: Option<PathBuf>,
+    /// Path to the daemon's TLS certificate file (default: /etc/orca/tls/cert.pem)
+    #[arg(long, value_name = "FILE")]
+    tlscert: Option<PathBuf>,
+    /// Path to the daemon's TLS key file (default: /etc/orca/tls/key.pem)
+    #[arg(long, value_name = "FILE")]
+    tlskey: Option<PathBuf>,
 }
 
 impl TcpArgs {
@@ -39,16 +41,24 @@ impl TcpArgs {
         let Some(first) = self.listen.first() else { return Ok(None) };
         if !self.tlsverify {
             let reason =
-                "anyone who can reach the port would have root access to this machine: specify --tlsverify, --tlscacert, --tlscert and --tlskey; listening without TLS is not supported"
+                "anyone who can reach the port would have root access to this machine: specify --tlsverify; listening without TLS is not supported"
                     .into();
             return Err(Error::Flag { flag: "--host", value: first.clone(), reason });
         }
-        let identity = api::tls::Identity {
-            ca: read_pem(&self.tlscacert)?,
-            cert: read_pem(&self.tlscert)?,
-            key: read_pem(&self.tlskey)?,
-        };
-        Ok(Some(TcpConfig { addresses, tls: Arc::new(identity.server(ClientAuth::Required)?) }))
+        Ok(Some(TcpConfig { addresses, operator: self.identity()? }))
+    }
+
+    /// Loads the operator's TLS files. Returns `None` if none is specified and none exists at its default path.
+    fn identity(&self) -> Result<Option<Identity>> {
+        let files = [(&self.tlscacert, "ca.pem"), (&self.tlscert, "cert.pem"), (&self.tlskey, "key.pem")];
+        let files = files.map(|(given, name)| (given, Path::new(DEFAULT_DIR).join(name)));
+        if files.iter().all(|(given, default)| given.is_none() && !default.exists()) {
+            return Ok(None);
+        }
+        let [ca, cert, key] = files.map(|(given, default)| read_pem(given.as_ref().unwrap_or(&default)));
+        let identity = Identity { ca: ca?, cert: cert?, key: key? };
+        identity.server(ClientAuth::Required)?;
+        Ok(Some(identity))
     }
 
     /// Returns the non-default settings as command-line arguments for the systemd unit.
@@ -57,7 +67,11 @@ impl TcpArgs {
         if self.tlsverify {
             args.push("--tlsverify".into());
             let files = [("--tlscacert", &self.tlscacert), ("--tlscert", &self.tlscert), ("--tlskey", &self.tlskey)];
-            args.extend(files.map(|(flag, path)| format!("{flag}={}", super::absolute(path))));
+            args.extend(
+                files
+                    .into_iter()
+                    .filter_map(|(flag, path)| Some(format!("{flag}={}", super::absolute(path.as_ref()?)))),
+            );
         }
         args
     }

@@ -1,0 +1,134 @@
+//! The TCP listener for remote clients. Every client must present a certificate: that of a user, or one from the
+//! operator's own CA, which makes it an admin (ADR 64).
+//!
+//! - `tls`: the listener's certificate and trusted CAs
+//! - `refuse`: tells a client why its certificate grants no access
+
+mod refuse;
+mod tls;
+
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+use api::listener::{Admission, Client, Handshakes, Socket, Stage};
+use api::tls::Identity;
+use manager::middleware::AuthProxyLayer;
+use manager::state::UserRejection;
+use model::ApiUser;
+use model::access::{Principal, Role};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tonic::Status;
+use tonic::transport::server::Connected;
+
+use self::tls::ListenerTls;
+use crate::audit::Recorder;
+use crate::caller::certificate_name;
+use crate::clients::ApiServer;
+use crate::error::{Error, Result};
+
+/// The TCP addresses to listen on, and their TLS configuration.
+#[derive(Clone)]
+pub struct TcpConfig {
+    pub addresses: Vec<SocketAddr>,
+    /// The operator's server certificate, and the CA whose clients are admins. With `None`, the cluster issues the
+    /// server certificate and only users can connect.
+    pub operator: Option<Identity>,
+}
+
+impl TcpConfig {
+    /// Binds the ports without accepting connections yet. Called before the rest of the daemon starts.
+    pub(crate) async fn bind(&self) -> Result<BoundListeners> {
+        let mut listeners = Vec::new();
+        for &address in &self.addresses {
+            let listener = TcpListener::bind(address).await.map_err(|source| Error::ListenTcp { address, source })?;
+            listeners.push(listener);
+        }
+        Ok(BoundListeners { listeners, tls: ListenerTls::new(self.operator.clone()) })
+    }
+}
+
+/// TCP ports that are bound but not yet accepting connections.
+pub struct BoundListeners {
+    listeners: Vec<TcpListener>,
+    tls: ListenerTls,
+}
+
+impl BoundListeners {
+    /// Passes authenticated clients to `api` until the future is dropped. `manager` is the local manager, if any.
+    pub async fn serve(self, api: ApiServer, manager: watch::Receiver<Option<AuthProxyLayer>>, audit: Recorder) {
+        let Self { listeners, tls } = self;
+        let authenticator = Arc::new(Authenticator { tls, handshakes: Handshakes::default(), manager, audit, api });
+        let (admission, mut loops) = (Admission::new("tcp://"), Vec::new());
+        for listener in listeners {
+            tracing::info!(address = ?listener.local_addr().ok(), "listening for remote clients");
+            let authenticator = authenticator.clone();
+            loops.push(admission.clone().serve(listener, move |socket| authenticator.clone().serve(socket)));
+        }
+        futures::future::join_all(loops).await;
+    }
+}
+
+struct Authenticator {
+    tls: ListenerTls,
+    handshakes: Handshakes,
+    manager: watch::Receiver<Option<AuthProxyLayer>>,
+    audit: Recorder,
+    api: ApiServer,
+}
+
+impl Authenticator {
+    /// Authenticates and serves a connection. [`Admission`] cancels the future when the connection closes.
+    async fn serve(self: Arc<Self>, socket: Socket) {
+        let ca = self.manager.borrow().as_ref().and_then(AuthProxyLayer::user_ca);
+        let Some(config) = socket.local_addr().ok().and_then(|local| self.tls.config(ca, local.ip())) else { return };
+        let Some(client) = self.handshakes.accept(socket, config).await else { return };
+        let name = certificate_name(&client.connect_info());
+        if self.tls.is_operator(client.certificates()) {
+            return self.admit(client, Principal::new(name, Role::Admin));
+        }
+        client.slot().enter(Stage::Queued);
+        let certificate = client.certificates().first().filter(|it| api::identity::is_from_user_ca(it));
+        let certificate = certificate.map(api::identity::to_pem);
+        match self.find_user(&name, certificate).await {
+            Ok((manager, user)) => self.serve_user(client, &manager, &user).await,
+            Err(status) => {
+                let reason = format!("from {}: {}", client.slot().peer().ip(), status.message());
+                self.audit.denial(&name, "connect", &reason);
+                refuse::serve(client, status).await;
+            }
+        }
+    }
+
+    async fn find_user(
+        &self,
+        name: &str,
+        certificate: Option<String>,
+    ) -> Result<(AuthProxyLayer, Arc<ApiUser>), Status> {
+        let certificate = certificate.ok_or_else(|| {
+            Status::permission_denied("the certificate is not that of a user: create one with `orca user create`")
+        })?;
+        let manager = self.manager.borrow().clone().ok_or(UserRejection::Unconfirmed)?;
+        let user = manager.authenticate_user(name, &certificate).await?;
+        Ok((manager, user))
+    }
+
+    /// Serves a user, and closes the connection as soon as the user loses access.
+    async fn serve_user(&self, client: Client, manager: &AuthProxyLayer, user: &ApiUser) {
+        let Ok(socket) = client.as_fd().try_clone_to_owned() else { return };
+        let slot = client.slot().clone();
+        self.admit(client, Principal { name: user.name.clone(), role: user.role, stacks: user.stacks.clone() });
+        let rejection = manager.user_rejected(user).await;
+        self.audit.denial(&user.name, "connection", &format!("from {}: {rejection}", slot.peer().ip()));
+        // Closing the slot fails all further I/O, also of data that has already arrived. The shutdown reaches the
+        // client, and a handler that is not doing I/O. It fails only if the client has gone.
+        slot.close();
+        let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Both);
+    }
+
+    fn admit(&self, client: Client, principal: Principal) {
+        client.slot().enter(if principal.role == Role::Admin { Stage::Trusted } else { Stage::User });
+        tokio::spawn(self.api.clone().serve_tls(client, principal));
+    }
+}
