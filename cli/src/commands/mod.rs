@@ -20,6 +20,7 @@ mod service;
 mod stack;
 mod swarm;
 mod system;
+mod user;
 mod volume;
 mod volume_move;
 mod why;
@@ -186,6 +187,9 @@ enum Command {
     /// Manage access to published ports
     #[command(subcommand)]
     Firewall(firewall::FirewallCommand),
+    /// Manage users and their certificates
+    #[command(subcommand)]
+    User(user::UserCommand),
     /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::Command),
@@ -414,6 +418,7 @@ async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Image(subcommand) => image::run_image(host, subcommand).await,
         Command::Network(subcommand) => network::run(host, subcommand).await,
         Command::Firewall(subcommand) => firewall::run(host, subcommand).await,
+        Command::User(subcommand) => user::run(host, subcommand).await,
         Command::Node(subcommand) => node::run(host, subcommand).await,
         Command::Secret(subcommand) => secret::run_secret(host, subcommand).await,
         Command::Config(subcommand) => secret::run_config(host, subcommand).await,

@@ -32,6 +32,16 @@ pub fn export(context: &Context, file: Option<PathBuf>) -> Result<()> {
     Ok(())
 }
 
+/// Writes a user's bundle into `dir`: the files that `DOCKER_CERT_PATH` needs, and the context as an archive.
+pub fn write_bundle(context: &Context, dir: &Path) -> std::io::Result<()> {
+    let write = |name: &str, bytes: &[u8]| {
+        std::fs::File::options().write(true).create_new(true).mode(0o600).open(dir.join(name))?.write_all(bytes)
+    };
+    let texts = context.tls.iter().flat_map(|tls| [&tls.ca, &tls.cert, &tls.key]);
+    TLS_FILES.into_iter().zip(texts).try_for_each(|(name, text)| write(name, text.as_bytes()))?;
+    write(BUNDLE_ARCHIVE, &pack(context)?)
+}
+
 fn pack(context: &Context) -> std::io::Result<Vec<u8>> {
     let meta = json!({
         "Name": context.name,
@@ -55,8 +65,10 @@ fn pack(context: &Context) -> std::io::Result<Vec<u8>> {
     archive.into_inner()
 }
 
-/// Imports a context from a tar archive.
+/// Imports a context from a tar archive, or from the directory of a user's bundle.
 pub fn import(name: &str, file: &Path) -> Result<Context> {
+    let in_bundle = file.join(BUNDLE_ARCHIVE);
+    let file = if file.is_dir() { in_bundle.as_path() } else { file };
     let error = |source| Error::File { action: "read", path: file.into(), source };
     let mut bytes = Vec::new();
     match file == Path::new("-") {
@@ -84,6 +96,9 @@ pub fn import(name: &str, file: &Path) -> Result<Context> {
     }
     Ok(Context { description: text("/Metadata/Description"), tls, ..Context::new(name, &host) })
 }
+
+/// The name of the context archive in a user's bundle.
+const BUNDLE_ARCHIVE: &str = "context.tar";
 
 /// The directory and file names of the TLS material in Docker's context archives.
 const TLS_DIR: &str = "tls/docker/";

@@ -14,7 +14,7 @@ use crate::error::Result;
 pub struct ImportArgs {
     /// Name for the imported context
     name: String,
-    /// File to read, or - for STDIN
+    /// File to read, a directory from `orca user create`, or - for STDIN
     file: PathBuf,
 }
 

@@ -1,4 +1,4 @@
-//! `orca system audit`: shows who changed what in the cluster.
+//! `orca system audit`: shows who changed what in the cluster, and which requests were denied.
 
 use api::control::WatchAuditLogRequest;
 use api::types::AuditEvent;
@@ -7,6 +7,7 @@ use model::Timestamp;
 use serde_json::json;
 use template::Value;
 
+use super::audit_sources::{NodeEvent, read_node, read_nodes};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::{Error, Result};
@@ -18,7 +19,7 @@ pub struct AuditArgs {
     /// Show entries since a timestamp or relative time, such as 10m, 2026-01-02T15:04:05Z or Unix seconds
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Filter output: by=, kind=service|node|secret|config|network|task|cluster, name=
+    /// Filter output: by=, action= (such as deny), kind= (such as service, container or user), name=, node=
     #[arg(short, long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
     /// Format output using 'table', 'json', a Go template, or 'table TEMPLATE' to add headers
@@ -28,13 +29,13 @@ pub struct AuditArgs {
 
 const LISTING: Listing<'_> = Listing {
     kind: "*formatter.auditContext",
-    columns: "{{.Time}}\t{{.By}}\t{{.Action}}\t{{.Kind}}\t{{.Name}}\t{{.Changes}}",
+    columns: "{{.Time}}\t{{.Node}}\t{{.By}}\t{{.Action}}\t{{.Kind}}\t{{.Name}}\t{{.Changes}}",
     headers: &[],
 };
 
-/// Lists the changes made by users that are still in the managers' audit log, oldest first.
+/// Lists the changes made by users and the denied requests that are still in the audit logs, oldest first.
 pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
-    let filters = Filters::parse(&args.filter, &["by", "kind", "name"])?;
+    let filters = Filters::parse(&args.filter, &["by", "action", "kind", "name", "node"])?;
     let since = args.since.as_deref().map(|text| clock::parse(text, clock::now())).transpose();
     let since = since.map_err(|error| Error::Flag {
         flag: "--since",
@@ -42,15 +43,37 @@ pub async fn audit(host: &DaemonTarget, args: AuditArgs) -> Result<()> {
         reason: error.to_string(),
     })?;
     let mut client = Client::connect(host).await?;
-    let events = audit_events(&mut client, since.unwrap_or(Timestamp(0))).await?;
-    let matches = |event: &&AuditEvent| {
+    let events = all_events(&mut client, since.unwrap_or(Timestamp(0))).await?;
+    let matches = |(node, event): &&NodeEvent| {
         !event.actor.is_empty()
             && filters.any("by", |by| event.actor == by || event.actor.split('@').next() == Some(by))
+            && filters.any("action", |action| event.action == action)
+            && filters.any("node", |name| node == name)
             && filters.any("kind", |kind| event.kind == kind)
             && filters.matches("name", &event.name)
     };
     let rows: Vec<Value> = events.iter().filter(matches).map(row).collect();
     LISTING.print(&args.format, &rows)
+}
+
+/// Merges the cluster's events with those of its nodes. Without the managers, returns only this node's events.
+async fn all_events(client: &mut Client, since: Timestamp) -> Result<Vec<NodeEvent>> {
+    let mut events = match audit_events(client, since).await {
+        Ok(cluster) => {
+            let nodes = read_nodes(client, since).await.unwrap_or_else(|error| {
+                eprintln!("WARNING: the nodes' local changes and denials are missing: {error}");
+                Vec::new()
+            });
+            cluster.into_iter().map(|event| (String::new(), event)).chain(nodes).collect()
+        }
+        Err(error) => {
+            let local = read_node(client.clone(), "(local)", since).await?;
+            eprintln!("WARNING: showing only this node's local changes and denials: {error}");
+            local
+        }
+    };
+    events.sort_by_key(|(_, event)| event.at);
+    Ok(events)
 }
 
 /// Fetches the audit events since the given time from the managers.
@@ -64,9 +87,10 @@ pub async fn audit_events(client: &mut Client, since: Timestamp) -> Result<Vec<A
     Ok(events)
 }
 
-fn row(event: &AuditEvent) -> Value {
+fn row((node, event): &NodeEvent) -> Value {
     let row = json!({
         "Time": Timestamp(event.at).to_rfc3339(),
+        "Node": node,
         "By": event.actor,
         "Action": event.action,
         "Kind": event.kind,
@@ -95,6 +119,9 @@ fn changes(event: &AuditEvent) -> String {
     let others = event.attributes.get("changed").map(String::as_str).unwrap_or_default();
     let is_listed = |key: &&str| listed.iter().any(|listed| key.rsplit('.').next() == Some(*listed));
     parts.extend(others.split(", ").filter(|key| !key.is_empty() && !is_listed(key)).map(str::to_owned));
+    for (key, prefix) in [("detail", ""), ("target", "on node "), ("result", "")] {
+        parts.extend(event.attributes.get(key).map(|value| format!("{prefix}{value}")));
+    }
     parts.join(", ")
 }
 

@@ -1,6 +1,7 @@
 //! `orca system` and `orca version`: commands that apply to a whole node.
 
 mod audit;
+mod audit_sources;
 mod cluster_events;
 mod df;
 pub mod events;

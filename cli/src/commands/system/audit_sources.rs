@@ -1,0 +1,71 @@
+//! Collects the audit logs that the nodes keep of their local changes and denied requests.
+
+use std::time::Duration;
+
+use api::control::GetClusterRequest;
+use api::daemon::ListAuditEventsRequest;
+use api::swarm::GetSwarmRequest;
+use api::types::AuditEvent;
+use futures::StreamExt;
+use model::{Node, NodeState, Timestamp};
+
+use crate::client::Client;
+use crate::error::{Error, Result};
+
+const CONCURRENT_NODES: usize = 16;
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The memory that one node's events may take, in bytes. Only a compromised node sends that much.
+const NODE_BYTES_MAX: usize = 64 << 20;
+
+/// An event, and the name of the node that recorded it. The name is empty for the cluster's own events.
+pub type NodeEvent = (String, AuditEvent);
+
+/// Reads the log of the node that `client` addresses.
+pub async fn read_node(mut client: Client, name: &str, since: Timestamp) -> Result<Vec<NodeEvent>> {
+    let mut stream = client.daemon.list_audit_events(ListAuditEventsRequest { since: since.0 }).await?.into_inner();
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    while let Some(event) = stream.message().await? {
+        let attributes = event.attributes.iter().flat_map(|(key, value)| [key, value]);
+        let texts = [&event.actor, &event.kind, &event.action, &event.id, &event.name].into_iter().chain(attributes);
+        for text in texts {
+            bytes += size_of::<String>() + text.len();
+            // A line break would let a node forge the rows of another node.
+            if bytes > NODE_BYTES_MAX || text.contains(char::is_control) {
+                return Err(Error::Files("the node sent an oversized or malformed audit log".into()));
+            }
+        }
+        events.push((name.to_owned(), event));
+    }
+    Ok(events)
+}
+
+/// Reads the logs of all nodes through a manager. Prints a warning for each node that cannot be read.
+pub async fn read_nodes(client: &mut Client, since: Timestamp) -> Result<Vec<NodeEvent>> {
+    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, _>>()?;
+    let here = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+    let name_of = |id: &str| nodes.iter().find(|node| node.id.to_string() == id).map_or(id.to_owned(), Node::name);
+    let mut events = read_node(client.clone(), &name_of(&here), since).await?;
+    let others = nodes.iter().filter(|node| node.id.to_string() != here);
+    let reads: Vec<_> = others.map(|node| read_other(client, node, since)).collect();
+    events.extend(futures::stream::iter(reads).buffer_unordered(CONCURRENT_NODES).concat().await);
+    for target in events.iter_mut().filter_map(|(_, event)| event.attributes.get_mut("target")) {
+        *target = name_of(target);
+    }
+    Ok(events)
+}
+
+async fn read_other(client: &Client, node: &Node, since: Timestamp) -> Vec<NodeEvent> {
+    let name = node.name();
+    let read = async { read_node(client.for_node(&node.id.to_string())?, &name, since).await };
+    let reason = match node.state {
+        NodeState::Down => "the node is down".to_owned(),
+        _ => match tokio::time::timeout(NODE_TIMEOUT, read).await {
+            Ok(Ok(events)) => return events,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the node did not respond".to_owned(),
+        },
+    };
+    eprintln!("WARNING: the local changes and denials of node {name} are missing: {reason}");
+    Vec::new()
+}

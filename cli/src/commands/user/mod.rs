@@ -1,0 +1,32 @@
+//! `orca user create|ls|revoke`: manages who can connect to the managers over `tcp://`.
+
+mod create;
+mod list;
+mod revoke;
+
+use clap::Subcommand;
+
+use crate::client::DaemonTarget;
+use crate::error::Result;
+
+/// Manage users and their certificates
+#[derive(Debug, Subcommand)]
+pub enum UserCommand {
+    /// Create a user, and write its key and certificates to a directory
+    Create(create::CreateArgs),
+    /// List users
+    #[command(alias = "list")]
+    Ls(list::ListArgs),
+    /// Revoke users and close their connections
+    #[command(alias = "rm")]
+    Revoke(revoke::RevokeArgs),
+}
+
+/// Runs an `orca user` subcommand.
+pub async fn run(host: &DaemonTarget, command: UserCommand) -> Result<()> {
+    match command {
+        UserCommand::Create(args) => create::create(host, args).await,
+        UserCommand::Ls(args) => list::list(host, args).await,
+        UserCommand::Revoke(args) => revoke::revoke(host, args).await,
+    }
+}

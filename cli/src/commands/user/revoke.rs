@@ -1,0 +1,31 @@
+//! `orca user revoke`.
+
+use api::control::RevokeUserRequest;
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+/// Arguments of `orca user revoke`.
+#[derive(Debug, clap::Args)]
+pub struct RevokeArgs {
+    /// Names of the users
+    #[arg(required_unless_present = "all")]
+    names: Vec<String>,
+    /// Revoke every user and delete their CA; the next user gets a new CA
+    #[arg(long, conflicts_with = "names")]
+    all: bool,
+}
+
+/// Revokes users and prints their names. Continues after a failure.
+pub async fn revoke(host: &DaemonTarget, RevokeArgs { names, all }: RevokeArgs) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let mut failures = Vec::new();
+    for name in names.into_iter().chain(all.then(String::new)) {
+        match client.control.revoke_user(RevokeUserRequest { name, all }).await {
+            Ok(reply) => reply.get_ref().revoked.iter().try_for_each(|name| format::write(&format!("{name}\n")))?,
+            Err(status) => failures.push(Error::from(status).to_string()),
+        }
+    }
+    if failures.is_empty() { Ok(()) } else { Err(Error::Multiple(failures.join("\n"))) }
+}
