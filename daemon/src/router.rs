@@ -1,4 +1,4 @@
-//! Routes gRPC requests to this node's manager, if it has one, or to the node's other services.
+//! Authorizes gRPC requests and routes them to this node's manager, if it has one, or to the node's other services.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -14,6 +14,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tower_service::Service;
+
+use crate::audit::Recorder;
+use crate::policy;
 
 /// The error for a request that another manager forwarded because it still considers this node the leader. On this
 /// error, the forwarding manager looks for the new leader.
@@ -37,12 +40,13 @@ pub struct Router {
     manager: watch::Receiver<Option<AuthProxyLayer>>,
     locked: watch::Receiver<bool>,
     node_services: Option<Routes>,
+    audit: Recorder,
 }
 
 impl Router {
     /// Creates a router that serves only the manager's API, for agents and other managers.
     pub fn manager_only(manager: watch::Receiver<Option<AuthProxyLayer>>, locked: watch::Receiver<bool>) -> Self {
-        Self { manager, locked, node_services: None }
+        Self { manager, locked, node_services: None, audit: Recorder::default() }
     }
 
     /// Creates a router that serves the manager's API and `services`, for CLI clients.
@@ -50,8 +54,36 @@ impl Router {
         manager: watch::Receiver<Option<AuthProxyLayer>>,
         locked: watch::Receiver<bool>,
         services: Routes,
+        audit: Recorder,
     ) -> Self {
-        Self { manager, locked, node_services: Some(services) }
+        Self { manager, locked, node_services: Some(services), audit }
+    }
+
+    /// Checks that a client may use an Engine API route for the object `name`.
+    pub fn authorize_route(&self, principal: &Principal, route: &str, name: &str) -> Result<(), Status> {
+        policy::authorize_route(&self.audit, principal, route, name)
+    }
+
+    async fn route(self, request: Request<Body>) -> Response<Body> {
+        // Requests addressed to another node are also proxied through the manager.
+        let for_manager =
+            is_manager_path(request.uri().path()) || request.headers().contains_key(api::tunnel::NODE_HEADER);
+        let (gate, node_services) = (self.manager.borrow().clone(), self.node_services);
+        let is_locked = *self.locked.borrow();
+        let is_forwarded = node_services.is_none() && middleware::is_forwarded(request.headers());
+        let Ok(response) = match (for_manager, gate, node_services) {
+            (true, Some(mut gate), _) => gate.call(request).await,
+            (true, None, _) if is_forwarded => Ok(Status::unavailable(MANAGER_UNAVAILABLE).into_http()),
+            (true, None, _) if is_locked => {
+                Ok(Status::failed_precondition(manager::Error::Locked.to_string()).into_http())
+            }
+            (true, None, _) => Ok(Status::failed_precondition(NOT_A_MANAGER).into_http()),
+            (false, _, Some(mut services)) => services.call(request).await,
+            (false, _, None) => {
+                Ok(Status::unimplemented("this port serves only cluster nodes, not client requests").into_http())
+            }
+        };
+        response
     }
 }
 
@@ -65,30 +97,18 @@ impl Service<Request<Body>> for Router {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if is_manager_path(request.uri().path())
-            && let Some(actor) = request.extensions().get::<Principal>().map(|principal| principal.name.clone())
-        {
-            request.extensions_mut().insert(Actor(actor));
-        }
-        // Requests addressed to another node are also proxied through the manager.
-        let for_manager =
-            is_manager_path(request.uri().path()) || request.headers().contains_key(api::tunnel::NODE_HEADER);
-        let (gate, node_services) = (self.manager.borrow().clone(), self.node_services.clone());
-        let is_locked = *self.locked.borrow();
-        let is_forwarded = node_services.is_none() && middleware::is_forwarded(request.headers());
+        let router = self.clone();
         Box::pin(async move {
-            match (for_manager, gate, node_services) {
-                (true, Some(mut gate), _) => gate.call(request).await,
-                (true, None, _) if is_forwarded => Ok(Status::unavailable(MANAGER_UNAVAILABLE).into_http()),
-                (true, None, _) if is_locked => {
-                    Ok(Status::failed_precondition(manager::Error::Locked.to_string()).into_http())
-                }
-                (true, None, _) => Ok(Status::failed_precondition(NOT_A_MANAGER).into_http()),
-                (false, _, Some(mut services)) => services.call(request).await,
-                (false, _, None) => {
-                    Ok(Status::unimplemented("this port serves only cluster nodes, not client requests").into_http())
-                }
+            // The manager authenticates cluster nodes.
+            if router.node_services.is_none() {
+                return Ok(router.route(request).await);
             }
+            let Some(principal) = request.extensions().get::<Principal>().cloned() else {
+                return Ok(Status::unauthenticated("the connection has no authenticated client").into_http());
+            };
+            request.extensions_mut().insert(Actor(principal.name.clone()));
+            let audit = router.audit.clone();
+            Ok(policy::enforce(&audit, principal, request, |request| router.route(request)).await)
         })
     }
 }

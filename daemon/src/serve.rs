@@ -157,7 +157,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         .add_service(node.into_server())
         .add_service(BuilderService::new(images.clone()).into_server())
         .add_service(images.into_server());
-    let clients = ApiServer::start(cluster.client_router(services), &data_dir, &mut servers)?;
+    let clients = ApiServer::start(cluster.client_router(services, audit.clone()), &data_dir, &mut servers)?;
     servers.spawn_listener(clients.clone().serve_local(listener));
     if let Some(tcp) = tcp {
         servers.spawn_listener(tcp.serve(clients, cluster.manager_services(), audit));

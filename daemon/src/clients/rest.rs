@@ -32,8 +32,8 @@ impl docker_api::http::Caller for RestCaller {
         Transport::InProcess(BoxCloneSyncService::new(self.router.clone().map_request(identify)))
     }
 
-    fn authorize(&self, _route: &str, _name: &str) -> Result<(), Status> {
-        Ok(())
+    fn authorize(&self, route: &str, name: &str) -> Result<(), Status> {
+        self.router.authorize_route(&self.principal, route, name)
     }
 
     fn temp_dir(&self) -> &Path {

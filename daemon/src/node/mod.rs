@@ -364,8 +364,8 @@ impl ClusterNode {
     }
 
     /// Returns the router for client connections, which serves `services` and the manager's API.
-    pub fn client_router(&self, services: Routes) -> Router {
-        Router::with_services(self.gate.subscribe(), self.locked.subscribe(), services)
+    pub fn client_router(&self, services: Routes, audit: crate::audit::Recorder) -> Router {
+        Router::with_services(self.gate.subscribe(), self.locked.subscribe(), services, audit)
     }
 
     /// Returns the layer for the local agent's connections, which serves only the manager's API.

@@ -1,0 +1,95 @@
+//! Authorizes the requests of API clients by their role (ADR 65).
+//!
+//! [`table`] has a rule for every RPC and Engine API route, and anything else is denied. The Engine API's handlers call
+//! RPCs with their client's role, so [`redact`] and [`restrict`] cover both protocols. The leader decides which changes
+//! a deployer may make: see [`manager::deployer`].
+
+mod messages;
+mod redact;
+mod restrict;
+mod rule;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use http::{Request, Response};
+use manager::deployer::Scope;
+use model::access::{Principal, Role};
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use self::rule::Rule;
+use crate::audit::Recorder;
+
+/// Returns the rule for `operation`, a gRPC path or a route, if the client may use it.
+fn decide(principal: &Principal, operation: &str) -> Result<Rule, Status> {
+    // A newer client recognizes an older daemon by this code.
+    let unknown = || Status::unimplemented("this daemon does not know the request; it may be older than the client");
+    let rule = table::find(operation).ok_or_else(unknown)?;
+    if principal.role >= rule.role {
+        return Ok(rule);
+    }
+    Err(Status::permission_denied(format!(
+        "permission denied: {operation} requires the {} role, and {} has the {} role",
+        rule.role, principal.name, principal.role
+    )))
+}
+
+/// Checks that the client may use an Engine API route for the object `name`, and records a denial.
+pub fn authorize_route(audit: &Recorder, principal: &Principal, route: &str, name: &str) -> Result<(), Status> {
+    let record = |status: &Status| audit.denial(&principal.name, &route.replacen("{name}", name, 1), status.message());
+    decide(principal, route).map(|_| ()).inspect_err(record)
+}
+
+/// Authorizes a client's gRPC request, passes it to `serve`, and redacts the response. Records changes and denials.
+pub async fn enforce<F: Future<Output = Response<Body>>>(
+    audit: &Recorder,
+    principal: Principal,
+    request: Request<Body>,
+    serve: impl FnOnce(Request<Body>) -> F,
+) -> Response<Body> {
+    let uri = request.uri().clone();
+    let record = |status: &Status| audit.denial(&principal.name, uri.path(), status.message());
+    let (rule, request) = match admit(&principal, request).await.inspect_err(record) {
+        Ok(admitted) => admitted,
+        Err(status) => return status.into_http(),
+    };
+    let response = if rule.is_audited {
+        let (request, change) = audit.change(&principal.name, request);
+        change.finish(serve(request).await)
+    } else {
+        serve(request).await
+    };
+    if principal.role == Role::Admin {
+        return response;
+    }
+    if let Some(status) = Status::from_header_map(response.headers()) {
+        if status.code() == Code::PermissionDenied {
+            record(&status);
+        }
+        if status.code() != Code::Ok {
+            return response;
+        }
+    }
+    match rule.response {
+        Some(filter) => response.map(|body| messages::filter_response(body, filter, principal)),
+        None => response,
+    }
+}
+
+/// Returns the request as it may be served, with its rule.
+async fn admit(principal: &Principal, mut request: Request<Body>) -> Result<(Rule, Request<Body>), Status> {
+    let rule = decide(principal, request.uri().path())?;
+    if principal.role == Role::Admin {
+        return Ok((rule, request));
+    }
+    if rule.role == Role::Deployer {
+        request.extensions_mut().insert(Scope(principal.stacks.clone()));
+    }
+    if rule.role == Role::Viewer || rule.request.is_some() {
+        request.headers_mut().remove(http::header::CONTENT_LENGTH);
+        let body = std::mem::take(request.body_mut());
+        *request.body_mut() = messages::filter_request(body, rule.request, principal).await?;
+    }
+    Ok((rule, request))
+}

@@ -1,0 +1,198 @@
+//! Removes environment values and credentials from the responses to viewers and deployers. Pure.
+//!
+//! A deployer sees its own stacks unchanged, because clients update a service by sending back the spec that they read.
+
+use std::collections::BTreeMap;
+
+use api::{control, image, node, types};
+use model::STACK_LABEL;
+use model::access::{Principal, Role};
+use model::compose_label::CONFIG_HASH;
+use serde_json::{Map, Value};
+
+/// The text that replaces a value.
+const REDACTED: &str = "<redacted>";
+
+/// The logging options that cannot contain an address or a credential.
+const PUBLIC_LOG_OPTIONS: [&str; 5] = ["max-size", "max-file", "compress", "mode", "max-buffer-size"];
+/// The keys of an image configuration that are kept. Others, such as `container_config`, record the build's variables.
+const PUBLIC_IMAGE_KEYS: [&str; 8] =
+    ["architecture", "author", "config", "created", "os", "os.version", "rootfs", "variant"];
+
+/// A message that may contain values that only an admin may read.
+pub trait Redact {
+    /// Replaces the values that `reader`, who is not an admin, may not read.
+    fn redact(&mut self, reader: &Principal);
+}
+
+/// Implements [`Redact`] for messages by redacting the named optional or repeated fields.
+macro_rules! redact_fields {
+    ($($message:ty: $($field:ident),+;)+) => {$(
+        impl Redact for $message {
+            fn redact(&mut self, reader: &Principal) {
+                $(self.$field.iter_mut().for_each(|inner| inner.redact(reader));)+
+            }
+        }
+    )+};
+}
+
+redact_fields! {
+    control::GetClusterResponse: cluster;
+    control::ListConfigsResponse: configs;
+    control::ListServicesResponse: services;
+    control::ListTasksResponse: tasks;
+    control::StackState: services, tasks;
+    node::ListContainersResponse: containers;
+    node::ListImagesResponse: images;
+    node::ListVolumesResponse: volumes;
+    types::Cluster: identity;
+    types::Config: spec;
+    types::PreviousSpec: spec;
+    types::Service: spec, previous;
+    types::Task: spec;
+}
+
+fn owns(reader: &Principal, stack: Option<&String>) -> bool {
+    reader.role == Role::Deployer && stack.is_some_and(|stack| reader.stacks.contains(stack))
+}
+
+fn hide(value: &mut String) {
+    *value = REDACTED.into();
+}
+
+/// The hash covers environment values and volume options, so it would let a reader test guesses offline.
+fn hide_config_hash(labels: &mut BTreeMap<String, String>) {
+    labels.get_mut(CONFIG_HASH).into_iter().for_each(hide);
+}
+
+/// Removes the user name and password from a URL.
+fn hide_userinfo(url: &mut String) {
+    let start = url.find("://").map_or(0, |scheme| scheme + "://".len());
+    if let Some(end) = url.rfind('@').filter(|end| *end >= start) {
+        url.replace_range(start..=end, "");
+    }
+}
+
+fn hide_container_values(spec: &mut types::ContainerSpec) {
+    spec.env.values_mut().for_each(hide);
+    spec.post_start.iter_mut().chain(&mut spec.pre_stop).flat_map(|hook| hook.env.values_mut()).for_each(hide);
+    hide_config_hash(&mut spec.labels);
+    if let Some(log) = &mut spec.log {
+        log.options.retain(|option, _| PUBLIC_LOG_OPTIONS.contains(&option.as_str()));
+    }
+    for mount in &mut spec.mounts {
+        if let Some(types::mount::Source::Volume(types::VolumeMount { spec: Some(volume), .. })) = &mut mount.source {
+            volume.driver_opts.values_mut().for_each(hide);
+            hide_config_hash(&mut volume.labels);
+        }
+    }
+}
+
+impl Redact for types::ServiceSpec {
+    fn redact(&mut self, reader: &Principal) {
+        if !owns(reader, self.stack.as_ref().map(|member| &member.stack).or(self.labels.get(STACK_LABEL))) {
+            self.container.iter_mut().for_each(hide_container_values);
+            self.verbatim.clear();
+        }
+    }
+}
+
+impl Redact for types::TaskSpec {
+    fn redact(&mut self, reader: &Principal) {
+        let others = self.container.iter_mut().filter(|spec| !owns(reader, spec.labels.get(STACK_LABEL)));
+        others.for_each(hide_container_values);
+    }
+}
+
+impl Redact for types::ConfigSpec {
+    /// A Compose file can fill a config from environment variables.
+    fn redact(&mut self, reader: &Principal) {
+        if !owns(reader, self.stack.as_ref().or(self.labels.get(STACK_LABEL))) {
+            self.data = REDACTED.into();
+        }
+    }
+}
+
+impl Redact for types::RootCa {
+    /// The managers already omit the keys and tokens.
+    fn redact(&mut self, _: &Principal) {
+        hide_userinfo(&mut self.signer);
+        self.next.iter_mut().for_each(|next| hide_userinfo(&mut next.signer));
+    }
+}
+
+impl Redact for node::Container {
+    fn redact(&mut self, reader: &Principal) {
+        // `self.labels` includes the labels of the image, which must not decide who may read the container.
+        if self.task.is_some() && owns(reader, self.spec.as_ref().and_then(|spec| spec.labels.get(STACK_LABEL))) {
+            return;
+        }
+        self.spec.iter_mut().for_each(hide_container_values);
+        self.attach_config.iter_mut().for_each(|config| config.verbatim.clear());
+        self.health_log.iter_mut().for_each(|result| hide(&mut result.output));
+        hide_config_hash(&mut self.labels);
+    }
+}
+
+impl Redact for node::Volume {
+    fn redact(&mut self, _: &Principal) {
+        self.options.values_mut().for_each(hide);
+        hide_config_hash(&mut self.labels);
+    }
+}
+
+/// Removes the command from an action such as `exec_start: mysql -pPASSWORD`.
+pub fn redact_action(action: &mut String) {
+    if let Some(end) = action.find(':').filter(|_| action.starts_with("exec_")) {
+        action.truncate(end);
+    }
+}
+
+impl Redact for node::Event {
+    fn redact(&mut self, _: &Principal) {
+        redact_action(&mut self.action);
+        hide_config_hash(&mut self.attributes);
+    }
+}
+
+impl Redact for node::Image {
+    fn redact(&mut self, _: &Principal) {
+        let mut image: Map<String, Value> = serde_json::from_str(&self.config_json).unwrap_or_default();
+        image.retain(|key, _| PUBLIC_IMAGE_KEYS.contains(&key.as_str()));
+        for (key, value) in image.get_mut("config").and_then(Value::as_object_mut).into_iter().flatten() {
+            match key.to_ascii_lowercase().as_str() {
+                "env" => value.as_array_mut().into_iter().flatten().for_each(hide_variable),
+                "onbuild" => *value = Value::Array(Vec::new()),
+                _ => {}
+            }
+        }
+        self.config_json = Value::Object(image).to_string();
+    }
+}
+
+fn hide_variable(variable: &mut Value) {
+    let name = variable.as_str().and_then(|text| text.split('=').next()).unwrap_or_default();
+    *variable = format!("{name}={REDACTED}").into();
+}
+
+impl Redact for image::HistoryResponse {
+    /// The instructions contain the values of `ENV` and of build arguments. The comment of an import is its URL.
+    fn redact(&mut self, _: &Principal) {
+        for step in &mut self.steps {
+            hide(&mut step.created_by);
+            step.comment.clear();
+        }
+    }
+}
+
+impl Redact for image::ListBuildCacheResponse {
+    fn redact(&mut self, _: &Principal) {
+        self.entries.iter_mut().for_each(|entry| hide(&mut entry.description));
+    }
+}
+
+impl Redact for image::GetRegistriesResponse {
+    fn redact(&mut self, _: &Principal) {
+        self.mirrors.iter_mut().chain([&mut self.http_proxy, &mut self.https_proxy]).for_each(hide_userinfo);
+    }
+}

@@ -1,0 +1,49 @@
+//! Limits the requests of viewers and deployers. Pure.
+
+use api::image::PullRequest;
+use api::node::{EventsRequest, LogsRequest, TopContainerRequest};
+use image::reference::Reference;
+use tonic::Status;
+
+use super::redact::redact_action;
+
+/// A request that only an admin may make in full.
+pub trait Restrict {
+    /// Removes the parts that require the admin role, or fails if the request makes no sense without them.
+    fn restrict(&mut self) -> Result<(), Status>;
+}
+
+impl Restrict for LogsRequest {
+    /// The details include the environment variables that the logging options select.
+    fn restrict(&mut self) -> Result<(), Status> {
+        self.details = false;
+        Ok(())
+    }
+}
+
+impl Restrict for TopContainerRequest {
+    /// Shows process names without arguments, into which a shell expands variables and secrets.
+    fn restrict(&mut self) -> Result<(), Status> {
+        self.ps_args = ["-e", "-o", "user,pid,ppid,c,stime,tty,time,comm"].map(String::from).into();
+        Ok(())
+    }
+}
+
+impl Restrict for EventsRequest {
+    /// A filter for a complete action would confirm a guess of a redacted command.
+    fn restrict(&mut self) -> Result<(), Status> {
+        self.filters.get_mut("event").into_iter().flat_map(|list| &mut list.values).for_each(redact_action);
+        Ok(())
+    }
+}
+
+impl Restrict for PullRequest {
+    /// A pull by tag would change the image that other stacks get for that tag.
+    fn restrict(&mut self) -> Result<(), Status> {
+        let reference = self.reference.parse::<Reference>().ok().filter(|_| !self.all_tags);
+        let pinned = reference.and_then(|reference| Some(reference.at_digest(*reference.digest()?)));
+        let denied = || Status::permission_denied("permission denied: a deployer can pull an image only by its digest");
+        self.reference = pinned.ok_or_else(denied)?.to_string();
+        Ok(())
+    }
+}

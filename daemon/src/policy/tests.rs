@@ -1,0 +1,149 @@
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::{control, image, node, types};
+use bytes::Bytes;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use prost::Message;
+
+use super::restrict::Restrict;
+use super::table::TABLE;
+use super::*;
+
+const CANARY: &str = "hunter2";
+
+/// Returns the path and the declaration of every RPC in the protobuf files.
+fn rpcs() -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/proto")).unwrap() {
+        let path = file.unwrap().path();
+        let text = if path.is_file() { std::fs::read_to_string(path).unwrap() } else { continue };
+        let (mut package, mut service) = ("", "");
+        for line in text.lines() {
+            match line.trim().split([' ', '(', ';']).collect::<Vec<_>>()[..] {
+                ["package", name, ..] => package = name,
+                ["service", name, ..] => service = name,
+                ["rpc", name, ..] => drop(found.insert(format!("/{package}.{service}/{name}"), line.to_owned())),
+                _ => {}
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn table_has_exactly_one_row_for_each_rpc_and_route() {
+    let (rpcs, routes) = (rpcs(), crate::clients::rest_routes());
+    let served: BTreeSet<String> = rpcs.into_keys().chain(routes.names().map(String::from)).collect();
+    let listed: BTreeSet<String> = TABLE.iter().map(|(name, _)| (*name).to_owned()).collect();
+    assert!(served == listed, "missing rows: {:?}; stale rows: {:?}", &served - &listed, &listed - &served);
+    assert_eq!(listed.len(), TABLE.len(), "an operation has two rows");
+}
+
+#[test]
+fn lesser_roles_cannot_stream_input_and_unknown_operations_are_denied() {
+    for (path, declaration) in rpcs() {
+        let streams_input = declaration.split("returns").next().unwrap().contains("(stream ");
+        assert!(!streams_input || decide(&deployer("shop"), &path).is_err(), "{path}");
+    }
+    let admin = Principal::new("root", Role::Admin);
+    assert!(decide(&admin, "/orca.node.v1.Node/Future").is_err() && decide(&admin, "GET /future").is_err());
+}
+
+fn deployer(stack: &str) -> Principal {
+    Principal { stacks: [stack.into()].into(), ..Principal::new("ci", Role::Deployer) }
+}
+
+/// Returns whether `reader` sees the canary when `method` responds with `message`, one byte at a time.
+async fn reveals(reader: Principal, method: &str, message: &[u8]) -> bool {
+    let path = TABLE.iter().find(|(path, _)| path.ends_with(method)).unwrap().0;
+    let framed = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat().repeat(2);
+    let frames = framed.into_iter().map(|byte| Ok::<_, Status>(Frame::data(Bytes::from(vec![byte]))));
+    let response = Response::new(Body::new(StreamBody::new(futures::stream::iter(frames))));
+    let request = Request::post(path).body(Body::empty()).unwrap();
+    let response = enforce(&Recorder::default(), reader, request, |_| std::future::ready(response)).await;
+    let body = response.into_body().collect().await.unwrap().to_bytes();
+    assert!(!body.is_empty(), "{method}");
+    String::from_utf8_lossy(&body).contains(CANARY)
+}
+
+fn canary(key: &str) -> BTreeMap<String, String> {
+    [(key.into(), CANARY.into())].into()
+}
+
+/// Builds a message from the given fields and defaults.
+macro_rules! message {
+    ($package:ident::$name:ident { $($fields:tt)+ }) => {{
+        #[allow(clippy::needless_update)]
+        let message = $package::$name { $($fields)+, ..Default::default() };
+        message
+    }};
+}
+
+#[tokio::test]
+async fn values_of_a_stack_are_shown_only_to_its_deployer() {
+    let mut labels = canary(model::compose_label::CONFIG_HASH);
+    labels.insert(model::STACK_LABEL.into(), "shop".into());
+    let volume = message!(types::VolumeMount { spec: Some(message!(types::VolumeSpec { driver_opts: canary("o") })) });
+    let container = Some(message!(types::ContainerSpec {
+        env: canary("PASSWORD"),
+        labels: labels.clone(),
+        pre_stop: vec![message!(types::Hook { env: canary("PASSWORD") })],
+        log: Some(message!(types::LogConfig { options: canary("tag") })),
+        mounts: vec![message!(types::Mount { source: Some(types::mount::Source::Volume(volume)) })]
+    }));
+    let stack = Some(message!(types::StackMember { stack: "shop".into() }));
+    let spec = Some(message!(types::ServiceSpec { stack, container: container.clone(), verbatim: CANARY.into() }));
+    let previous = Some(message!(types::PreviousSpec { spec: spec.clone() }));
+    let services = vec![message!(types::Service { spec, previous })];
+    let tasks = vec![message!(types::Task { spec: Some(message!(types::TaskSpec { container: container.clone() })) })];
+    let health_log = vec![message!(node::HealthcheckResult { output: CANARY.into() })];
+    let container = message!(node::Container { spec: container, task: Some(Default::default()), labels, health_log });
+    let spec = Some(message!(types::ConfigSpec { stack: Some("shop".into()), data: CANARY.into() }));
+    let configs = vec![message!(types::Config { spec })];
+    for (method, message) in [
+        ("/ListServices", message!(control::ListServicesResponse { services: services.clone() }).encode_to_vec()),
+        ("/ListTasks", message!(control::ListTasksResponse { tasks: tasks.clone() }).encode_to_vec()),
+        ("/WatchStack", message!(control::StackState { services, tasks }).encode_to_vec()),
+        ("/ListConfigs", message!(control::ListConfigsResponse { configs }).encode_to_vec()),
+        ("/InspectContainer", container.encode_to_vec()),
+        ("/ListContainers", message!(node::ListContainersResponse { containers: vec![container] }).encode_to_vec()),
+    ] {
+        assert!(reveals(deployer("shop"), method, &message).await, "{method}");
+        assert!(!reveals(deployer("blog"), method, &message).await, "{method}");
+        assert!(!reveals(Principal { role: Role::Viewer, ..deployer("shop") }, method, &message).await, "{method}");
+    }
+}
+
+#[tokio::test]
+async fn values_in_images_volumes_and_events_are_shown_only_to_admins() {
+    let config = serde_json::json!({ "Env": [format!("A={CANARY}")], "OnBuild": [CANARY] });
+    let config = serde_json::json!({ "config": config, "container_config": config, "history": [CANARY] });
+    let found = message!(node::Image { config_json: config.to_string() });
+    let volume = message!(node::Volume { options: canary("o") });
+    let steps = vec![message!(image::HistoryStep { created_by: CANARY.into(), comment: CANARY.into() })];
+    let entries = vec![message!(image::BuildCacheEntry { description: CANARY.into() })];
+    let mirrors = vec![format!("https://{CANARY}@mirror.example")];
+    for (method, message) in [
+        ("/InspectImage", found.encode_to_vec()),
+        ("/ListImages", message!(node::ListImagesResponse { images: vec![found] }).encode_to_vec()),
+        ("/InspectVolume", volume.encode_to_vec()),
+        ("/ListVolumes", message!(node::ListVolumesResponse { volumes: vec![volume] }).encode_to_vec()),
+        ("/History", message!(image::HistoryResponse { steps }).encode_to_vec()),
+        ("/ListBuildCache", message!(image::ListBuildCacheResponse { entries }).encode_to_vec()),
+        ("/GetRegistries", message!(image::GetRegistriesResponse { mirrors }).encode_to_vec()),
+        ("/Events", message!(node::Event { action: format!("exec_start: login {CANARY}") }).encode_to_vec()),
+    ] {
+        assert!(reveals(Principal::new("root", Role::Admin), method, &message).await, "{method}");
+        assert!(!reveals(deployer("shop"), method, &message).await, "{method}");
+    }
+}
+
+#[test]
+fn deployer_cannot_move_a_tag_by_pulling() {
+    assert!(message!(image::PullRequest { reference: "app:stable".into() }).restrict().is_err());
+    let digest = format!("sha256:{}", "a".repeat(64));
+    let mut request = message!(image::PullRequest { reference: format!("app:stable@{digest}") });
+    request.restrict().unwrap();
+    assert!(request.reference.ends_with(&format!("app@{digest}")), "{}", request.reference);
+}
