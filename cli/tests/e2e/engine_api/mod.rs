@@ -2,6 +2,7 @@
 
 mod build;
 mod containers;
+mod fuzz;
 mod http;
 mod images;
 mod protocol;
