@@ -6,7 +6,7 @@ import statistics
 import time
 from pathlib import Path
 
-from .. import engines, plan, project, scaling, shim, streams
+from .. import engine_api, engines, plan, project, scaling, shim, streams
 from ..measure import MIB, bench_binary, pss_bytes, pss_mib, ratios, rounded, run_json, spread
 from .base import SingleHostSuite
 
@@ -55,6 +55,10 @@ class Suite(SingleHostSuite):
             "docker_cpu_ms": spread(cpu[1]),
             "cpu_ratio_median": ratios(*cpu)["ratio_median"],
         }
+
+    def engine_api(self):
+        """The Docker CLI and plain HTTP against each engine's Engine API."""
+        return {"docker": engines.version(), **engine_api.measure(self.orca, self.docker)}
 
     def up_down(self):
         """`compose up -d` and `compose down -v` of ten services."""
@@ -131,6 +135,7 @@ MEASUREMENTS = [
     Suite.shim_cpu,
     Suite.idle_pss,
     Suite.run_rm,
+    Suite.engine_api,
     Suite.up_down,
     Suite.parallel_50,
     Suite.create_cost,
