@@ -18,8 +18,8 @@ PREFIX ?= /usr/local
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help build install dist quick demo demo-down check test test-external record-docker test-all sim sim-scale fuzz mutate \
-	bench bench-net bench-swarm bench-images leaks partition faults chaos man deny
+.PHONY: help build install dist quick demo demo-down check test test-external test-clients record-docker test-all sim sim-scale \
+	fuzz mutate bench bench-net bench-swarm bench-images leaks partition faults chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -56,11 +56,16 @@ test-external: ## Run the tests with virtual machines and third-party clients (n
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	@$(CLIPPY) scripts/test external $(ARGS)
 
+test-clients: quick ## Test the Engine API with Docker's CLI and other real clients (needs root): make test-clients [ARGS=traefik]
+	@scripts/need $(TEST_PACKAGES) openssh-server python3-venv
+	compat/clients/run $(QUICK_ORCA) $(ARGS)
+	$(if $(ARGS),,compat/run --docker-cli $(QUICK_ORCA))
+
 record-docker: ## Record how real Docker behaves in the scenarios of compat/ (needs root): make record-docker [ARGS=dns/]
 	@scripts/need $(TEST_PACKAGES)
 	compat/run --record $(ARGS)
 
-test-all: record-docker test test-external ## Refresh Docker's recorded behaviour, then run every test
+test-all: record-docker test test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) chaos MINUTES=0 SEED=1
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n]
