@@ -90,6 +90,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     // Adopt existing containers first, because they do not need a manager.
     let channels = node::Channels::new(&manager_socket, &data_dir);
     let sealed = SealedBinary::from_current_exe().map_err(failed("copy its executable into memory"))?;
+    let (api_sockets, container_sockets) = mpsc::channel(1);
     let agent_config = AgentConfig {
         data_dir: data_dir.clone(),
         run_dir: run_dir.clone(),
@@ -105,7 +106,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         registries,
         labels,
         generic,
-        api_sockets: mpsc::channel(1).0,
+        api_sockets,
     };
     let agent = Agent::start(agent_config).await.map_err(failed("start its agent"))?;
     let cluster = ClusterNode::start(NodeConfig {
@@ -158,6 +159,7 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         .add_service(BuilderService::new(images.clone()).into_server())
         .add_service(images.into_server());
     let clients = ApiServer::start(cluster.client_router(services, audit.clone()), &data_dir, &mut servers)?;
+    servers.spawn_listener(clients.clone().serve_containers(container_sockets));
     servers.spawn_listener(clients.clone().serve_local(listener));
     if let Some(tcp) = tcp {
         servers.spawn_listener(tcp.serve(clients, cluster.manager_services(), audit));

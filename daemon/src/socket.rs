@@ -4,12 +4,10 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use model::api_socket::GROUP;
 use tokio::net::UnixListener;
 
 use crate::error::{Error, Result};
-
-/// The group that is allowed to use the daemon, if a group with this name exists.
-const GROUP: &str = "orca";
 
 /// The users that are allowed to connect to a socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! Serves API clients. A connection carries either gRPC or the Docker Engine API, and its first bytes tell which.
 
+mod containers;
 mod rest;
 mod stream;
 
