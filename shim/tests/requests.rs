@@ -113,6 +113,16 @@ fn exec_supports_stdin_terminal_and_signals() {
 }
 
 #[test]
+fn late_signal_for_an_exec_does_not_reach_the_container() {
+    let sandbox = sleeper();
+    let mut client = sandbox.connect();
+    assert!(matches!(client.request(&Request::Exec(exec(&["true"]))), Reply::ExecStarted { .. }));
+    client.read_until_exit();
+    assert_eq!(client.request(&Request::Kill { signal: 9, all: true }), Reply::Ok);
+    assert_eq!(run(&sandbox, exec(&["sleep", "0.1"])).2, Reply::ExecExit { exit_code: 0 });
+}
+
+#[test]
 fn exec_is_killed_on_disconnect_only_if_requested() {
     let sandbox = sleeper();
     let mut control = sandbox.connect();

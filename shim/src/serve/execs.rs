@@ -219,12 +219,12 @@ impl Supervisor {
         let (finished, rest): (Vec<Exec>, Vec<Exec>) = std::mem::take(&mut self.execs).into_iter().partition(done);
         self.execs = rest;
         for exec in finished {
-            if let (Some(client), Some(ended)) = (exec.client.and_then(|id| self.client(id)), exec.exited) {
-                // The connection may send other requests now.
-                client.role = Role::Control;
-                if !exec.failed {
-                    client.reply(&Reply::ExecExit { exit_code: ended.code });
-                }
+            // The client keeps its role. Otherwise a signal or an end of input that was already on its way to the exec
+            // would reach the container's own process.
+            if let (Some(client), Some(ended)) = (exec.client.and_then(|id| self.client(id)), exec.exited)
+                && !exec.failed
+            {
+                client.reply(&Reply::ExecExit { exit_code: ended.code });
             }
         }
     }
