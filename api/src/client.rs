@@ -302,6 +302,10 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.node.v1.Node/InspectVolume",
 ];
 
+/// Metadata key for the exit code that the CLI should use after a failed start: 125, 126 or 127 (docker run, "Exit
+/// status").
+pub const EXIT_CODE_KEY: &str = "orca-exit-code";
+
 /// The error that a worker returns for cluster management requests.
 pub const NOT_A_MANAGER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";
 

@@ -140,9 +140,6 @@ pub enum Error {
     Server(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// The gRPC metadata key that carries Docker's exit code when a container fails to start.
-pub const EXIT_CODE_KEY: &str = "orca-exit-code";
-
 impl From<docker_api::filters::InvalidFilter> for Error {
     fn from(error: docker_api::filters::InvalidFilter) -> Self {
         Self::Flag { flag: "--filter", value: error.filter, reason: error.reason }
@@ -151,7 +148,8 @@ impl From<docker_api::filters::InvalidFilter> for Error {
 
 impl From<tonic::Status> for Error {
     fn from(status: tonic::Status) -> Self {
-        let code = status.metadata().get(EXIT_CODE_KEY).and_then(|value| value.to_str().ok()?.parse().ok());
+        let code =
+            status.metadata().get(api::client::EXIT_CODE_KEY).and_then(|value| value.to_str().ok()?.parse().ok());
         let message = api::client::status_message(&status);
         Self::Daemon { message, code, missing: status.code() == tonic::Code::NotFound }
     }

@@ -1,14 +1,11 @@
 //! Converts agent errors to gRPC statuses, with a code for programs and a message for users.
 
+use api::client::EXIT_CODE_KEY;
 use model::shim::ErrorClass;
 use tonic::{Code, Status};
 
 use crate::shim_client::ShimClientError;
 use crate::{Error, ErrorCategory};
-
-/// Metadata key for the exit code that the CLI should use after a failed start: 125, 126 or 127 (docker run, "Exit
-/// status").
-pub const EXIT_CODE_KEY: &str = "orca-exit-code";
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {

@@ -32,6 +32,9 @@ const KEYS: &[&str] = &[
 ];
 
 impl Filters {
+    /// The keys that `docker events` defines.
+    pub const KEYS: &[&str] = KEYS;
+
     /// Validates and wraps the given filters.
     ///
     /// # Errors
