@@ -154,9 +154,19 @@ pub struct AttachConfig {
     /// Settings as an Engine API client spelled them, in JSON. They are only shown by `inspect`, and contain no
     /// environment values. Empty for other clients.
     pub verbatim: String,
+    /// The initial height of the terminal, or 0 if unknown.
+    pub rows: u32,
+    /// The initial width of the terminal, or 0 if unknown.
+    pub columns: u32,
 }
 
 impl AttachConfig {
+    /// Returns the initial size of the terminal, if the client gave a valid one.
+    pub fn terminal_size(&self) -> Option<crate::shim::TerminalSize> {
+        let cells = |count: u32| u16::try_from(count).ok().filter(|count| *count > 0);
+        Some(crate::shim::TerminalSize { rows: cells(self.rows)?, cols: cells(self.columns)? })
+    }
+
     /// Returns whether the container's stdin is closed when an attached client disconnects (Docker's `StdinOnce`). With
     /// a TTY it stays open, so that the user can reattach.
     pub fn stdin_once(&self, spec: &ContainerSpec) -> bool {

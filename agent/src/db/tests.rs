@@ -125,6 +125,8 @@ async fn records_survive_reopening() {
             id_file: "id".into(),
             stdin_once: Some(false),
             verbatim: "{}".into(),
+            rows: 24,
+            columns: 80,
         };
         (record.publish_all, record.volumes_from) = (true, vec!["db:ro".into()]);
         record.task =

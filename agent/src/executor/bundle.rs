@@ -225,7 +225,7 @@ impl Executor {
             })?,
             cgroup: self.cgroup_path(record),
             terminal: record.spec.tty,
-            terminal_size: None,
+            terminal_size: record.attach.terminal_size().filter(|_| record.spec.tty),
             stdin,
             state_dir: self.paths.shim_state(record.id),
             start_immediately: false,

@@ -259,14 +259,18 @@ impl TryFrom<types::HostEntry> for model::HostEntry {
 }
 
 impl From<model::AttachConfig> for types::AttachConfig {
-    fn from(model::AttachConfig { stdin, stdout, stderr, id_file, stdin_once, verbatim }: model::AttachConfig) -> Self {
-        Self { stdin, stdout, stderr, id_file, stdin_once, verbatim }
+    fn from(
+        model::AttachConfig { stdin, stdout, stderr, id_file, stdin_once, verbatim, rows, columns }: model::AttachConfig,
+    ) -> Self {
+        Self { stdin, stdout, stderr, id_file, stdin_once, verbatim, rows, columns }
     }
 }
 
 impl From<types::AttachConfig> for model::AttachConfig {
-    fn from(types::AttachConfig { stdin, stdout, stderr, id_file, stdin_once, verbatim }: types::AttachConfig) -> Self {
-        Self { stdin, stdout, stderr, id_file, stdin_once, verbatim }
+    fn from(
+        types::AttachConfig { stdin, stdout, stderr, id_file, stdin_once, verbatim, rows, columns }: types::AttachConfig,
+    ) -> Self {
+        Self { stdin, stdout, stderr, id_file, stdin_once, verbatim, rows, columns }
     }
 }
 
