@@ -105,6 +105,8 @@ pub enum Mutant {
     IgnoresRemovalOrder,
     /// Managers approve every import that a node requests. Only [`crate::imports`] detects this.
     ApprovesImports,
+    /// Users with the same name have the same credential. Only [`crate::access`] detects this.
+    IdentifiesUsersByName,
     /// A removed node keeps its assignments. Only [`crate::simulate_removal`] detects this.
     IgnoresRemoval,
     /// A node forgets its removal when it reboots. Only [`crate::simulate_removal`] detects this.

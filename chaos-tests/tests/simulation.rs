@@ -74,6 +74,14 @@ fn removed_node_stops_the_clusters_tasks_also_after_a_reboot() {
 }
 
 #[test]
+fn revoked_and_expired_certificates_are_never_accepted() {
+    let run = |seed, mutant| chaos_tests::access::run(RunConfig { seed, nodes: None, mutant }).err();
+    assert_eq!(parallel_filter_map(10, |seed| run(seed, None)).first(), None);
+    let failure = run(0, Some(Mutant::IdentifiesUsersByName)).unwrap();
+    assert!(failure.contains("is still accepted"), "{failure}");
+}
+
+#[test]
 fn unapproved_imports_never_change_the_state() {
     let run = |seed, mutant| chaos_tests::imports::run(RunConfig { seed, nodes: None, mutant });
     let outcomes = parallel_filter_map(20, |seed| Some(run(seed, None).unwrap_or_else(|failure| panic!("{failure}"))));

@@ -84,6 +84,7 @@ mod system_containers;
 mod tls;
 mod traffic;
 mod userns_remap;
+mod users;
 mod vm;
 mod volume_backups;
 mod volume_moves;

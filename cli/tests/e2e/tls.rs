@@ -124,6 +124,13 @@ fn tcp_listener_requires_mutual_tls() {
         assert_eq!(mode & 0o077, 0, "{path:?} contains a key, so it must be private");
     }
 
+    // Users can connect to a listener that has the operator's certificate, but are not admins.
+    node.ok(&["user", "create", "ann", "--role=viewer"]);
+    ok(&["context", "import", "ann", dir("ann").to_str().unwrap()]);
+    ok(&["--context", "ann", "ps"]);
+    assert_eq!(orca(&node, &[], &["--context", "ann", "volume", "create"]).0, Some(1));
+    ok(&["--context", "again", "user", "revoke", "ann"]);
+
     // Each kind of failure has its own error message.
     let assert_rejected = |dir: &Path, host: &str, expected: &str| {
         let (code, text) = by_flags(dir, host);

@@ -2,6 +2,7 @@
 //! against what the managers and agents have recorded. To add an invariant, create a file, declare its module and list
 //! the invariant in [`all`].
 
+mod access;
 mod addresses;
 mod conditions;
 mod dependencies;
@@ -44,6 +45,7 @@ use crate::world::{ContainerRecord, World};
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(durability::Durability::default()),
+        Box::new(access::Access::default()),
         Box::new(addresses::Addresses::default()),
         Box::new(conditions::Conditions),
         Box::new(dependencies::Dependencies::default()),

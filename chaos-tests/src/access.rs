@@ -1,0 +1,46 @@
+//! A simulation of `orca user`. While the usual faults are injected, an admin creates and revokes users with a few
+//! names, and some users expire.
+
+use std::time::Duration;
+
+use manager::state::{Command, UserCa};
+use model::ApiUser;
+use model::access::Role;
+
+use crate::RunConfig;
+use crate::event::Author;
+use crate::mutant::Mutant;
+use crate::random::Random;
+use crate::world::World;
+
+const STEPS: u32 = 60;
+const STEP: Duration = Duration::from_millis(250);
+const NAMES: u64 = 3;
+
+/// Runs the scenario for one seed.
+///
+/// # Errors
+/// Returns the last events of the trace, followed by the first violated invariant.
+pub fn run(run: RunConfig) -> Result<(), String> {
+    let (mut world, mut random) = (World::new(run), Random::new(!run.seed));
+    for step in 1..=STEPS {
+        world.run_until(STEP * step);
+        let name = format!("user{}", random.below(NAMES));
+        let command = match random.below(10) {
+            0 => Command::RevokeAllUsers,
+            1..4 => Command::RevokeUser { name },
+            _ => {
+                let serial = if run.mutant == Some(Mutant::IdentifiesUsersByName) { 0 } else { step };
+                let (certificate, created_at) = (format!("{name}/{serial}"), world.leader_wall_time());
+                let expires_at = created_at.plus(random.millis(500, 5000));
+                let user = ApiUser { name, role: Role::Viewer, stacks: [].into(), certificate, created_at, expires_at };
+                Command::CreateUser { user: Box::new(user), ca: Box::<UserCa>::default() }
+            }
+        };
+        world.commit(Author::User, vec![command]);
+        if let Some(violation) = world.violation() {
+            return Err(format!("{}seed {}: {violation}", world.trace().text(), run.seed));
+        }
+    }
+    Ok(())
+}

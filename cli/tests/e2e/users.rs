@@ -1,0 +1,157 @@
+//! Tests for users: their bundles, revocation and the audit log.
+
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use crate::hosts::Cluster;
+use crate::support::Node;
+
+const ORCA: &str = env!("CARGO_BIN_EXE_orca");
+const LISTEN: [&str; 3] = ["-H", "tcp://127.0.0.1", "--tlsverify"];
+
+/// Makes `orca` connect to the local `tcp://` listener with a bundle.
+fn as_user(mut orca: Command, bundle: &Path, args: &[&str]) -> Command {
+    orca.env("ORCA_HOST", LISTEN[1]).env("ORCA_TLS_VERIFY", "1").env("ORCA_CERT_PATH", bundle).args(args);
+    orca
+}
+
+fn curl(node: &Node, bundle: &Path, path: &str, args: &[&str]) -> Command {
+    let mut curl = node.host_command("curl");
+    curl.current_dir(bundle).args(["-sSN", "--noproxy", "*", "--fail-with-body"]);
+    curl.args(["--cacert", "ca.pem", "--cert", "cert.pem", "--key", "key.pem"]);
+    curl.args(args).arg(format!("https://localhost:2376{path}"));
+    curl
+}
+
+/// Returns the command's standard output and error, as an error if it failed.
+fn run(mut command: Command) -> Result<String, String> {
+    let output = command.output().unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() { Ok(text) } else { Err(text) }
+}
+
+#[track_caller]
+fn assert_fails(command: Command, expected: &str) {
+    let error = run(command).unwrap_err();
+    assert!(error.contains(expected), "{error}");
+}
+
+/// A client with an open stream.
+struct Stream(Child);
+
+impl Stream {
+    /// Starts the client and waits for its first line.
+    fn open(mut command: Command) -> Self {
+        let mut stream = Self(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
+        assert!(BufReader::new(stream.0.stdout.as_mut().unwrap()).skip_until(b'\n').unwrap() > 0, "{command:?}");
+        stream
+    }
+
+    fn is_closed(&mut self) -> bool {
+        self.0.try_wait().unwrap().is_some()
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn create(node: &Node, args: &[&str]) -> PathBuf {
+    node.files().join(node.ok(&[&["user", "create"], args].concat()).trim())
+}
+
+#[test]
+fn revocation_closes_streams_and_outlasts_the_name() {
+    let node = Node::start_with(&LISTEN).with_busybox();
+    let orca = |bundle: &Path, args: &[&str]| as_user(node.host_command(ORCA), bundle, args);
+    let (ann, bob) = (create(&node, &["ann", "--role=admin"]), create(&node, &["bob", "--role=viewer"]));
+    let brief = create(&node, &["brief", "--role=viewer", "--ttl=1s"]);
+    node.ok(&["run", "-d", "--name=web", "--stop-timeout=0", "busybox", "sh", "-c", "echo up; sleep 9999"]);
+    let mut other = Stream::open(orca(&bob, &["logs", "-f", "web"]));
+    let mut streams = [
+        orca(&ann, &["logs", "-f", "web"]),
+        curl(&node, &ann, "/containers/web/logs?follow=1&stdout=1", &[]),
+        curl(&node, &ann, "/containers/web/attach?stream=1&logs=1&stdout=1", &["-XPOST"]),
+    ]
+    .map(Stream::open);
+    assert!(!streams.iter_mut().any(Stream::is_closed));
+
+    node.ok(&["user", "revoke", "ann"]);
+    node.wait_for("ann's streams are closed", || streams.iter_mut().all(Stream::is_closed));
+    let again = create(&node, &["ann", "--role=admin", "-o", "again"]);
+    run(orca(&again, &["ps"])).unwrap();
+    assert_fails(orca(&ann, &["ps"]), "was revoked");
+    assert_fails(curl(&node, &ann, "/_ping", &[]), r#"{"message":"the certificate was revoked"#);
+    node.wait_for("brief expires", || run(orca(&brief, &["ps"])).is_err_and(|error| error.contains("has expired")));
+    assert_eq!(node.ok(&["user", "ls", "--format={{.Name}} {{.Status}}"]), "ann active\nbob active\nbrief expired\n");
+    assert!(!other.is_closed());
+
+    node.ok(&["user", "revoke", "--all"]);
+    node.wait_for("bob's stream is closed", || other.is_closed());
+    let fresh = create(&node, &["fresh", "--role=viewer"]);
+    run(orca(&fresh, &["ps"])).unwrap();
+    assert_ne!(std::fs::read(fresh.join("ca.pem")).unwrap(), std::fs::read(bob.join("ca.pem")).unwrap());
+}
+
+#[test]
+fn audit_log_names_the_user_of_changes_and_denials() {
+    let mut node = Node::start_with(&LISTEN).with_busybox();
+    let orca = |bundle: &Path, args: &[&str]| run(as_user(node.host_command(ORCA), bundle, args));
+    let (ann, bob) = (create(&node, &["ann", "--role=admin"]), create(&node, &["bob", "--role=viewer"]));
+    orca(&ann, &["run", "-d", "--name=web", "-e", "PASSWORD=tiger", "busybox", "sleep", "9999"]).unwrap();
+    orca(&ann, &["exec", "web", "echo", "tiger"]).unwrap();
+    orca(&bob, &["volume", "create"]).unwrap_err();
+    run(curl(&node, &bob, "/containers/web?force=1", &["-XDELETE"])).unwrap_err();
+    run(curl(&node, &ann, "/containers/web?force=1", &["-XDELETE"])).unwrap();
+    orca(&ann, &["user", "revoke", "bob"]).unwrap();
+    orca(&bob, &["ps"]).unwrap_err();
+    node.kill_daemon();
+    node.start_daemon();
+
+    let log = node.ok(&["system", "audit", "--format={{.By}} {{.Action}} {{.Kind}} {{.Name}} {{.Changes}}"]);
+    let mut lines = log.lines();
+    for expected in [
+        "ann create container web busybox",
+        "ann exec container web echo",
+        "bob deny request Node/CreateVolume",
+        "bob deny request DELETE /containers/web",
+        "ann remove container",
+        "ann revoke user bob",
+        "bob deny request connect from 127.0.0.1",
+    ] {
+        assert!(lines.any(|line| line.starts_with(expected)), "{expected}:\n{log}");
+    }
+    assert!(!log.contains("tiger"), "{log}");
+}
+
+#[test]
+fn only_managers_in_contact_with_the_leader_accept_users() {
+    let mut cluster = Cluster::empty(Path::new(ORCA), None);
+    (0..4).for_each(|_| cluster.add(&LISTEN));
+    cluster.form(3, 1);
+    let (dir, first) = (tempfile::tempdir().unwrap(), cluster.host(1));
+    let ann = dir.path().join("ann");
+    let orca = |host, args: &[&str]| as_user(cluster.host(host).command(ORCA), &ann, args);
+    first.ok(&["user", "create", "ann", "--role=admin", "-o", ann.to_str().unwrap()]);
+    let [mut connected, mut isolated] = [2, 3].map(|host| {
+        cluster.wait_for("the manager accepts ann", || run(orca(host, &["volume", "create", "data"])).is_ok());
+        Stream::open(orca(host, &["events", "--since=1", "--filter=type=volume"]))
+    });
+    assert_fails(orca(4, &["ps"]), "only connect to an unlocked manager");
+    cluster.host(4).ok(&["volume", "create", "data"]);
+    cluster.wait_for("the audit log includes all nodes", || {
+        let log = first.ok(&["system", "audit", "--filter=name=data", "--format={{.Node}} {{.By}}"]);
+        ["host2 ann", "host3 ann", "host4 root@"].iter().all(|entry| log.contains(entry))
+    });
+
+    cluster.unplug(3);
+    cluster.wait_for("ann is revoked", || {
+        first.orca(&["user", "revoke", "ann"]);
+        run(orca(2, &["ps"])).is_err_and(|error| error.contains("was revoked"))
+    });
+    assert_fails(orca(3, &["volume", "ls"]), "try another manager");
+    cluster.wait_for("the streams are closed", || connected.is_closed() && isolated.is_closed());
+}
