@@ -1,17 +1,11 @@
 //! Reads the wall clock, and parses and formats times. Times are displayed in UTC.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use model::Timestamp;
 use model::time_spec::{self, TimeZone};
 
 use crate::error::Error;
 
-/// Returns the current time.
-pub fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
-}
+pub use docker_api::clock::now;
 
 /// Formats a time as in Docker's listings: `2026-11-24 12:38:20 +0000 UTC`.
 pub fn docker_time(at: Timestamp) -> String {

@@ -6,6 +6,8 @@
 //! - [`convert`] converts them from and to `api` and `model` values
 //! - [`filters`] selects the objects of a list or a prune
 //!
+//! The CLI also shares [`objects`], which finds, creates and prunes images, networks and volumes over gRPC.
+//!
 //! The daemon uses these:
 //!
 //! - [`http`] serves connections, and has the extractors and responses
@@ -14,10 +16,12 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+pub mod clock;
 pub mod convert;
 pub mod filters;
 pub mod http;
 pub mod json;
+pub mod objects;
 pub mod registry_auth;
 pub mod routes;
 pub mod types;

@@ -1,6 +1,6 @@
 //! Converts images to the output of `image inspect`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::node::Image;
 use model::Timestamp;
@@ -35,6 +35,13 @@ pub fn image_inspect(image: &Image) -> ImageInspect {
         root_fs: RootFs { kind: "layers".into(), layers: image.layers.clone() },
         metadata: ImageMetadata { last_tag_time: optional_time(image.tagged_at) },
     }
+}
+
+/// Returns the labels in the image's configuration.
+pub fn image_labels(image: &Image) -> BTreeMap<String, String> {
+    let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
+    let labels = document.pointer("/config/Labels").cloned().unwrap_or_default();
+    serde_json::from_value(labels).unwrap_or_default()
 }
 
 #[cfg(test)]

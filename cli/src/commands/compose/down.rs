@@ -15,7 +15,6 @@ use super::project::ProjectArgs;
 use super::provider::{self, ProviderAction};
 use super::target::Target;
 use crate::client::{Client, DaemonTarget};
-use crate::commands::image;
 use crate::error::Result;
 use crate::output::{options, reporter};
 
@@ -161,7 +160,7 @@ async fn images_to_remove(
         }
     }
     for image in client.node.list_images(ListImagesRequest::default()).await?.into_inner().images {
-        let labels = image::list::labels(&image);
+        let labels = docker_api::convert::image_labels(&image);
         let service =
             labels.get(compose_label::SERVICE).filter(|_| labels.get(compose_label::PROJECT) == Some(&target.name));
         let is_listed = image.references.iter().any(|name| images.contains(name.trim_end_matches(":latest")));

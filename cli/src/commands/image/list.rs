@@ -1,10 +1,9 @@
 //! The `orca images` command.
 
-use std::collections::BTreeMap;
-
 use api::node::{Image, ListImagesRequest};
 use clap::{Args, Subcommand};
 use docker_api::filters::Filters;
+use docker_api::objects::images::{FILTERS, select};
 use model::Timestamp;
 use model::glob;
 use serde_json::{Value as Json, json};
@@ -14,7 +13,7 @@ use super::ImageCommand;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human;
 
@@ -40,8 +39,6 @@ pub struct ListArgs {
     reference: Option<String>,
 }
 
-const KEYS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
-
 const HEADERS: &[(&str, &str)] = &[("ID", "IMAGE ID"), ("CreatedSince", "CREATED")];
 
 const KIND: &str = "*formatter.imageContext";
@@ -59,7 +56,7 @@ struct Row<'a> {
 
 /// Lists images, with one row per name.
 pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
-    let filters = Filters::parse(&args.filter, KEYS)?;
+    let filters = Filters::parse(&args.filter, FILTERS)?;
     let format = listing_format(args.format, args.quiet, |config| &config.images_format)?;
     let now = clock::now();
     let mut client = Client::connect(host).await?;
@@ -91,53 +88,10 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     Listing { kind: KIND, headers: HEADERS, columns }.print(&format, &values)
 }
 
-/// Applies the filters that do not depend on image names.
-fn select(images: Vec<Image>, filters: &Filters, now: Timestamp) -> Result<Vec<Image>> {
-    let dangling = filters.bool_value("dangling")?;
-    let until = filters.values("until").map(|text| {
-        let invalid = |reason| Error::Flag { flag: "--filter", value: format!("until={text}"), reason };
-        clock::parse(text, now).map(|at| at.0).map_err(|error| invalid(error.to_string()))
-    });
-    // If several times are given, all of them apply.
-    let before =
-        filters.values("before").map(|name| reference_time(&images, name)).chain(until).collect::<Result<Vec<_>>>()?;
-    let since = filters.values("since").map(|name| reference_time(&images, name)).collect::<Result<Vec<_>>>()?;
-    let is_match = |image: &Image| {
-        let is_named = !image.references.is_empty();
-        // An image that is known only by digest matches both `dangling=true` and `dangling=false`.
-        dangling.is_none_or(|wanted| if wanted { !is_named } else { is_named || !image.digests.is_empty() })
-            && before.iter().all(|time| image.created_at < *time)
-            && since.iter().all(|time| image.created_at > *time)
-            && filters.matches_labels(&labels(image))
-    };
-    Ok(images.into_iter().filter(is_match).collect())
-}
-
-/// Returns the creation time of the image named in a `before` or `since` filter.
-fn reference_time(images: &[Image], name: &str) -> Result<i64> {
-    let tagged = format!("{name}:latest");
-    let bare = name.trim_start_matches("sha256:");
-    let is_match = |image: &&Image| {
-        image.references.iter().chain(&image.digests).any(|own| own == name || *own == tagged)
-            || (!bare.is_empty() && image.id.trim_start_matches("sha256:").starts_with(bare))
-    };
-    match images.iter().find(is_match) {
-        Some(image) => Ok(image.created_at),
-        None => Err(Error::NotFound { kind: "image", name: name.to_owned() }),
-    }
-}
-
 fn matches_name(row: &Row<'_>, pattern: Option<&str>, filters: &Filters) -> bool {
     let full = format!("{}:{}", row.repository, row.tag);
     let is_match = |pattern: &str| glob::is_match(pattern, &row.repository) || glob::is_match(pattern, &full);
     pattern.is_none_or(is_match) && filters.any("reference", is_match)
-}
-
-/// Returns the labels in the image's configuration.
-pub fn labels(image: &Image) -> BTreeMap<String, String> {
-    let document: Json = serde_json::from_str(&image.config_json).unwrap_or_default();
-    let labels = document.pointer("/config/Labels").cloned().unwrap_or_default();
-    serde_json::from_value(labels).unwrap_or_default()
 }
 
 fn rows(image: &Image, with_digests: bool) -> Vec<Row<'_>> {
@@ -225,7 +179,7 @@ mod tests {
     fn filters_select_images() {
         let is_match = |pairs: &[&str]| {
             let pairs: Vec<String> = pairs.iter().map(|pair| (*pair).to_owned()).collect();
-            let filters = Filters::parse(&pairs, KEYS).unwrap();
+            let filters = Filters::parse(&pairs, FILTERS).unwrap();
             let chosen = select(vec![image()], &filters, Timestamp(10)).unwrap();
             chosen.iter().flat_map(|image| rows(image, false)).filter(|row| matches_name(row, None, &filters)).count()
         };

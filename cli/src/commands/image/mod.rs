@@ -4,7 +4,7 @@ mod copy;
 mod history;
 mod import;
 mod inspect;
-pub mod list;
+mod list;
 mod load;
 mod prune;
 mod pull;

@@ -1,9 +1,9 @@
 //! `orca network create`.
 
-use api::network::CreateRequest;
-use model::DriverOptions;
+use api::network::{CreateRequest, CreateResponse};
+use docker_api::objects::networks;
 
-use super::{flag_error, overlay};
+use super::flag_error;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::opts::flags;
@@ -58,7 +58,7 @@ pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
         return Err(flag_error("--aux-address", text, "expected NAME=ADDRESS"));
     }
     let mut client = Client::connect_or_start(host).await?;
-    let mut request = CreateRequest {
+    let request = CreateRequest {
         name: args.network,
         driver: args.driver,
         options: flags::labels(&args.opt),
@@ -74,26 +74,9 @@ pub async fn create(host: &DaemonTarget, args: Args) -> Result<()> {
         cluster_subnets: Default::default(),
         ipam_options: flags::labels(&args.ipam_opt),
     };
-    let mut warnings = ignored_settings(&request, &args.ipam_opt);
-    let id = if request.driver == overlay::OVERLAY {
-        overlay::create(&mut client, request).await?
-    } else {
-        request.cluster_subnets = overlay::subnets(&mut client).await;
-        let reply = client.networks.create_network(request).await?.into_inner();
-        warnings.extend(reply.warnings);
-        reply.id
-    };
+    let CreateResponse { id, warnings } = networks::create(&mut client, request).await?;
     for warning in warnings {
         eprintln!("WARNING: {warning}");
     }
     format::write(&format!("{id}\n"))
-}
-
-/// Returns a warning for each setting that is accepted, as in Docker, but has no effect.
-fn ignored_settings(request: &CreateRequest, ipam_options: &[String]) -> Vec<String> {
-    let keys = DriverOptions::parse(&request.driver, &request.options).map(|options| options.ignored);
-    let options = keys.into_iter().flatten().map(|key| format!("option {key} has no effect"));
-    let ipam = ipam_options.iter().map(|option| format!("IPAM option {option} has no effect"));
-    let ipv6 = request.subnets.iter().filter(|subnet| subnet.contains(':') && !request.ipv6);
-    options.chain(ipam).chain(ipv6.map(|subnet| format!("subnet {subnet} has no effect without --ipv6"))).collect()
 }

@@ -1,9 +1,9 @@
 //! `orca network inspect`.
 
 use docker_api::convert;
+use docker_api::objects::networks;
 use serde_json::{Value, json};
 
-use super::overlay;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
@@ -35,11 +35,11 @@ pub async fn find(client: &mut Client, name: &str) -> Result<Value> {
 }
 
 async fn find_with(client: &mut Client, name: &str, services: bool) -> Result<Value> {
-    let mut network = super::find_one(client, name).await?;
+    let mut network = networks::find(client, name, super::warn).await?;
     let mut object =
         convert::network(&network).ok_or_else(|| Error::NotFound { kind: "network", name: name.to_owned() })?;
     if services {
-        overlay::add_services(client, &mut network).await?;
+        networks::add_services(client, &mut network).await?;
         object.services = Some(convert::network_services(&network));
     }
     Ok(json!(object))

@@ -4,17 +4,17 @@ use api::network::{InspectRequest, Network};
 use api::types::{LocalNetwork, ServiceEndpoint};
 use docker_api::convert::{has_ip_family, network_scope};
 use docker_api::filters::Filters;
+use docker_api::objects::networks::{self, NetworkFilter};
 use model::Timestamp;
 use serde_json::{Value, json};
 use template::Value as Row;
 use tonic::Code;
 
-use super::{list_all, overlay};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
 use crate::error::Result;
-use crate::output::format::{self, Format, Listing};
+use crate::output::format::{self, Format, Listing, natural_key};
 
 /// Arguments of `orca network ls`.
 #[derive(Debug, clap::Args)]
@@ -38,10 +38,11 @@ pub struct Args {
 
 /// Lists networks, sorted by name.
 pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
-    let filter = NetworkFilter::parse(&args.filter)?;
+    let filter = NetworkFilter::new(Filters::parse(&args.filter, NetworkFilter::KEYS)?)?;
     let format = listing_format(args.format, args.quiet || args.verbose, |config| &config.networks_format)?;
     let mut client = Client::connect_or_start(host).await?;
-    let mut networks = list_all(&mut client).await?;
+    let mut networks = networks::list(&mut client, super::warn).await?;
+    networks.sort_by(|a, b| natural_key(networks::name(a)).cmp(&natural_key(networks::name(b))));
     networks.retain(|network| filter.matches(network));
     if args.verbose {
         for network in networks.iter_mut().filter(|network| network.stack.is_some()) {
@@ -82,20 +83,20 @@ const VERBOSE: Listing<'_> = Listing {
 /// Fetches the services of a network. This needs a separate request, because a node reports services only when a single
 /// network is inspected.
 async fn find_services(client: &mut Client, network: &mut Network) -> Result<()> {
-    let request = InspectRequest { network: super::id(network).to_owned() };
+    let request = InspectRequest { network: networks::id(network).to_owned() };
     match client.networks.inspect_network(request).await {
         Ok(reply) => network.services = reply.into_inner().services,
         Err(status) if status.code() == Code::NotFound => {}
         Err(status) => return Err(status.into()),
     }
-    overlay::add_services(client, network).await
+    Ok(networks::add_services(client, network).await?)
 }
 
 /// Adds the `--verbose` columns, which summarize the output of `inspect --verbose`.
 fn add_summary(row: &mut Value, network: &Network) {
     let backends = || network.services.iter().flat_map(|service| &service.backends);
     let vips = |service: &ServiceEndpoint| {
-        let on = service.networks.iter().find(|on| on.network == super::id(network) && !on.vips.is_empty())?;
+        let on = service.networks.iter().find(|on| on.network == networks::id(network) && !on.vips.is_empty())?;
         Some(format!("{}={}", service.name, on.vips.join(",")))
     };
     let mut vips: Vec<String> = network.services.iter().filter_map(vips).collect();
@@ -121,76 +122,4 @@ fn row(network: &Network, local: &LocalNetwork, id: String) -> Value {
         "Name": local.name,
         "Scope": network_scope(network),
     })
-}
-
-/// The parsed `--filter` flags of `orca network ls`.
-#[derive(Debug)]
-struct NetworkFilter {
-    filters: Filters,
-    dangling: Option<bool>,
-}
-
-impl NetworkFilter {
-    fn parse(texts: &[String]) -> Result<Self> {
-        let filters = Filters::parse(texts, &["dangling", "driver", "id", "label", "name", "scope", "type"])?;
-        filters.check_values("type", &["custom", "builtin"])?;
-        Ok(Self { dangling: filters.bool_value("dangling")?, filters })
-    }
-
-    fn matches(&self, network: &Network) -> bool {
-        let Some(local) = &network.network else { return false };
-        let filters = &self.filters;
-        let builtin = network.stack.is_none() && ["bridge", "host", "none"].contains(&local.name.as_str());
-        let is_dangling = !builtin && network.endpoints.is_empty();
-        filters.any("driver", |value| network.driver == value)
-            && filters.matches("id", &local.id)
-            && filters.matches("name", &local.name)
-            && filters.any("scope", |value| value == network_scope(network))
-            && filters.any("type", |value| (value == "builtin") == builtin)
-            && self.dangling.is_none_or(|dangling| dangling == is_dangling)
-            && filters.matches_labels(&local.labels)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filters_match_by_each_key() {
-        let local = LocalNetwork {
-            id: "abc".into(),
-            name: "front".into(),
-            labels: [("tier".to_owned(), "web".to_owned())].into(),
-            ..LocalNetwork::default()
-        };
-        let network = Network { network: Some(local), driver: "bridge".into(), ..Network::default() };
-        let matches = |texts: &[&str]| {
-            let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-            NetworkFilter::parse(&texts).map(|filter| filter.matches(&network))
-        };
-        for yes in [
-            &[][..],
-            &["name=ron"],
-            &["name=^front$"],
-            &["label=tier"],
-            &["label=tier=web", "driver=bridge"],
-            &["id=x", "id=ab"],
-            &["type=custom", "dangling=true"],
-        ] {
-            assert!(matches(yes).unwrap(), "{yes:?}");
-        }
-        for no in [
-            &["name=back"][..],
-            &["label=tier=db"],
-            &["label=tier", "label=other"],
-            &["type=builtin"],
-            &["scope=swarm"],
-        ] {
-            assert!(!matches(no).unwrap(), "{no:?}");
-        }
-        for bad in ["colour=red", "type=odd", "dangling=perhaps"] {
-            assert!(matches(&[bad]).is_err(), "{bad}");
-        }
-    }
 }

@@ -1,13 +1,9 @@
 //! `orca network prune`.
 
-use api::control::RemoveNetworkRequest;
-use api::network::{LabelFilter, PruneRequest};
-use api::types::LocalNetwork;
-use model::Timestamp;
-use model::filter::PruneFilter;
-use tonic::Code;
+use api::network::PruneRequest;
+use docker_api::objects::networks;
 
-use super::{flag_error, overlay};
+use super::warn;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::{format, terminal};
@@ -38,41 +34,19 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
 
 /// Removes unused local and cluster networks without prompting, and prints their names.
 pub async fn prune_now(client: &mut Client, request: PruneRequest) -> Result<()> {
-    let mut names = client.networks.prune_networks(request.clone()).await?.into_inner().names;
-    let standalone =
-        overlay::list_or_warn(client).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
-    let matches_filter = |network: &LocalNetwork| request.matches(Timestamp(network.created_at), &network.labels);
-    for LocalNetwork { id, name, .. } in standalone.filter_map(|network| network.network).filter(matches_filter) {
-        match client.control.remove_network(RemoveNetworkRequest { network: id, wait: false }).await {
-            Ok(_) => names.push(name),
-            // The network is in use, or another client has already removed it.
-            Err(status) if [Code::FailedPrecondition, Code::NotFound].contains(&status.code()) => {}
-            Err(status) => return Err(status.into()),
-        }
-    }
-    names.sort();
+    let names = networks::prune(client, request, warn).await?;
     format::write(&format::deleted("Networks", &names))
 }
 
 /// Builds a prune request from `--filter` values. Pass them through [`clock::resolve_until`] first.
 pub fn prune_request(filters: &[String]) -> Result<PruneRequest> {
-    let label_filter = |label: &str, negate| {
-        let (key, value) = label.split_once('=').map_or((label, None), |(key, value)| (key, Some(value)));
-        LabelFilter { key: key.to_owned(), value: value.map(str::to_owned), negate }
-    };
-    let mut request = PruneRequest::default();
-    for text in filters {
-        match PruneFilter::parse(text).map_err(|error| flag_error("--filter", text, &error.to_string()))? {
-            PruneFilter::Until(time) => request.until = Some(time.0),
-            PruneFilter::Label(label) => request.labels.push(label_filter(&label, false)),
-            PruneFilter::NotLabel(label) => request.labels.push(label_filter(&label, true)),
-        }
-    }
-    Ok(request)
+    Ok(networks::prune_request(filters)?)
 }
 
 #[cfg(test)]
 mod tests {
+    use api::network::LabelFilter;
+
     use super::*;
 
     #[test]

@@ -1,8 +1,7 @@
 //! `orca network rm`.
 
-use api::control::RemoveNetworkRequest;
-use api::network::RemoveRequest;
-use api::types::LocalNetwork;
+use docker_api::objects::networks;
+use tonic::Code;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
@@ -38,12 +37,9 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 
 /// Removes a local or cluster network. Returns whether it existed.
 async fn remove_one(client: &mut Client, network: &str, force: bool) -> Result<bool> {
-    let found = super::find_one(client, network).await.ok().filter(|network| network.stack.is_some());
-    let Some(LocalNetwork { id, .. }) = found.and_then(|network| network.network) else {
-        // Not a cluster network. The node removes it, or reports that it does not exist.
-        let request = RemoveRequest { network: network.to_owned(), force };
-        return Ok(!client.networks.remove_network(request).await?.into_inner().name.is_empty());
-    };
-    client.control.remove_network(RemoveNetworkRequest { network: id, wait: true }).await?;
-    Ok(true)
+    match networks::remove(client, network, super::warn).await {
+        Ok(()) => Ok(true),
+        Err(status) if force && status.code() == Code::NotFound => Ok(false),
+        Err(status) => Err(status.into()),
+    }
 }

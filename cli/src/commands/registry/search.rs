@@ -2,6 +2,7 @@
 
 use clap::Args;
 use docker_api::filters::Filters;
+use docker_api::objects::images::SearchFilter;
 use registry::{InsecureRegistry, SearchResult};
 use serde_json::json;
 use template::Value;
@@ -9,8 +10,6 @@ use template::Value;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
 use crate::registry::{direct_client, lookup_credentials, parse};
-
-const KEYS: &[&str] = &["is-official", "stars"];
 
 const KIND: &str = "*search.context";
 
@@ -45,17 +44,13 @@ pub struct SearchArgs {
 
 /// Searches a registry for repositories and prints the results.
 pub async fn search(args: SearchArgs) -> Result<()> {
-    let filters = Filters::parse(&args.filter, KEYS)?;
+    let filter = SearchFilter::new(&Filters::parse(&args.filter, SearchFilter::KEYS)?)?;
     let reference = parse(&args.term)?;
     let insecure = args.insecure.then(|| InsecureRegistry::Host(reference.domain().to_ascii_lowercase()));
     let location = registry::RemoteRef { credentials: lookup_credentials(&reference)?, reference };
     let limit = usize::try_from(args.limit).unwrap_or(usize::MAX);
     let mut found = direct_client(insecure.into_iter().collect()).search(&location, limit).await?;
-    let official = filters.bool_value("is-official")?;
-    let stars = filters.values("stars").filter_map(|text| text.parse::<u64>().ok()).max().unwrap_or(0);
-    found.retain(|repository| {
-        official.is_none_or(|wanted| repository.is_official == wanted) && repository.star_count >= stars
-    });
+    found.retain(|repository| filter.matches(repository.is_official, repository.star_count));
     let values: Vec<Value> = found.iter().map(|repository| row(repository, args.no_trunc)).collect();
     let listing = Listing { kind: KIND, headers: HEADERS, columns: COLUMNS };
     listing.print(&args.format.map_or_else(|| format::from_config(None), Ok)?, &values)

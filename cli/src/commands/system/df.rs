@@ -6,11 +6,11 @@ use api::image::BuildCacheEntry;
 use api::node::{Container, Image, ListContainersRequest, ListImagesRequest, ListVolumesRequest, Volume};
 use clap::Args;
 use docker_api::convert::summary;
+use docker_api::objects::layers::Layers;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
 
-use super::shared_size::Layers;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::commands::container::ps;

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use api::image::{GetRegistriesRequest, GetRegistriesResponse};
 use api::node::GetNodeRequest;
 use clap::Args;
-use docker_api::convert;
 use docker_api::types::ClientInfo;
+use docker_api::{convert, objects};
 use serde_json::{Value as Json, json};
 
 use super::swarm_info;
@@ -34,7 +34,7 @@ pub async fn info(host: &DaemonTarget, args: InfoArgs) -> Result<()> {
         Err(status) if status.code() == tonic::Code::Unimplemented => GetRegistriesResponse::default(),
         reply => reply?.into_inner(),
     };
-    let mut info = convert::system_info(&node, &settings, swarm_info::describe(&mut client).await?, now);
+    let mut info = convert::system_info(&node, &settings, objects::system::swarm_info(&mut client).await?, now);
     let version = env!("CARGO_PKG_VERSION").into();
     info.client_info = Some(ClientInfo { version, context: host.context.clone(), ..ClientInfo::default() });
     let object = json!(info);

@@ -8,7 +8,6 @@ pub mod events;
 mod info;
 mod prune;
 mod reset;
-mod shared_size;
 mod swarm_info;
 mod version;
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::node::{ListVolumesRequest, Volume};
 use clap::Args;
 use docker_api::filters::Filters;
+use docker_api::objects::volumes::{FILTERS, matches};
 use serde_json::{Value as Json, json};
 use template::Value;
 
@@ -38,7 +39,7 @@ const LISTING: Listing<'_> = Listing {
 
 /// Lists volumes, sorted by name.
 pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
-    let filters = Filters::parse(&args.filter, &["dangling", "driver", "label", "name"])?;
+    let filters = Filters::parse(&args.filter, FILTERS)?;
     let dangling = filters.bool_value("dangling")?;
     if args.cluster {
         let format = args.format.unwrap_or(Format::Table);
@@ -47,12 +48,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let format = listing_format(args.format, args.quiet, |config| &config.volumes_format)?;
     let mut client = Client::connect(host).await?;
     let mut volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
-    volumes.retain(|volume| {
-        dangling.is_none_or(|wanted| volume.used_by.is_empty() == wanted)
-            && filters.any("driver", |wanted| wanted == volume.driver)
-            && filters.matches("name", &volume.name)
-            && filters.matches_labels(&labels(volume))
-    });
+    volumes.retain(|volume| matches(volume, &filters, dangling));
     print(volumes, &format, args.quiet)
 }
 

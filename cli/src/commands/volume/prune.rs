@@ -1,9 +1,9 @@
 //! `orca volume prune`.
 
-use api::control::ListServicesRequest;
-use api::node::{ListVolumesRequest, PruneVolumesRequest, VolumeSlots};
+use api::node::PruneVolumesRequest;
 use clap::Args;
 use docker_api::filters::Filters;
+use docker_api::objects::volumes;
 
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config;
@@ -39,45 +39,21 @@ pub async fn prune(host: &DaemonTarget, args: PruneArgs) -> Result<()> {
 }
 
 /// Removes unused volumes without prompting and prints their names. Returns the number of bytes reclaimed.
-pub async fn prune_now(client: &mut Client, mut request: PruneVolumesRequest) -> Result<u64> {
-    // List the volumes before the services. This order guarantees that if a volume was created no later than `newest`,
-    // its service is either in the service list or already removed.
-    let volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
-    let newest = volumes.iter().map(|volume| volume.created_at).max().unwrap_or(0);
-    // If no manager responds, the services are unknown, so all volumes left by services are kept.
-    if let Ok(reply) = client.control.list_services(ListServicesRequest { stack: None }).await {
-        request.slots = reply.into_inner().services.into_iter().filter_map(volume_slots).collect();
-        request.newest = Some(newest);
-    }
-    let reply = client.node.prune_volumes(request).await?.into_inner();
+pub async fn prune_now(client: &mut Client, request: PruneVolumesRequest) -> Result<u64> {
+    let reply = volumes::prune(client, request).await?;
     format::write(&format::deleted("Volumes", &reply.removed))?;
     Ok(reply.reclaimed)
 }
 
-/// Returns the replica slots of a service. The volumes of these slots must not be pruned, because the service's next
-/// containers will use them. Returns `None` if the service is being removed.
-fn volume_slots(service: api::types::Service) -> Option<VolumeSlots> {
-    let service = model::Service::try_from(service).ok().filter(|service| !service.removing)?;
-    // A global service has no slots and runs one task per node.
-    let replicas = service.slots.highest(service.spec.mode.slots().unwrap_or(1));
-    Some(VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since })
-}
-
 /// Builds a prune request from `--all` and the `--filter` flags.
 pub fn prune_request(all: bool, filters: &[String]) -> Result<PruneVolumesRequest> {
-    let filters = Filters::parse(filters, &["all", "label", "label!"])?;
+    let filters = Filters::parse(filters, volumes::PRUNE_FILTERS)?;
     let switch = filters.bool_value("all")?;
     if all && switch.is_some() {
         let reason = "conflicting options: cannot specify both --all and --filter all".into();
         return Err(Error::Flag { flag: "--filter", value: "all".into(), reason });
     }
-    let labels = |key: &str| filters.values(key).map(str::to_owned).collect();
-    Ok(PruneVolumesRequest {
-        all: switch.unwrap_or(all),
-        labels: labels("label"),
-        without_labels: labels("label!"),
-        ..PruneVolumesRequest::default()
-    })
+    Ok(volumes::prune_request(switch.unwrap_or(all), &filters))
 }
 
 #[cfg(test)]

@@ -1,29 +1,34 @@
-//! Queries and creates cluster networks through the managers.
+//! Queries, creates and removes cluster networks through the managers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::control::{CreateNetworkRequest, ListNetworksRequest, ListServicesRequest, ListTasksRequest};
+use api::client::Connection;
+use api::control::{
+    CreateNetworkRequest, ListNetworksRequest, ListServicesRequest, ListTasksRequest, RemoveNetworkRequest,
+};
 use api::network::{CreateRequest, InspectRequest, ListRequest, Network};
 use api::types::{AddressRange, EndpointNetwork, LocalNetwork, ServiceEndpoint};
 use model::{Backend, IpSubnet, Service, Task};
 use tonic::{Code, Status};
 
-use crate::client::Client;
-use crate::error::{Error, Result};
+type Result<T, E = Status> = std::result::Result<T, E>;
+
+/// Reports that the cluster's networks cannot be listed. The operation continues with those that the node knows.
+pub type Warn = fn(&Status);
 
 /// Name of the driver for networks that span the nodes of a cluster.
 pub const OVERLAY: &str = "overlay";
 
-/// The number of attempts, and the interval between them, when polling for a new network on this node. The total equals
+/// The number of attempts, and the interval between them, when polling for a change on this node. The total equals
 /// the time for which an agent can be disconnected before that is detected.
-const CREATE_POLL: (u32, Duration) = (100, Duration::from_millis(50));
+const POLL: (u32, Duration) = (100, Duration::from_millis(50));
 
 /// Returns the cluster's networks in the node API's format, or an empty list if this node is not a manager. A failure
-/// only prints a warning, so that local networks can still be listed.
-pub async fn list_or_warn(client: &mut Client) -> Vec<Network> {
+/// only causes a warning, so that local networks can still be listed.
+pub async fn list_or_warn(client: &mut Connection, warn: Warn) -> Vec<Network> {
     list(client).await.unwrap_or_else(|error| {
-        eprintln!("WARNING: failed to list cluster networks, so some may be missing: {error}");
+        warn(&error);
         Vec::new()
     })
 }
@@ -32,17 +37,17 @@ pub async fn list_or_warn(client: &mut Client) -> Vec<Network> {
 const SUBNETS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the names of the cluster's networks by subnet, as far as the managers can be asked.
-pub async fn subnets(client: &mut Client) -> BTreeMap<String, String> {
+pub async fn subnets(client: &mut Connection) -> BTreeMap<String, String> {
     let listed = tokio::time::timeout(SUBNETS_TIMEOUT, list(client)).await.ok().and_then(Result::ok);
     let networks = listed.into_iter().flatten().filter_map(|network| network.network);
     networks.flat_map(|it| it.pools.into_iter().map(move |pool| (pool.subnet, it.name.clone()))).collect()
 }
 
-async fn list(client: &mut Client) -> Result<Vec<Network>> {
+async fn list(client: &mut Connection) -> Result<Vec<Network>> {
     let networks = match client.control.list_networks(ListNetworksRequest::default()).await {
         Ok(reply) => reply.into_inner().networks,
         Err(status) if status.code() == Code::FailedPrecondition => return Ok(Vec::new()),
-        Err(status) => return Err(status.into()),
+        Err(status) => return Err(status),
     };
     let networks: Result<Vec<model::Network>, api::Error> = networks.into_iter().map(TryInto::try_into).collect();
     // Skip the managers' `bridge` network, because each node has a local one.
@@ -88,7 +93,7 @@ fn to_node_network(network: model::Network) -> Network {
 }
 
 /// Fills in `network.services` from the managers, if it is a cluster network and this node reported no services for it.
-pub async fn add_services(client: &mut Client, network: &mut Network) -> Result<()> {
+pub async fn add_services(client: &mut Connection, network: &mut Network) -> Result<()> {
     let needs_lookup = network.services.is_empty() && network.stack.is_some();
     if let Some(local) = network.network.as_ref().filter(|_| needs_lookup) {
         network.services = services(client, local).await?;
@@ -98,11 +103,11 @@ pub async fn add_services(client: &mut Client, network: &mut Network) -> Result<
 
 /// Fetches the services on a network, with their tasks, from the managers. This is needed because a node knows the
 /// services only of networks that it participates in. Returns an empty list if this node is not a manager.
-async fn services(client: &mut Client, network: &LocalNetwork) -> Result<Vec<ServiceEndpoint>> {
+async fn services(client: &mut Connection, network: &LocalNetwork) -> Result<Vec<ServiceEndpoint>> {
     let services = match client.control.list_services(ListServicesRequest::default()).await {
         Ok(reply) => reply.into_inner().services,
         Err(status) if status.code() == Code::FailedPrecondition => return Ok(Vec::new()),
-        Err(status) => return Err(status.into()),
+        Err(status) => return Err(status),
     };
     let services: Result<Vec<Service>, api::Error> = services.into_iter().map(Service::try_from).collect();
     let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
@@ -131,22 +136,35 @@ fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -
 
 /// Creates a cluster network and returns its ID. For an attachable network, waits until it appears on this node, so
 /// that standalone containers can connect right away.
-pub async fn create(client: &mut Client, request: CreateRequest) -> Result<String> {
+pub async fn create(client: &mut Connection, request: CreateRequest) -> Result<String> {
     let (name, attachable) = (request.name.clone(), request.attachable);
     let spec = request.parse()?.into_swarm_spec().map_err(|error| Status::invalid_argument(error.to_string()))?;
     let own = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
     let mut own = own.into_iter().filter(|network| network.stack.is_none()).filter_map(|network| network.network);
     if own.any(|network| network.name == name) {
-        return Err(Error::NotConverged(format!("network with name {name} already exists on this node")));
+        return Err(Status::already_exists(format!("network with name {name} already exists on this node")));
     }
     let request = CreateNetworkRequest { spec: Some(spec.into()) };
     let id = client.control.create_network(request).await?.into_inner().id;
-    let (attempts, interval) = CREATE_POLL;
-    for _ in 0..if attachable { attempts } else { 0 } {
-        if client.networks.inspect_network(InspectRequest { network: id.clone() }).await.is_ok() {
+    if attachable {
+        wait_for_node(client, &id, true).await;
+    }
+    Ok(id)
+}
+
+/// Removes a cluster network, and waits until this node no longer lists it.
+pub async fn remove(client: &mut Connection, id: &str) -> Result<()> {
+    client.control.remove_network(RemoveNetworkRequest { network: id.into(), wait: true }).await?;
+    wait_for_node(client, id, false).await;
+    Ok(())
+}
+
+async fn wait_for_node(client: &mut Connection, id: &str, exists: bool) {
+    let (attempts, interval) = POLL;
+    for _ in 0..attempts {
+        if client.networks.inspect_network(InspectRequest { network: id.into() }).await.is_ok() == exists {
             break;
         }
         tokio::time::sleep(interval).await;
     }
-    Ok(id)
 }

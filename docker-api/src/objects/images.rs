@@ -1,0 +1,78 @@
+//! Filters images and search results.
+
+use api::node::Image;
+use image::Reference;
+use model::Timestamp;
+use model::time_spec::{self, TimeZone};
+use tonic::Status;
+
+use crate::convert::image_labels;
+use crate::filters::{Filters, InvalidFilter};
+
+/// The filter keys of an image list.
+pub const FILTERS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];
+
+/// Applies all filters except `reference`, which selects names rather than images.
+///
+/// # Errors
+/// Returns `InvalidArgument` for an invalid value, and `NotFound` if `before` or `since` names a missing image.
+pub fn select(images: Vec<Image>, filters: &Filters, now: Timestamp) -> Result<Vec<Image>, Status> {
+    let dangling = filters.bool_value("dangling").map_err(|error| Status::invalid_argument(error.reason))?;
+    let until = filters.values("until").map(|text| {
+        let invalid = |error| Status::invalid_argument(format!("invalid filter 'until={text}': {error}"));
+        time_spec::parse(text, now, &TimeZone::system()).map(|at| at.0).map_err(invalid)
+    });
+    // If several times are given, all of them apply.
+    let before = filters.values("before").map(|name| reference_time(&images, name)).chain(until);
+    let before = before.collect::<Result<Vec<_>, _>>()?;
+    let since = filters.values("since").map(|name| reference_time(&images, name)).collect::<Result<Vec<_>, _>>()?;
+    let is_match = |image: &Image| {
+        let is_named = !image.references.is_empty();
+        // An image that is known only by digest matches both `dangling=true` and `dangling=false`.
+        dangling.is_none_or(|wanted| if wanted { !is_named } else { is_named || !image.digests.is_empty() })
+            && before.iter().all(|time| image.created_at < *time)
+            && since.iter().all(|time| image.created_at > *time)
+            && (!filters.has("label") || filters.matches_labels(&image_labels(image)))
+    };
+    Ok(images.into_iter().filter(is_match).collect())
+}
+
+/// Returns the creation time of the image named in a `before` or `since` filter.
+fn reference_time(images: &[Image], name: &str) -> Result<i64, Status> {
+    let familiar = name.parse::<Reference>().map(|name| name.with_default_tag().familiar()).unwrap_or_default();
+    let bare = name.trim_start_matches("sha256:");
+    let has_name = |image: &&Image| image.references.contains(&familiar) || image.digests.contains(&familiar);
+    let has_id = |image: &&Image| !bare.is_empty() && image.id.trim_start_matches("sha256:").starts_with(bare);
+    let found = images.iter().find(has_name).or_else(|| images.iter().find(has_id));
+    found.map(|image| image.created_at).ok_or_else(|| Status::not_found(format!("No such image: {name}")))
+}
+
+/// The filters of a registry search.
+#[derive(Debug)]
+pub struct SearchFilter {
+    automated: Option<bool>,
+    official: Option<bool>,
+    stars: u64,
+}
+
+impl SearchFilter {
+    /// The valid filter keys.
+    pub const KEYS: &[&str] = &["is-automated", "is-official", "stars"];
+
+    /// Validates the values of `filters`.
+    pub fn new(filters: &Filters) -> Result<Self, InvalidFilter> {
+        let mut stars = 0;
+        for text in filters.values("stars") {
+            stars = text.parse::<u64>().map(|count| count.max(stars)).map_err(|_| InvalidFilter {
+                filter: format!("stars={text}"),
+                reason: format!("invalid filter 'stars={text}': expected a number"),
+            })?;
+        }
+        Ok(Self { automated: filters.bool_value("is-automated")?, official: filters.bool_value("is-official")?, stars })
+    }
+
+    /// Returns whether a repository matches. As in Docker, no repository counts as automated.
+    pub fn matches(&self, is_official: bool, stars: u64) -> bool {
+        self.automated != Some(true) && self.official.is_none_or(|wanted| wanted == is_official) && stars >= self.stars
+    }
+}

@@ -1,0 +1,149 @@
+//! Presents a node's local networks and the cluster's networks as one collection.
+
+mod filter;
+mod overlay;
+
+use api::client::Connection;
+use api::control::RemoveNetworkRequest;
+use api::network::{
+    CreateRequest, CreateResponse, InspectRequest, LabelFilter, ListRequest, Network, PruneRequest, RemoveRequest,
+};
+use api::types::LocalNetwork;
+use model::filter::PruneFilter;
+use model::{DriverOptions, Timestamp};
+use tonic::{Code, Response, Status};
+
+use crate::filters::InvalidFilter;
+
+pub use filter::{NetworkFilter, PREDEFINED};
+pub use overlay::{OVERLAY, Warn, add_services};
+
+/// Returns all networks. On a manager, this includes cluster networks that are not present on this node.
+pub async fn list(client: &mut Connection, warn: Warn) -> Result<Vec<Network>, Status> {
+    let mut networks = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
+    let cluster_networks = overlay::list_or_warn(client, warn).await;
+    networks.iter_mut().for_each(|network| add_manager_fields(network, &cluster_networks));
+    let is_remote = |other: &Network| !networks.iter().any(|network| id(network) == id(other));
+    let remote: Vec<Network> = cluster_networks.into_iter().filter(is_remote).collect();
+    networks.extend(remote);
+    Ok(networks)
+}
+
+/// Finds a network by name, ID or ID prefix, on this node or among the cluster's networks.
+pub async fn find(client: &mut Connection, text: &str, warn: Warn) -> Result<Network, Status> {
+    let found = client.networks.inspect_network(InspectRequest { network: text.to_owned() }).await;
+    let is_exact_match = |network: &Network| id(network) == text || name(network) == text;
+    let mut on_node = match found.map(Response::into_inner) {
+        Ok(network) if network.stack.is_none() && is_exact_match(&network) => return Ok(network),
+        Err(status) if status.code() != Code::NotFound => return Err(status),
+        found => found,
+    };
+    let mut others = overlay::list_or_warn(client, warn).await;
+    if let Ok(network) = &mut on_node {
+        add_manager_fields(network, &others);
+        others.retain(|other| id(other) != id(network));
+    }
+    let all = || on_node.iter().chain(&others);
+    if let Some(network) = all().find(|network| is_exact_match(network)) {
+        return Ok(network.clone());
+    }
+    match all().filter(|network| !text.is_empty() && id(network).starts_with(text)).collect::<Vec<_>>()[..] {
+        [] => on_node,
+        [network] => Ok(network.clone()),
+        ref several => {
+            let count = several.len();
+            let reason =
+                format!("network id prefix {text:?} is ambiguous: it matches {count} networks; use a longer prefix");
+            Err(Status::invalid_argument(reason))
+        }
+    }
+}
+
+/// Returns the network's name.
+pub fn name(network: &Network) -> &str {
+    network.network.as_ref().map_or("", |network| &network.name)
+}
+
+/// Returns the network's full ID.
+pub fn id(network: &Network) -> &str {
+    network.network.as_ref().map_or("", |network| &network.id)
+}
+
+/// Fills in the fields of a cluster network that only managers store: creation time, labels and stack.
+fn add_manager_fields(network: &mut Network, cluster_networks: &[Network]) {
+    let Some(from_manager) = cluster_networks.iter().find(|other| id(other) == id(network)) else { return };
+    if let (Some(local), Some(from_manager)) = (&mut network.network, &from_manager.network) {
+        (local.created_at, local.labels) = (from_manager.created_at, from_manager.labels.clone());
+    }
+    network.stack.clone_from(&from_manager.stack);
+}
+
+/// Creates a cluster network if the driver is `overlay`, and otherwise a local network.
+pub async fn create(client: &mut Connection, mut request: CreateRequest) -> Result<CreateResponse, Status> {
+    let mut warnings = ignored_settings(&request);
+    if request.driver == OVERLAY {
+        return Ok(CreateResponse { id: overlay::create(client, request).await?, warnings });
+    }
+    request.cluster_subnets = overlay::subnets(client).await;
+    let reply = client.networks.create_network(request).await?.into_inner();
+    warnings.extend(reply.warnings);
+    Ok(CreateResponse { id: reply.id, warnings })
+}
+
+/// Returns a warning for each setting that is accepted, as in Docker, but has no effect.
+fn ignored_settings(request: &CreateRequest) -> Vec<String> {
+    let keys = DriverOptions::parse(&request.driver, &request.options).map(|options| options.ignored);
+    let options = keys.into_iter().flatten().map(|key| format!("option {key} has no effect"));
+    let ipam = request.ipam_options.iter().map(|(key, value)| format!("IPAM option {key}={value} has no effect"));
+    let ipv6 = request.subnets.iter().filter(|subnet| subnet.contains(':') && !request.ipv6);
+    options.chain(ipam).chain(ipv6.map(|subnet| format!("subnet {subnet} has no effect without --ipv6"))).collect()
+}
+
+/// Removes a local or cluster network by name, ID or ID prefix.
+///
+/// # Errors
+/// Returns `FailedPrecondition` if a running container or a service uses the network.
+pub async fn remove(client: &mut Connection, text: &str, warn: Warn) -> Result<(), Status> {
+    let network = find(client, text, warn).await?;
+    if network.stack.is_some() {
+        return overlay::remove(client, id(&network)).await;
+    }
+    client.networks.remove_network(RemoveRequest { network: text.into(), force: false }).await.map(drop)
+}
+
+/// Removes unused local and cluster networks, and returns their sorted names.
+pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -> Result<Vec<String>, Status> {
+    let mut names = client.networks.prune_networks(request.clone()).await?.into_inner().names;
+    let standalone =
+        overlay::list_or_warn(client, warn).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
+    let matches_filter = |network: &LocalNetwork| request.matches(Timestamp(network.created_at), &network.labels);
+    for LocalNetwork { id, name, .. } in standalone.filter_map(|network| network.network).filter(matches_filter) {
+        match client.control.remove_network(RemoveNetworkRequest { network: id, wait: false }).await {
+            Ok(_) => names.push(name),
+            // The network is in use, or another client has already removed it.
+            Err(status) if [Code::FailedPrecondition, Code::NotFound].contains(&status.code()) => {}
+            Err(status) => return Err(status),
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+/// Builds a prune request from filters in the syntax of [`PruneFilter::parse`].
+pub fn prune_request(filters: &[String]) -> Result<PruneRequest, InvalidFilter> {
+    let label_filter = |label: &str, negate| {
+        let (key, value) = label.split_once('=').map_or((label, None), |(key, value)| (key, Some(value)));
+        LabelFilter { key: key.to_owned(), value: value.map(str::to_owned), negate }
+    };
+    let mut request = PruneRequest::default();
+    for text in filters {
+        match PruneFilter::parse(text)
+            .map_err(|error| InvalidFilter { filter: text.clone(), reason: error.to_string() })?
+        {
+            PruneFilter::Until(time) => request.until = Some(time.0),
+            PruneFilter::Label(label) => request.labels.push(label_filter(&label, false)),
+            PruneFilter::NotLabel(label) => request.labels.push(label_filter(&label, true)),
+        }
+    }
+    Ok(request)
+}

@@ -1,0 +1,55 @@
+//! Filters and prunes the volumes of a node.
+
+use api::client::Connection;
+use api::control::ListServicesRequest;
+use api::node::{ListVolumesRequest, PruneVolumesRequest, PruneVolumesResponse, Volume, VolumeSlots};
+use tonic::Status;
+
+use crate::filters::Filters;
+
+/// The filter keys of a volume list.
+pub const FILTERS: &[&str] = &["dangling", "driver", "label", "name"];
+/// The filter keys of a volume prune.
+pub const PRUNE_FILTERS: &[&str] = &["all", "label", "label!"];
+
+/// Returns whether a volume belongs in a list. `dangling` is the parsed value of that filter.
+pub fn matches(volume: &Volume, filters: &Filters, dangling: Option<bool>) -> bool {
+    dangling.is_none_or(|wanted| volume.used_by.is_empty() == wanted)
+        && filters.any("driver", |wanted| wanted == volume.driver)
+        && filters.matches("name", &volume.name)
+        && filters.matches_labels(&volume.labels)
+}
+
+/// Builds a prune request from the label filters. `all` includes named volumes.
+pub fn prune_request(all: bool, filters: &Filters) -> PruneVolumesRequest {
+    let labels = |key: &str| filters.values(key).map(str::to_owned).collect();
+    PruneVolumesRequest {
+        all,
+        labels: labels("label"),
+        without_labels: labels("label!"),
+        ..PruneVolumesRequest::default()
+    }
+}
+
+/// Removes unused volumes, except those that the next container of a service will use.
+pub async fn prune(client: &mut Connection, mut request: PruneVolumesRequest) -> Result<PruneVolumesResponse, Status> {
+    // List the volumes before the services. This order guarantees that if a volume was created no later than `newest`,
+    // its service is either in the service list or already removed.
+    let volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
+    let newest = volumes.iter().map(|volume| volume.created_at).max().unwrap_or(0);
+    // If no manager responds, the services are unknown, so all volumes left by services are kept.
+    if let Ok(reply) = client.control.list_services(ListServicesRequest { stack: None }).await {
+        request.slots = reply.into_inner().services.into_iter().filter_map(volume_slots).collect();
+        request.newest = Some(newest);
+    }
+    Ok(client.node.prune_volumes(request).await?.into_inner())
+}
+
+/// Returns the replica slots of a service. The volumes of these slots must not be pruned, because the service's next
+/// containers will use them. Returns `None` if the service is being removed.
+fn volume_slots(service: api::types::Service) -> Option<VolumeSlots> {
+    let service = model::Service::try_from(service).ok().filter(|service| !service.removing)?;
+    // A global service has no slots and runs one task per node.
+    let replicas = service.slots.highest(service.spec.mode.slots().unwrap_or(1));
+    Some(VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since })
+}
