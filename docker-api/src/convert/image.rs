@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::image::HistoryStep;
 use api::node::Image;
 use model::Timestamp;
 use serde_json::Value as Json;
 
-use super::fields::{STORAGE_DRIVER, optional_time};
-use crate::types::{DriverData, ImageInspect, ImageMetadata, RootFs};
+use super::fields::{STORAGE_DRIVER, non_empty, optional_time};
+use crate::types::{DriverData, HistoryResponseItem, ImageInspect, ImageMetadata, ImageSummary, RootFs};
 
 /// Builds the output of `image inspect`. If the image config is not valid JSON, the fields that come from the config
 /// are empty.
@@ -34,7 +35,31 @@ pub fn image_inspect(image: &Image) -> ImageInspect {
         graph_driver: DriverData { data: None, name: STORAGE_DRIVER.into() },
         root_fs: RootFs { kind: "layers".into(), layers: image.layers.clone() },
         metadata: ImageMetadata { last_tag_time: optional_time(image.tagged_at) },
+        ..ImageInspect::default()
     }
+}
+
+/// Builds an entry of the image list. `shared_size` is in bytes.
+pub fn image_summary(image: Image, shared_size: Option<u64>) -> ImageSummary {
+    ImageSummary {
+        containers: image.containers,
+        created: Timestamp(image.created_at).unix_seconds(),
+        labels: non_empty(image_labels(&image)),
+        id: image.id,
+        parent_id: String::new(),
+        repo_digests: image.digests,
+        repo_tags: image.references,
+        shared_size: shared_size.and_then(|size| size.try_into().ok()).unwrap_or(-1),
+        size: image.size,
+        virtual_size: None,
+    }
+}
+
+/// Builds an entry of an image's history.
+pub fn history_item(step: HistoryStep) -> HistoryResponseItem {
+    let HistoryStep { id, created_at, created_by, size, comment, tags } = step;
+    let (id, created) = (id.unwrap_or_else(|| "<missing>".into()), Timestamp(created_at).unix_seconds());
+    HistoryResponseItem { comment, created, created_by, id, size, tags: non_empty(tags) }
 }
 
 /// Returns the labels in the image's configuration.

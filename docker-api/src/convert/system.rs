@@ -87,7 +87,7 @@ pub fn system_info(
 fn plugins() -> PluginsInfo {
     PluginsInfo {
         volume: strings(&["local"]),
-        network: strings(&["bridge", "host", "ipvlan", "macvlan", "none"]),
+        network: strings(&["bridge", "host", "ipvlan", "macvlan", "null", "overlay"]),
         authorization: None,
         log: strings(&["fluentd", "gelf", "journald", "json-file", "local", "none", "syslog"]),
     }
@@ -154,6 +154,12 @@ pub fn system_version(node: &GetNodeResponse, api_version: &str) -> SystemVersio
         arch: description.architecture,
         experimental: false,
         kernel_version: node.kernel_version.clone(),
-        components: vec![ComponentVersion { name: "Engine".into(), version: description.engine_version }],
+        components: vec![ComponentVersion {
+            name: "Engine".into(),
+            version: description.engine_version,
+            details: BTreeMap::new(),
+        }],
+        go_version: None,
+        git_commit: None,
     }
 }

@@ -15,5 +15,6 @@ pub fn volume(volume: &api::node::Volume) -> Volume {
         name: volume.name.clone(),
         options: non_empty(volume.options.clone()),
         scope: "local".into(),
+        usage_data: None,
     }
 }

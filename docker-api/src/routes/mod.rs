@@ -3,6 +3,7 @@
 mod containers;
 mod images;
 mod networks;
+mod prune_filters;
 mod streams;
 mod swarm;
 mod system;

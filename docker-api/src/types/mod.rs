@@ -4,6 +4,7 @@
 //! `skip_serializing_if` is omitted when it has its default value. Any other `Option` is written as `null`.
 
 mod container;
+mod disk_usage;
 mod event;
 mod host_config;
 mod image;
@@ -24,6 +25,7 @@ mod version;
 mod volume;
 
 pub use container::*;
+pub use disk_usage::*;
 pub use event::*;
 pub use host_config::*;
 pub use image::*;

@@ -1,10 +1,10 @@
-//! The response of `GET /networks/{id}`.
+//! The requests and responses of the network routes.
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{OrderedMap, is_default};
+use super::{EndpointSettings, OrderedMap, is_default};
 
 /// A network and the containers that are attached to it on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -36,8 +36,8 @@ pub struct Network {
 }
 
 /// The address management settings of a network.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct Ipam {
     pub driver: String,
     pub options: BTreeMap<String, String>,
@@ -45,8 +45,8 @@ pub struct Ipam {
 }
 
 /// One subnet of a network.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct IpamConfig {
     pub subnet: String,
     /// The part of the subnet from which addresses are allocated.
@@ -59,8 +59,8 @@ pub struct IpamConfig {
 }
 
 /// The config-only network that supplies a network's settings.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct ConfigReference {
     pub network: String,
 }
@@ -113,4 +113,56 @@ pub struct NetworkTaskInfo {
 pub struct BackendInfo {
     pub node: String,
     pub serves: bool,
+}
+
+/// The body of `POST /networks/create`.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkCreateRequest {
+    pub name: String,
+    pub driver: String,
+    pub scope: String,
+    #[serde(rename = "EnableIPv4")]
+    pub enable_ipv4: Option<bool>,
+    #[serde(rename = "EnableIPv6")]
+    pub enable_ipv6: bool,
+    #[serde(rename = "IPAM")]
+    pub ipam: Ipam,
+    pub internal: bool,
+    pub attachable: bool,
+    pub ingress: bool,
+    pub config_only: bool,
+    pub config_from: ConfigReference,
+    pub options: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The response of `POST /networks/create`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkCreateResponse {
+    pub id: String,
+    pub warning: String,
+}
+
+/// The body of `POST /networks/{id}/connect`.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkConnectRequest {
+    pub container: String,
+    pub endpoint_config: EndpointSettings,
+}
+
+/// The body of `POST /networks/{id}/disconnect`.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NetworkDisconnectRequest {
+    pub container: String,
+}
+
+/// The response of `POST /networks/prune`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NetworkPruneResponse {
+    pub networks_deleted: Vec<String>,
 }

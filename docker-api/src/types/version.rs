@@ -1,6 +1,10 @@
 //! The response of `GET /version`, and the output of `orca version`, which includes that response.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
+
+use super::is_default;
 
 /// The versions of the client and the daemon.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -39,6 +43,11 @@ pub struct SystemVersion {
     pub experimental: bool,
     pub kernel_version: String,
     pub components: Vec<ComponentVersion>,
+    /// Set, though empty, only in the Engine API, whose clients expect this key and `git_commit`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub go_version: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub git_commit: Option<String>,
 }
 
 /// The name of the product.
@@ -54,4 +63,6 @@ pub struct PlatformInfo {
 pub struct ComponentVersion {
     pub name: String,
     pub version: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub details: BTreeMap<String, String>,
 }

@@ -37,9 +37,9 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
 
 /// Removes a local or cluster network. Returns whether it existed.
 async fn remove_one(client: &mut Client, network: &str, force: bool) -> Result<bool> {
-    match networks::remove(client, network, super::warn).await {
-        Ok(()) => Ok(true),
-        Err(status) if force && status.code() == Code::NotFound => Ok(false),
-        Err(status) => Err(status.into()),
+    match networks::find(client, network, super::warn).await {
+        Err(status) if force && status.code() == Code::NotFound => return Ok(false),
+        found => networks::remove(client, &found?).await?,
     }
+    Ok(true)
 }

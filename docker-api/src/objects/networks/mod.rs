@@ -99,16 +99,15 @@ fn ignored_settings(request: &CreateRequest) -> Vec<String> {
     options.chain(ipam).chain(ipv6.map(|subnet| format!("subnet {subnet} has no effect without --ipv6"))).collect()
 }
 
-/// Removes a local or cluster network by name, ID or ID prefix.
+/// Removes a local or cluster network.
 ///
 /// # Errors
 /// Returns `FailedPrecondition` if a running container or a service uses the network.
-pub async fn remove(client: &mut Connection, text: &str, warn: Warn) -> Result<(), Status> {
-    let network = find(client, text, warn).await?;
+pub async fn remove(client: &mut Connection, network: &Network) -> Result<(), Status> {
     if network.stack.is_some() {
-        return overlay::remove(client, id(&network)).await;
+        return overlay::remove(client, id(network)).await;
     }
-    client.networks.remove_network(RemoveRequest { network: text.into(), force: false }).await.map(drop)
+    client.networks.remove_network(RemoveRequest { network: id(network).into(), force: false }).await.map(drop)
 }
 
 /// Removes unused local and cluster networks, and returns their sorted names.

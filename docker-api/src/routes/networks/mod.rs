@@ -1,7 +1,103 @@
-//! The routes for networks.
+//! The routes for local and cluster networks.
 
-use crate::http::Routes;
+mod create;
+
+use api::network::{ConnectRequest, DisconnectRequest};
+use axum::http::StatusCode;
+use tonic::{Code, Status};
+
+use super::prune_filters;
+use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result, Routes};
+use crate::objects::networks::{self, NetworkFilter, PREDEFINED};
+use crate::types::{Network, NetworkConnectRequest, NetworkDisconnectRequest, NetworkPruneResponse};
+use crate::{convert, parse};
 
 pub fn routes(routes: Routes) -> Routes {
     routes
+        .route("GET /networks", list)
+        .route("GET /networks/{name}", inspect)
+        .route("DELETE /networks/{name}", remove)
+        .route("POST /networks/create", create::create)
+        .route("POST /networks/{name}/connect", connect)
+        .route("POST /networks/{name}/disconnect", disconnect)
+        .route("POST /networks/prune", prune)
+}
+
+fn warn(status: &Status) {
+    tracing::debug!(error = status.message(), "failed to list cluster networks for an API client");
+}
+
+fn not_found(name: &str) -> ApiError {
+    ApiError::not_found(format!("network {name} not found"))
+}
+
+/// Docker uses status 403 where the state of a network or an endpoint prevents a change.
+fn change_error(status: Status) -> ApiError {
+    let error = ApiError::from(status);
+    if error.status == StatusCode::CONFLICT { ApiError::forbidden(error) } else { error }
+}
+
+async fn find(engine: &mut Engine, name: &str) -> Result<api::network::Network> {
+    let found = networks::find(engine, name, warn).await;
+    found.map_err(|status| if status.code() == Code::NotFound { not_found(name) } else { status.into() })
+}
+
+async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Result<Json<Vec<Network>>> {
+    let filter = NetworkFilter::new(query.filters(NetworkFilter::KEYS)?)?;
+    let mut found = networks::list(&mut engine, warn).await?;
+    found.retain(|network| filter.matches(network));
+    if version >= ApiVersion(28) {
+        found.iter_mut().for_each(|network| network.endpoints.clear());
+    }
+    Ok(Json(found.iter().filter_map(convert::network).collect()))
+}
+
+async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<Json<Network>> {
+    let mut network = find(&mut engine, &name).await?;
+    if let Some(scope) = query.get("scope").filter(|scope| *scope != convert::network_scope(&network)) {
+        // A local network may hide a cluster network of the same name.
+        let mut all = networks::list(&mut engine, warn).await?.into_iter();
+        let other = all.find(|other| networks::name(other) == name && convert::network_scope(other) == scope);
+        network = other.ok_or_else(|| not_found(&name))?;
+    }
+    let mut object = convert::network(&network).ok_or_else(|| not_found(&name))?;
+    if query.flag("verbose") && network.stack.is_some() {
+        networks::add_services(&mut engine, &mut network).await?;
+        object.services = Some(convert::network_services(&network));
+    }
+    Ok(Json(object))
+}
+
+async fn remove(mut engine: Engine, Name(name): Name) -> Result<StatusCode> {
+    let network = find(&mut engine, &name).await?;
+    let name = networks::name(&network);
+    if PREDEFINED.contains(&name) {
+        return Err(ApiError::forbidden(format!("{name} is a pre-defined network and cannot be removed")));
+    }
+    networks::remove(&mut engine, &network).await.map_err(change_error)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn connect(mut engine: Engine, Name(network): Name, Json(body): Json<NetworkConnectRequest>) -> Result<()> {
+    let NetworkConnectRequest { container, endpoint_config } = body;
+    // The response has no place for warnings. They concern driver options that Docker ignores too.
+    let attachment = parse::endpoint(&network, endpoint_config, &mut Vec::new()).map_err(ApiError::bad_request)?;
+    let request = ConnectRequest { container, attachment: Some(attachment.into()) };
+    engine.networks.connect_network(request).await.map(drop).map_err(change_error)
+}
+
+/// Ignores `Force`, with which Docker removes the endpoint of a missing container. An endpoint never outlives its
+/// container in Orca.
+async fn disconnect(mut engine: Engine, Name(network): Name, Json(body): Json<NetworkDisconnectRequest>) -> Result<()> {
+    let request = DisconnectRequest { network: network.clone(), container: body.container, force: false };
+    let Err(status) = engine.networks.disconnect_network(request).await else { return Ok(()) };
+    // The network is looked up only now, because a stopped container can be disconnected from a deleted network.
+    find(&mut engine, &network).await?;
+    Err(change_error(status))
+}
+
+async fn prune(mut engine: Engine, query: Query) -> Result<Json<NetworkPruneResponse>> {
+    let filters = prune_filters::parse(&query, &["label", "label!", "until"])?;
+    let request = networks::prune_request(&prune_filters::resolve(&filters)?)?;
+    Ok(Json(NetworkPruneResponse { networks_deleted: networks::prune(&mut engine, request, warn).await? }))
 }

@@ -1,7 +1,101 @@
-//! The routes for system.
+//! The routes that describe the daemon.
 
-use crate::http::Routes;
+mod disk_usage;
+
+use api::image::GetRegistriesRequest;
+use api::node::GetNodeRequest;
+use api::swarm::GetSwarmRequest;
+use axum::response::IntoResponse;
+use image::manifest::Platform;
+use tonic::{Code, Response, Status};
+
+use crate::http::{ApiVersion, Engine, Json, Result, Routes};
+use crate::types::{ComponentVersion, SwarmInfo, SystemInfo, SystemVersion};
+use crate::{clock, convert, objects};
+
+/// The Docker release that has API 1.47, with Orca's version as build metadata. Clients compare it with Docker's
+/// versions, and some reject a daemon that seems too old.
+const ENGINE_VERSION: &str = concat!("27.5.1+orca.", env!("CARGO_PKG_VERSION"));
 
 pub fn routes(routes: Routes) -> Routes {
     routes
+        .route("GET /_ping", ping)
+        .route("HEAD /_ping", ping)
+        .route("GET /version", version)
+        .route("GET /info", info)
+        .route("GET /system/df", disk_usage::disk_usage)
+}
+
+/// Returns the reply, or an empty one if the caller's role denies the RPC.
+fn unless_denied<T: Default>(reply: Result<Response<T>, Status>) -> Result<T> {
+    match reply {
+        Err(status) if status.code() == Code::PermissionDenied => Ok(T::default()),
+        reply => Ok(reply?.into_inner()),
+    }
+}
+
+/// Reads only the node's memory, because most clients call this before every command.
+async fn ping(mut engine: Engine) -> Result<impl IntoResponse> {
+    let swarm = convert::swarm_info(&unless_denied(engine.swarm.get_swarm(GetSwarmRequest {}).await)?);
+    let headers = [
+        ("builder-version", "2"),
+        ("cache-control", "no-cache, no-store, must-revalidate"),
+        ("pragma", "no-cache"),
+        ("swarm", swarm_header(&swarm)),
+    ];
+    Ok((headers, "OK"))
+}
+
+/// A member that has lost its managers stays active, as in Docker.
+fn swarm_header(swarm: &SwarmInfo) -> &'static str {
+    match swarm.local_node_state.as_str() {
+        "inactive" => "inactive",
+        "locked" => "locked",
+        _ if swarm.control_available => "active/manager",
+        _ => "active/worker",
+    }
+}
+
+async fn version(mut engine: Engine) -> Result<Json<SystemVersion>> {
+    let node = unless_denied(engine.node.get_node(GetNodeRequest {}).await)?;
+    let Platform { os, architecture: arch, .. } = Platform::host();
+    let mut version = SystemVersion {
+        version: ENGINE_VERSION.into(),
+        min_api_version: ApiVersion::MIN.to_string(),
+        os,
+        arch,
+        go_version: Some(String::new()),
+        git_commit: Some(String::new()),
+        ..convert::system_version(&node, &ApiVersion::CURRENT.to_string())
+    };
+    version.components = components(&version);
+    Ok(Json(version))
+}
+
+/// `docker version` prints the details of the component `Engine` instead of the top-level fields.
+fn components(version: &SystemVersion) -> Vec<ComponentVersion> {
+    let details = [
+        ("ApiVersion", version.api_version.as_str()),
+        ("Arch", &version.arch),
+        ("Experimental", "false"),
+        ("KernelVersion", &version.kernel_version),
+        ("MinAPIVersion", &version.min_api_version),
+        ("Os", &version.os),
+    ];
+    let details = details.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
+    vec![
+        ComponentVersion { name: "Engine".into(), version: version.version.clone(), details },
+        ComponentVersion { name: "Orca".into(), version: env!("CARGO_PKG_VERSION").into(), ..Default::default() },
+    ]
+}
+
+async fn info(mut engine: Engine) -> Result<Json<SystemInfo>> {
+    let node = unless_denied(engine.node.get_node(GetNodeRequest {}).await)?;
+    let registries = unless_denied(engine.images.get_registries(GetRegistriesRequest {}).await)?;
+    let swarm = objects::system::swarm_info(&mut engine).await?;
+    let mut info = convert::system_info(&node, &registries, swarm, clock::now());
+    info.server_version = ENGINE_VERSION.into();
+    // Unlike `/version`, this uses the kernel's name for the architecture.
+    info.architecture = std::env::consts::ARCH.into();
+    Ok(Json(info))
 }

@@ -1,0 +1,48 @@
+//! Parses the image names and platforms in query parameters.
+
+use image::Reference;
+use image::manifest::Platform;
+
+use crate::http::{ApiError, Query, Result};
+
+/// Parses `name`. The parameter `tag`, which may also be a digest, replaces the tag or digest in `name`.
+pub fn with_tag(name: &str, query: &Query) -> Result<Reference> {
+    let reference: Reference = name.strip_suffix(':').unwrap_or(name).parse().map_err(ApiError::bad_request)?;
+    let Some(tag) = query.get("tag") else { return Ok(reference) };
+    let separator = if tag.starts_with("sha256:") { '@' } else { ':' };
+    format!("{}{separator}{tag}", reference.name()).parse().map_err(ApiError::bad_request)
+}
+
+/// Returns the parameter `platform` as `OS/ARCHITECTURE[/VARIANT]`. Clients send that form, one of the first two
+/// parts, or a JSON object.
+pub fn platform(query: &Query) -> Result<Option<String>> {
+    Ok(match query.get("platform") {
+        None => None,
+        Some(text) if text.starts_with('{') => query.json::<Option<Platform>>("platform")?.map(|it| it.to_string()),
+        Some(os @ ("linux" | "windows")) => Some(format!("{os}/{}", Platform::host().architecture)),
+        Some(text) if text.contains('/') => Some(text.into()),
+        Some(architecture) => Some(format!("linux/{architecture}")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tag_parameter_replaces_the_tag_in_the_name() {
+        let name = |name, query: &str| with_tag(name, &Query::parse(query)).map(|found| found.familiar());
+        assert_eq!(name("host:5000/box:1", "tag=2").unwrap(), "host:5000/box:2");
+        assert_eq!(name("box:1", "tag=").unwrap(), "box:1");
+        let digest = format!("sha256:{}", "a".repeat(64));
+        assert_eq!(name("box:1", &format!("tag={digest}")).unwrap(), format!("box@{digest}"));
+        assert!(name("box", "tag=a/b").is_err() && name("Box", "").is_err());
+    }
+
+    #[test]
+    fn platform_has_several_forms() {
+        for text in ["linux/arm64", "arm64", r#"{"os":"linux","architecture":"arm64"}"#] {
+            assert_eq!(platform(&Query::parse(&format!("platform={text}"))).unwrap().unwrap(), "linux/arm64");
+        }
+    }
+}
