@@ -43,10 +43,23 @@ pub async fn remove(api: &ControlApi, request: RemoveNetworkRequest) -> Result<(
     let RemoveNetworkRequest { network, wait } = request;
     let network = parse(&network)?;
     if wait {
+        let in_stack = api.store.snapshot().networks.get(&network).is_some_and(|it| it.spec.stack.is_some());
         wait_until(api, REPORT_TIMEOUT, |state| !has_containers(state, network)).await;
         wait_until(api, CONVERGE_TIMEOUT, |state| !has_only_removing_services(state, network)).await;
+        if in_stack && wait_for_reaper(api, network).await {
+            return Ok(());
+        }
     }
     api.propose(Command::WithdrawNetwork { network }).await.map(|_| ())
+}
+
+/// Waits for the removal of a stack's network that has lost its last service, and returns whether it is gone. Docker's
+/// clients remove a stack object by object, and treat a rejection as a failure.
+async fn wait_for_reaper(api: &ControlApi, id: NetworkId) -> bool {
+    let is_settled =
+        |state: &State| state.networks.get(&id).is_none_or(|it| state.services_on(&it.spec.name).next().is_some());
+    wait_until(api, CONVERGE_TIMEOUT, is_settled).await;
+    !api.store.snapshot().networks.contains_key(&id)
 }
 
 /// Returns whether the network has services and all of them are being removed.
