@@ -126,7 +126,9 @@ impl NetworkController {
     pub fn create(&self, request: CreateNetwork) -> Result<(LocalNetwork, Vec<String>)> {
         let CreateNetwork { name, driver, mut options, labels, internal, attachable, families, ipam, cluster_subnets } =
             request;
-        model::check_object_name("network", &name)?;
+        // Docker also accepts spaces in the name of a local network.
+        model::check_object_name("network", &name)
+            .or_else(|error| model::check_object_name("network", &name.replace(' ', "_")).map_err(|_| error))?;
         let invalid = |reason: String| Error::Network { name: name.clone(), reason };
         check_driver(&driver).map_err(|reason| invalid(reason.into()))?;
         if families.ipv6 && !net::netlink::has_ipv6() {
