@@ -46,3 +46,27 @@ pub enum StepStatus {
     Done,
     Failed,
 }
+
+/// Discards all reports.
+pub(crate) struct Silent;
+
+impl Reporter for Silent {
+    fn warn(&self, _: &str) {}
+    fn working(&self, _: &str, _: &str, _: &str) {}
+    fn done(&self, _: &str, _: &str, _: &str) {}
+    fn dry_run_step(&self, _: &DryRunStep) {}
+    fn connection(&self, _: ConnectionEvent) {}
+
+    fn display(&self) -> Box<dyn StepDisplay> {
+        Box::new(Self)
+    }
+
+    fn sanitize(&self, line: &str) -> String {
+        line.replace(char::is_control, " ")
+    }
+}
+
+impl StepDisplay for Silent {
+    fn step(&mut self, _: &str, _: &str, _: StepStatus) {}
+    fn stop_redrawing(&mut self) {}
+}

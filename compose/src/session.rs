@@ -10,7 +10,7 @@ use api::network::networks_client::NetworksClient;
 use api::node::node_client::NodeClient;
 
 use crate::plan::DryRunStep;
-use crate::reporter::Reporter;
+use crate::reporter::{Reporter, Silent};
 
 /// A connection to a daemon, and the [`Reporter`] that receives progress and warnings.
 #[derive(Clone)]
@@ -22,6 +22,11 @@ pub struct Session {
 impl Session {
     pub fn new(connection: Connection, reporter: Arc<dyn Reporter>) -> Self {
         Self { connection, reporter }
+    }
+
+    /// Creates a session that discards progress and warnings.
+    pub fn silent(connection: Connection) -> Self {
+        Self::new(connection, Arc::new(Silent))
     }
 
     /// Returns a [`RetryWindow`] that allows retries for up to `timeout`, and reports lost and restored connections to

@@ -11,7 +11,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &["template"]),
     ("api", &["model"]),
     ("compose-spec", &["model"]),
-    ("docker-api", &["model", "api", "image"]),
+    ("docker-api", &["model", "api", "compose", "image"]),
     ("compose", &["model", "api", "compose-spec"]),
     ("manager", &["model", "api"]),
     ("histogram", &[]),

@@ -1,33 +1,7 @@
 //! Formats durations, sizes and container states as Docker's tables do.
 
-use std::time::Duration;
-
-use api::types::{ContainerPhase, ContainerStatus, Health};
-use model::Timestamp;
-
-/// Formats a duration like Docker's go-units, such as `About a minute` or `3 hours`.
-pub fn duration(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);
-    match seconds {
-        0 => "Less than a second".into(),
-        1 => "1 second".into(),
-        2..60 => format!("{seconds} seconds"),
-        _ if minutes == 1 => "About a minute".into(),
-        _ if minutes < 60 => format!("{minutes} minutes"),
-        _ if hours == 1 => "About an hour".into(),
-        _ if hours < 48 => format!("{hours} hours"),
-        _ if hours < 24 * 7 * 2 => format!("{} days", hours / 24),
-        _ if hours < 24 * 30 * 2 => format!("{} weeks", hours / 24 / 7),
-        _ if hours < 24 * 365 * 2 => format!("{} months", hours / 24 / 30),
-        _ => format!("{} years", hours / 24 / 365),
-    }
-}
-
-/// Formats the time elapsed since `at`, such as `3 hours ago`.
-pub fn ago(at: Timestamp, now: Timestamp) -> String {
-    format!("{} ago", duration(now.since(at)))
-}
+use docker_api::convert::human::command_line;
+pub use docker_api::convert::human::{ago, duration, status};
 
 const DECIMAL: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 
@@ -63,28 +37,6 @@ fn scaled(bytes: u64, (step, end): (f64, f64), units: [&str; 7], digits: usize) 
     format!("{text}{}", units[unit])
 }
 
-/// Formats the STATUS column, such as `Up 5 minutes (healthy)` or `Exited (0) 2 hours ago`.
-pub fn status(status: &ContainerStatus, now: Timestamp) -> String {
-    let up = || format!("Up {}", duration(now.since(Timestamp(status.started_at))));
-    let code = status.exit_code.unwrap_or(0);
-    match status.phase() {
-        ContainerPhase::Created => "Created".into(),
-        ContainerPhase::Running => match status.health() {
-            Health::None => up(),
-            Health::Starting => format!("{} (health: starting)", up()),
-            Health::Healthy => format!("{} (healthy)", up()),
-            Health::Unhealthy => format!("{} (unhealthy)", up()),
-        },
-        ContainerPhase::Paused => format!("{} (Paused)", up()),
-        ContainerPhase::Restarting => {
-            format!("Restarting ({code}) {}", ago(Timestamp(status.finished_at), now))
-        }
-        ContainerPhase::Exited => format!("Exited ({code}) {}", ago(Timestamp(status.finished_at), now)),
-        ContainerPhase::Removing => "Removal In Progress".into(),
-        ContainerPhase::Dead => "Dead".into(),
-    }
-}
-
 /// Wraps an IPv6 address in brackets so that a port can follow it. Returns an IPv4 address unchanged.
 pub fn bracketed(ip: &str) -> String {
     if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
@@ -92,9 +44,7 @@ pub fn bracketed(ip: &str) -> String {
 
 /// Formats the COMMAND column: quoted, and truncated to 20 characters unless `no_trunc` is set.
 pub fn command(args: &[String], no_trunc: bool) -> String {
-    let quote =
-        |(index, arg): (usize, &String)| if index > 0 && arg.contains(' ') { format!("'{arg}'") } else { arg.clone() };
-    let text = args.iter().enumerate().map(quote).collect::<Vec<_>>().join(" ");
+    let text = command_line(args);
     if no_trunc || text.chars().count() <= 20 {
         return format!("{text:?}");
     }
@@ -113,21 +63,6 @@ pub fn display_name(image: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_match_docker() {
-        let text = |seconds| duration(Duration::from_secs(seconds));
-        assert_eq!(text(0), "Less than a second");
-        assert_eq!(text(59), "59 seconds");
-        assert_eq!(text(60), "About a minute");
-        assert_eq!(text(45 * 60), "45 minutes");
-        assert_eq!(text(3600), "About an hour");
-        assert_eq!(text(47 * 3600), "47 hours");
-        assert_eq!(text(48 * 3600), "2 days");
-        assert_eq!(text(14 * 86_400), "2 weeks");
-        assert_eq!(text(60 * 86_400), "2 months");
-        assert_eq!(text(730 * 86_400), "2 years");
-    }
 
     #[test]
     fn sizes_match_docker() {

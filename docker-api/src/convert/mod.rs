@@ -3,6 +3,7 @@
 mod container;
 mod event;
 mod fields;
+pub mod human;
 mod image;
 mod mount;
 mod network;

@@ -1,5 +1,6 @@
-//! The operations on images, networks and volumes that take more than one RPC, or that the daemon leaves to its clients.
+//! The operations on objects that take more than one RPC, or that the daemon leaves to its clients.
 
+pub mod containers;
 pub mod images;
 pub mod layers;
 pub mod networks;

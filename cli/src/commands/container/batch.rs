@@ -1,6 +1,6 @@
 //! Runs an operation on several named containers and reports the result for each.
 
-use api::node::{Container, InspectContainerRequest};
+use api::node::Container;
 use clap::Args;
 use futures::stream::{self, Stream, StreamExt};
 
@@ -66,6 +66,5 @@ pub async fn report_results<'a>(verb: &str, results: impl Stream<Item = (&'a Str
 
 /// Inspects a container by name or ID, without computing its size.
 pub async fn inspect(client: &mut Client, name: &str) -> Result<Container> {
-    let request = InspectContainerRequest { container: name.into(), size: false };
-    Ok(client.node.inspect_container(request).await?.into_inner())
+    Ok(docker_api::objects::containers::inspect(client, name).await?)
 }

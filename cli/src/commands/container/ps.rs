@@ -1,16 +1,14 @@
 //! The `orca ps` command.
 
-use std::collections::BTreeMap;
-
-use api::node::{Container, InspectImageRequest, ListContainersRequest, ListImagesRequest};
+use api::node::Container;
 use clap::Args;
 use docker_api::convert::summary;
 use docker_api::filters::Filters;
+use docker_api::objects::containers::{FILTER_KEYS, Selection, list, replace_moved_images};
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;
 
-use super::filters::{self, Selection};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::docker_config::listing_format;
@@ -57,7 +55,7 @@ const COLUMNS: &str = "{{.ID}}\t{{.Image}}\t{{.Command}}\t{{.RunningFor}}\t{{.St
 pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
     let last = if args.latest && args.last == -1 { 1 } else { args.last };
     let last = usize::try_from(last).ok().filter(|last| *last > 0);
-    let selection = Selection { all: args.all, last, filters: Filters::parse(&args.filter, filters::KEYS)? };
+    let selection = Selection { all: args.all, last, filters: Filters::parse(&args.filter, FILTER_KEYS)? };
     selection.check()?;
     if args.quiet && args.format.is_some() {
         eprintln!("WARNING: --format is ignored because --quiet is also set");
@@ -65,13 +63,7 @@ pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
     let format = listing_format(args.format, args.quiet, |config| &config.ps_format)?;
     let mut client = Client::connect(host).await?;
     let size = args.size || format.mentions(".Size");
-    let request = ListContainersRequest { all: selection.needs_all(), size, ..Default::default() };
-    let containers = client.node.list_containers(request).await?.into_inner().containers;
-    let images = match selection.filters.has("ancestor") {
-        true => client.node.list_images(ListImagesRequest { all: true, reference: None }).await?.into_inner().images,
-        false => Vec::new(),
-    };
-    let mut containers = selection.apply(containers, &images)?;
+    let mut containers = list(&mut client, &selection, size).await?;
     if !args.quiet {
         replace_moved_images(&mut client, &mut containers, args.no_trunc).await;
     }
@@ -82,23 +74,6 @@ pub async fn ps(host: &DaemonTarget, args: PsArgs) -> Result<()> {
     }
     let columns = format!("{COLUMNS}\t{{{{.Size}}}}");
     Listing { kind: KIND, headers: HEADERS, columns: if args.size { &columns } else { COLUMNS } }.print(&format, &rows)
-}
-
-/// Shows the image's ID for each container whose image name no longer refers to its image, as Docker does.
-async fn replace_moved_images(client: &mut Client, containers: &mut [Container], no_trunc: bool) {
-    let mut current_ids: BTreeMap<String, Option<String>> = BTreeMap::new();
-    for container in containers.iter_mut().filter(|container| !container.image_id.is_empty()) {
-        // A reference with a digest cannot move.
-        let Some(spec) = container.spec.as_mut().filter(|spec| !spec.image.contains('@')) else { continue };
-        if !current_ids.contains_key(&spec.image) {
-            let found = client.node.inspect_image(InspectImageRequest { image: spec.image.clone() }).await;
-            current_ids.insert(spec.image.clone(), found.ok().map(|image| image.into_inner().id));
-        }
-        if current_ids[&spec.image].as_ref() != Some(&container.image_id) {
-            let id = &container.image_id;
-            spec.image = display_id(if no_trunc { id } else { id.trim_start_matches("sha256:") }, no_trunc);
-        }
-    }
 }
 
 /// Returns a container's table row as a template value that includes its labels.

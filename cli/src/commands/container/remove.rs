@@ -6,10 +6,10 @@ use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use clap::Args;
 use compose::containers::project_of_replica;
 use docker_api::convert::summary::is_up;
+use docker_api::objects::containers::compose_owned;
 use futures::stream::{self, StreamExt};
 
 use super::batch::{MAX_CONCURRENT, inspect, report_results};
-use super::compose_owned;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 

@@ -1,9 +1,9 @@
 //! `orca system prune`.
 
 use clap::Args;
+use docker_api::objects::containers::PruneFilter;
 
 use crate::client::{Client, DaemonTarget};
-use crate::commands::container::prune::PruneFilter;
 use crate::commands::{build, container, image, network, volume};
 use crate::error::{Error, Result};
 use crate::output::{format, human, terminal};

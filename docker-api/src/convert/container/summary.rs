@@ -28,10 +28,14 @@ pub fn health(status: &ContainerStatus) -> &'static str {
     }
 }
 
+/// Returns the phase of a container's lifecycle.
+pub fn phase(container: &Container) -> ContainerPhase {
+    container.status.as_ref().map_or(ContainerPhase::Created, ContainerStatus::phase)
+}
+
 /// Returns whether the container is running, paused or waiting to be restarted.
 pub fn is_up(container: &Container) -> bool {
-    let phase = container.status.as_ref().map(ContainerStatus::phase);
-    matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting))
+    matches!(phase(container), ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting)
 }
 
 /// Returns `host` or `none` if the container uses that network mode. Docker lists both modes as networks, although the

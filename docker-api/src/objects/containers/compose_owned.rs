@@ -5,19 +5,17 @@
 
 use std::collections::BTreeMap;
 
+use api::client::Connection;
 use api::node::{Container, KillContainerRequest};
 use compose::containers::project_of_replica;
-use compose::{ProjectState, down};
-use docker_api::convert::summary::is_up;
+use compose::{ProjectState, Result, Session, down};
 use model::Task;
 
-use crate::client::Client;
-use crate::error::Result;
-use crate::output::reporter;
+use crate::convert::summary::is_up;
 
-fn by_project<'a>(containers: impl IntoIterator<Item = &'a Container>) -> BTreeMap<&'a str, Vec<&'a Container>> {
+fn by_project<'a>(containers: &[&'a Container]) -> BTreeMap<&'a str, Vec<&'a Container>> {
     let mut projects: BTreeMap<&str, Vec<&Container>> = BTreeMap::new();
-    for container in containers {
+    for &container in containers {
         if let Some(project) = project_of_replica(container) {
             projects.entry(project).or_default().push(container);
         }
@@ -27,24 +25,25 @@ fn by_project<'a>(containers: impl IntoIterator<Item = &'a Container>) -> BTreeM
 
 /// Removes the containers and waits until they are deleted. Running containers are killed. With `volumes`, also removes
 /// their anonymous volumes.
-pub async fn remove(client: &mut Client, containers: &[&Container], volumes: bool) -> Result<()> {
-    let session = reporter::session(client);
+pub async fn remove(client: &mut Connection, containers: &[&Container], volumes: bool) -> Result<()> {
+    let session = Session::silent(client.clone());
     let anonymous = if volumes { down::anonymous_volumes(&session, containers).await? } else { Vec::new() };
-    for container in containers.iter().filter(|container| is_up(container)) {
+    let running: Vec<_> = containers.iter().filter(|container| is_up(container)).collect();
+    for container in running {
         let kill = KillContainerRequest { container: container.id.clone(), signal: "SIGKILL".into() };
         // Ignore errors: the kill fails if the container has just exited, and then it is stopped anyway.
         let _ = client.node.kill_container(kill).await;
     }
-    for (project, replicas) in by_project(containers.iter().copied()) {
+    for (project, replicas) in by_project(containers) {
         down::remove_replicas(&session, project, &replicas).await?;
     }
-    Ok(down::remove_anonymous(&session, anonymous).await?)
+    down::remove_anonymous(&session, anonymous).await
 }
 
 /// Removes those of the `stopped` containers that belong to a Compose service, except those that a running `up` is
 /// about to start or replace. Returns the removed containers.
-pub async fn prune<'a>(client: &Client, stopped: impl Iterator<Item = &'a Container>) -> Result<Vec<&'a Container>> {
-    let (session, mut removed) = (reporter::session(client), Vec::new());
+pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) -> Result<Vec<&'a Container>> {
+    let (session, mut removed) = (Session::silent(client.clone()), Vec::new());
     for (project, mut replicas) in by_project(stopped) {
         let view = ProjectState::current(&session, project).await?;
         let is_idle = |task: &Task| {

@@ -1,16 +1,16 @@
-//! Filters that select the containers listed by `orca ps`. Pure.
+//! Filters that select the containers of a list. Pure.
 
 use std::collections::BTreeSet;
 
 use api::node::{Container, Image};
 use api::types::{ContainerPhase, PortSpec};
-use docker_api::convert::summary;
-use docker_api::filters::Filters;
+use tonic::Status;
 
-use crate::error::{Error, Result};
+use crate::convert::summary;
+use crate::filters::{Filters, InvalidFilter};
 
 /// The supported `--filter` keys.
-pub const KEYS: &[&str] = &[
+pub const FILTER_KEYS: &[&str] = &[
     "ancestor",
     "before",
     "exited",
@@ -40,14 +40,14 @@ pub struct Selection {
 
 impl Selection {
     /// Validates the filter values.
-    pub fn check(&self) -> Result<()> {
+    pub fn check(&self) -> Result<(), InvalidFilter> {
         let states = ["created", "running", "paused", "restarting", "removing", "exited", "dead"];
         self.filters.check_values("status", &states)?;
         self.filters.check_values("health", &["starting", "healthy", "unhealthy", "none"])?;
         self.filters.check_values("isolation", &["default", "process", "hyperv"])?;
         self.filters.bool_value("is-task")?;
         let bad = |key: &str, value: &str, reason: &str| {
-            Err(Error::Flag { flag: "--filter", value: format!("{key}={value}"), reason: reason.into() })
+            Err(InvalidFilter { filter: format!("{key}={value}"), reason: format!("invalid filter '{key}={value}': {reason}") })
         };
         if let Some(value) = self.filters.values("exited").find(|value| value.parse::<i32>().is_err()) {
             return bad("exited", value, "expected an exit code");
@@ -61,12 +61,12 @@ impl Selection {
     }
 
     /// Returns whether stopped containers must be requested from the daemon.
-    pub fn needs_all(&self) -> bool {
+    pub(super) fn needs_all(&self) -> bool {
         self.all || self.last.is_some() || !self.filters.is_empty()
     }
 
     /// Returns the matching containers, newest first.
-    pub fn apply(&self, mut containers: Vec<Container>, images: &[Image]) -> Result<Vec<Container>> {
+    pub(super) fn apply(&self, mut containers: Vec<Container>, images: &[Image]) -> Result<Vec<Container>, Status> {
         containers.sort_by_key(|container| std::cmp::Reverse(container.created_at));
         let before = self.reference_time("before", &containers)?;
         let since = self.reference_time("since", &containers)?;
@@ -84,14 +84,14 @@ impl Selection {
     }
 
     /// Returns the creation time of the container named by the `before` or `since` filter.
-    fn reference_time(&self, key: &str, containers: &[Container]) -> Result<Option<i64>> {
+    fn reference_time(&self, key: &str, containers: &[Container]) -> Result<Option<i64>, Status> {
         let Some(name) = self.filters.values(key).last() else { return Ok(None) };
         let bare = name.trim_start_matches('/');
         let found = containers.iter().find(|c| c.name == bare || c.id == bare);
         let found = found.or_else(|| containers.iter().find(|c| !bare.is_empty() && c.id.starts_with(bare)));
         match found {
             Some(container) => Ok(Some(container.created_at)),
-            None => Err(Error::NotFound { kind: "container", name: name.to_owned() }),
+            None => Err(Status::not_found(format!("No such container: {name}"))),
         }
     }
 
@@ -118,13 +118,12 @@ impl Selection {
             matches!(status.phase(), ContainerPhase::Exited | ContainerPhase::Dead)
                 && status.exit_code.is_some_and(|exit| code.parse() == Ok(exit))
         };
-        let labels = container.labels.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
         // A container has ports only while it runs.
         let is_up = summary::is_up(container);
         let is_task = container.task.is_some();
         filters.matches("id", &container.id)
             && (filters.matches("name", &container.name) || filters.matches("name", &format!("/{}", container.name)))
-            && filters.matches_labels(&labels)
+            && filters.matches_labels(&container.labels)
             && filters.any("status", |expected| expected == summary::state(&status))
             && filters.any("health", |expected| expected == health)
             && filters.any("exited", exited)
@@ -207,7 +206,7 @@ mod tests {
 
     fn names(all: bool, last: Option<usize>, pairs: &[&str]) -> Vec<String> {
         let pairs: Vec<String> = pairs.iter().map(|pair| (*pair).to_owned()).collect();
-        let selection = Selection { all, last, filters: Filters::parse(&pairs, KEYS).unwrap() };
+        let selection = Selection { all, last, filters: Filters::parse(&pairs, FILTER_KEYS).unwrap() };
         selection.check().unwrap();
         let containers = vec![
             container("old", 1, ContainerPhase::Exited, 3),
@@ -248,7 +247,7 @@ mod tests {
     fn invalid_filter_values_are_rejected() {
         for bad in ["status=up", "health=ill", "exited=x", "publish=0", "publish=1/icmp", "expose=9-8", "is-task=maybe"]
         {
-            let filters = Filters::parse(&[bad.to_owned()], KEYS).unwrap();
+            let filters = Filters::parse(&[bad.to_owned()], FILTER_KEYS).unwrap();
             assert!(Selection { all: true, last: None, filters }.check().is_err(), "{bad}");
         }
     }

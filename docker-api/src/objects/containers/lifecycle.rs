@@ -1,0 +1,127 @@
+//! Starts, stops and restarts containers. For a service's container, this sets its task's intent: the desired run state
+//! that the managers record for the task.
+
+use std::time::Duration;
+
+use api::client::Connection;
+use api::control::{ControlTasksRequest, IntentAction};
+use api::node::{Container, RestartContainerRequest, StartContainerRequest, StopContainerRequest};
+use api::types::ContainerPhase;
+use compose::{Error, Result};
+
+use super::list::inspect;
+use crate::convert::summary::{is_up, phase};
+use crate::parse::grace_period;
+
+/// Overrides a container's stop signal and grace period.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StopOptions {
+    /// Seconds until SIGKILL. A negative value waits indefinitely.
+    pub timeout: Option<i64>,
+    pub signal: Option<String>,
+}
+
+impl StopOptions {
+    fn timeout_nanos(&self) -> Option<u64> {
+        self.timeout.map(|seconds| u64::try_from(grace_period(seconds).as_nanos()).unwrap_or(u64::MAX))
+    }
+}
+
+/// Starts a container and waits until its process has started. Returns `false` if it was running already.
+pub async fn start(client: &mut Connection, container: &Container) -> Result<bool> {
+    if is_up(container) && phase(container) != ContainerPhase::Paused {
+        return Ok(false);
+    }
+    // Send the request for a paused container to the node API, which returns the error that the container is paused.
+    match task_of(container).filter(|_| !is_up(container)) {
+        Some(task) => set_intent_and_wait(client, task, start_action(container), container).await?,
+        None => drop(client.node.start_container(StartContainerRequest { container: container.id.clone() }).await?),
+    }
+    Ok(true)
+}
+
+/// Stops a container and waits until it has exited.
+pub async fn stop(client: &mut Connection, container: &Container, options: &StopOptions) -> Result<()> {
+    let mut task = task_of(container);
+    // A task intent cannot carry a signal or a timeout. If either is given, the intent is recorded after the stop.
+    if let Some(task) = task.take_if(|_| *options == StopOptions::default()) {
+        set_intent(client, task, IntentAction::Stop).await?;
+    }
+    let (timeout, signal) = (options.timeout_nanos(), options.signal.clone());
+    client.node.stop_container(StopContainerRequest { container: container.id.clone(), timeout, signal }).await?;
+    match task {
+        Some(task) => set_intent(client, task, IntentAction::Stop).await,
+        None => Ok(()),
+    }
+}
+
+/// Restarts a container and waits until its new process has started.
+pub async fn restart(client: &mut Connection, container: &Container, options: &StopOptions) -> Result<()> {
+    // With a signal or a timeout, restart a running container through the node API and leave its intent unchanged.
+    if let Some(task) = task_of(container).filter(|_| *options == StopOptions::default() || !is_up(container)) {
+        return set_intent_and_wait(client, task, IntentAction::Restart, container).await;
+    }
+    let (timeout, signal) = (options.timeout_nanos(), options.signal.clone());
+    client.node.restart_container(RestartContainerRequest { container: container.id.clone(), timeout, signal }).await?;
+    Ok(())
+}
+
+/// Returns the action that starts a container's task: `Restart` if the container exited on its own, and `Start`
+/// otherwise.
+///
+/// Just after such an exit, the managers may still consider the container running and would ignore `Start`. `Restart`
+/// works whether or not they have seen the exit.
+fn start_action(container: &Container) -> IntentAction {
+    let has_exited = phase(container) == ContainerPhase::Exited && !container.stopped_by_user;
+    if has_exited { IntentAction::Restart } else { IntentAction::Start }
+}
+
+/// Returns the ID of the container's task, or `None` for a standalone container.
+fn task_of(container: &Container) -> Option<String> {
+    container.task.as_ref().map(|task| task.task.clone())
+}
+
+/// Asks the managers to start, stop or restart a task. Does not wait for the container.
+async fn set_intent(client: &mut Connection, task: String, action: IntentAction) -> Result<()> {
+    client.control.control_tasks(ControlTasksRequest { tasks: vec![task], action: action.into() }).await?;
+    Ok(())
+}
+
+/// How long to wait for a container to start after its task's intent was set. The daemon's own timeouts are shorter.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Sets the task's intent, then waits until its container has started again. A container that has started and already
+/// exited counts as started.
+async fn set_intent_and_wait(
+    client: &mut Connection,
+    task: String,
+    action: IntentAction,
+    container: &Container,
+) -> Result<()> {
+    let started_at = |container: &Container| container.status.as_ref().map_or(0, |status| status.started_at);
+    let finished_at = |container: &Container| container.status.as_ref().map_or(0, |status| status.finished_at);
+    let before = started_at(container);
+    set_intent(client, task, action).await?;
+    let deadline = tokio::time::Instant::now() + START_TIMEOUT;
+    loop {
+        let now = inspect(client, &container.id).await?;
+        if ![0, before].contains(&started_at(&now)) {
+            return Ok(());
+        }
+        // Ignore an error left by an earlier run. The error is new only if a new task has taken over the container or
+        // another run has failed.
+        let is_new =
+            now.task != container.task || now.error != container.error || finished_at(&now) != finished_at(container);
+        if let Some(error) = now.error.filter(|error| is_new && !error.is_empty()) {
+            return Err(Error::NotConverged(error));
+        }
+        if tokio::time::Instant::now() > deadline {
+            let waited = START_TIMEOUT.as_secs();
+            return Err(Error::NotConverged(format!(
+                "the container did not start within {waited} s; see `orca inspect {}`",
+                container.name
+            )));
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

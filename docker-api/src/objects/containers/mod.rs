@@ -1,0 +1,11 @@
+//! Lists, starts, stops and removes containers, including those that the managers own.
+
+pub mod compose_owned;
+pub mod lifecycle;
+mod list;
+mod prune;
+mod selection;
+
+pub use list::{inspect, list, replace_moved_images};
+pub use prune::{PruneFilter, Pruned, prune};
+pub use selection::{FILTER_KEYS, Selection};
