@@ -4,6 +4,7 @@
 //!
 //! - [`types`] defines the JSON objects, and [`json`] parses them by Go's rules
 //! - [`convert`] converts them from and to `api` and `model` values
+//! - [`parse`] converts requests and the values of flags
 //! - [`filters`] selects the objects of a list or a prune
 //!
 //! The CLI also shares [`objects`], which finds, creates and prunes images, networks and volumes over gRPC.
@@ -22,6 +23,7 @@ pub mod filters;
 pub mod http;
 pub mod json;
 pub mod objects;
+pub mod parse;
 pub mod registry_auth;
 pub mod routes;
 pub mod types;

@@ -18,7 +18,7 @@ mod task_spec;
 mod tests;
 mod volume;
 
-pub use container::{container_inspect, host_config, summary};
+pub use container::{container_inspect, container_summaries, container_summary, host_config, path_stat, summary};
 pub use event::event_message;
 pub use image::{history_item, image_inspect, image_labels, image_summary};
 pub use network::{has_ip_family, network, network_scope, network_services};

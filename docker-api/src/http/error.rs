@@ -94,6 +94,15 @@ impl From<api::Error> for ApiError {
     }
 }
 
+impl From<compose::Error> for ApiError {
+    fn from(error: compose::Error) -> Self {
+        match error {
+            compose::Error::Request(status) => status.into(),
+            other => Self::internal(other),
+        }
+    }
+}
+
 impl From<InvalidFilter> for ApiError {
     fn from(error: InvalidFilter) -> Self {
         Self::bad_request(error)
@@ -103,5 +112,11 @@ impl From<InvalidFilter> for ApiError {
 impl From<InvalidField> for ApiError {
     fn from(error: InvalidField) -> Self {
         Self::bad_request(format!("invalid JSON: {error}"))
+    }
+}
+
+impl From<crate::parse::ValueError> for ApiError {
+    fn from(error: crate::parse::ValueError) -> Self {
+        Self::bad_request(error)
     }
 }

@@ -1,11 +1,13 @@
 //! Conversions from Docker's request objects and flag syntax to `api` and `model` values. Pure.
 
+mod container;
 mod fields;
 mod mount_object;
 pub mod mounts;
 mod value_error;
 mod values;
 
+pub use container::{commit_config, container_body, container_create, container_update};
 pub use fields::{endpoint, environment, healthcheck, ulimits};
 pub use mount_object::mount;
 pub use mounts::check_driver;

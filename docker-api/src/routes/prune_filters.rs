@@ -1,4 +1,4 @@
-//! Validates the filters of image, network and volume prunes before anything is deleted.
+//! Validates the filters of prunes before anything is deleted.
 
 use model::time_spec::TimeZone;
 

@@ -150,6 +150,10 @@ pub struct ContainerConfig {
     pub volumes: Option<Map<String, Value>>,
     pub working_dir: String,
     pub entrypoint: Option<Inheritable<Vec<String>>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub network_disabled: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub mac_address: String,
     /// Copied unchanged from the image config.
     pub on_build: Value,
     pub labels: BTreeMap<String, String>,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::map::string_or_list;
 use super::{Mount, OrderedMap, PortMap, is_default};
 
 /// The runtime options of a container, as the user specified them.
@@ -25,7 +26,9 @@ pub struct HostConfig {
     pub console_size: [u32; 2],
     #[serde(skip_serializing_if = "is_default")]
     pub annotations: BTreeMap<String, String>,
+    #[serde(deserialize_with = "string_or_list")]
     pub cap_add: Option<Vec<String>>,
+    #[serde(deserialize_with = "string_or_list")]
     pub cap_drop: Option<Vec<String>>,
     pub cgroupns_mode: String,
     pub dns: Option<Vec<model::NameServer>>,

@@ -1,4 +1,4 @@
-//! JSON objects that have no fixed set of fields.
+//! JSON values that have no fixed shape.
 
 use indexmap::IndexMap;
 use serde::de::{DeserializeOwned, Error};
@@ -38,3 +38,17 @@ impl<'de, V: DeserializeOwned> Deserialize<'de> for OrderedMap<V> {
 /// The empty JSON object `{}`. Docker serializes a set as a map whose values are all `{}`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Empty {}
+
+/// Reads Docker's `StrSlice`, in which one string is a list of one element.
+pub(super) fn string_or_list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a string or a list of strings")]
+    enum Words {
+        One(String),
+        Many(Vec<String>),
+    }
+    Ok(Option::<Words>::deserialize(deserializer)?.map(|words| match words {
+        Words::One(word) => vec![word],
+        Words::Many(words) => words,
+    }))
+}

@@ -4,6 +4,8 @@
 //! `skip_serializing_if` is omitted when it has its default value. Any other `Option` is written as `null`.
 
 mod container;
+mod container_request;
+mod container_response;
 mod disk_usage;
 mod event;
 mod host_config;
@@ -25,6 +27,8 @@ mod version;
 mod volume;
 
 pub use container::*;
+pub use container_request::*;
+pub use container_response::*;
 pub use disk_usage::*;
 pub use event::*;
 pub use host_config::*;

@@ -46,6 +46,8 @@ pub fn container_config(container: &Container, spec: &ContainerSpec, image: &Ima
             Some(entrypoint) => non_empty(entrypoint.clone()).map(Inheritable::Own),
             None => inherited(&image_config, "Entrypoint"),
         },
+        network_disabled: false,
+        mac_address: String::new(),
         on_build: image_config.get("OnBuild").cloned().unwrap_or_default(),
         labels: container.labels.clone(),
         stop_signal: text(&spec.stop_signal, "StopSignal"),

@@ -182,7 +182,7 @@ fn restart(spec: &ContainerSpec) -> RestartPolicy {
     RestartPolicy { name: name.into(), maximum_retry_count: spec.restart.max_attempts.unwrap_or(0) }
 }
 
-fn network_mode(container: &Container) -> String {
+pub(super) fn network_mode(container: &Container) -> String {
     if let Some(name) = summary::addressless_network(container) {
         return name.into();
     }

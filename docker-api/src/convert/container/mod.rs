@@ -2,8 +2,11 @@
 
 mod config;
 mod host_config;
+mod list;
 mod network;
+mod path_stat;
 pub mod summary;
+mod verbatim;
 
 use std::path::Path;
 
@@ -12,6 +15,8 @@ use api::types::ContainerPhase;
 use model::{ContainerSpec, MountSource, Timestamp};
 
 pub use self::host_config::host_config;
+pub use self::list::{container_summaries, container_summary};
+pub use self::path_stat::path_stat;
 use super::fields::{STORAGE_DRIVER, non_empty, optional_time};
 use super::mount::{needs_long_syntax, short_options};
 use crate::types::{ContainerInspect, ContainerState, DriverData, Health, HealthcheckResult, MountPoint, OverlayDirs};
@@ -30,7 +35,7 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
     let has_files = summary::has_started(container);
     let file = |name: &str| if has_files { directory.join(name).display().to_string() } else { String::new() };
     let (size_rw, size_root_fs) = container.size_rw.zip(container.size_root_fs).unzip();
-    Ok(ContainerInspect {
+    let mut inspect = ContainerInspect {
         id: container.id.clone(),
         created: Timestamp(container.created_at).to_rfc3339(),
         path: container.args.first().cloned().unwrap_or_default(),
@@ -57,7 +62,9 @@ pub fn container_inspect(container: &Container, image: &Image) -> Result<Contain
         mounts: container.mounts.iter().map(|mount| mount_point(mount, &spec)).collect(),
         config: config::container_config(container, &spec, image),
         network_settings: network::network_settings(container),
-    })
+    };
+    verbatim::restore(&mut inspect, container);
+    Ok(inspect)
 }
 
 fn overlay_dirs(container: &Container, image: &Image, directory: &Path) -> OverlayDirs {

@@ -101,7 +101,10 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSett
 fn aliases(container: &Container, attachment: &NamedAttachment) -> Vec<String> {
     let is_compose = container.labels.contains_key(model::compose_label::CONFIG_HASH)
         && container.labels.contains_key(model::compose_label::VERSION);
-    let name = dns_names(container, attachment).into_iter().next().filter(|_| is_compose);
+    let name = dns_names(container, attachment)
+        .into_iter()
+        .next()
+        .filter(|name| is_compose && !attachment.aliases.contains(name));
     name.into_iter().chain(attachment.aliases.iter().cloned()).collect()
 }
 

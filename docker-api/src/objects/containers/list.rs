@@ -31,7 +31,10 @@ pub async fn list(client: &mut Connection, selection: &Selection, size: bool) ->
 /// Returns the labels by which the node may narrow the list. `before` and `since` can name any container.
 fn required_labels(Selection { filters, .. }: &Selection) -> BTreeMap<String, String> {
     let labels = filters.values("label").filter(|_| !filters.has("before") && !filters.has("since"));
-    labels.map(|label| label.split_once('=').unwrap_or((label, ""))).map(|(key, value)| (key.into(), value.into())).collect()
+    labels
+        .map(|label| label.split_once('=').unwrap_or((label, "")))
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect()
 }
 
 /// Shows the image's ID for each container whose image name no longer refers to its image, as Docker does. The ID has
@@ -46,7 +49,8 @@ pub async fn replace_moved_images(client: &mut Connection, containers: &mut [Con
             current_ids.insert(spec.image.clone(), found.ok().map(|image| image.into_inner().id));
         }
         if current_ids[&spec.image].as_deref() != Some(id.as_str()) {
-            spec.image = if no_trunc { id.clone() } else { id.trim_start_matches("sha256:").chars().take(12).collect() };
+            spec.image =
+                if no_trunc { id.clone() } else { id.trim_start_matches("sha256:").chars().take(12).collect() };
         }
     }
 }

@@ -26,8 +26,7 @@ impl PruneFilter {
     pub fn parse(filters: &[String]) -> Result<Self, InvalidFilter> {
         let mut criteria = Self::default();
         for text in filters {
-            let invalid =
-                |error: FilterError| InvalidFilter { filter: text.clone(), reason: error.to_string() };
+            let invalid = |error: FilterError| InvalidFilter { filter: text.clone(), reason: error.to_string() };
             match filter::PruneFilter::parse(text).map_err(invalid)? {
                 filter::PruneFilter::Until(time) => criteria.until = Some(time),
                 filter::PruneFilter::Label(label) => criteria.labels.push(label),

@@ -47,7 +47,10 @@ impl Selection {
         self.filters.check_values("isolation", &["default", "process", "hyperv"])?;
         self.filters.bool_value("is-task")?;
         let bad = |key: &str, value: &str, reason: &str| {
-            Err(InvalidFilter { filter: format!("{key}={value}"), reason: format!("invalid filter '{key}={value}': {reason}") })
+            Err(InvalidFilter {
+                filter: format!("{key}={value}"),
+                reason: format!("invalid filter '{key}={value}': {reason}"),
+            })
         };
         if let Some(value) = self.filters.values("exited").find(|value| value.parse::<i32>().is_err()) {
             return bad("exited", value, "expected an exit code");

@@ -2,7 +2,7 @@
 
 mod archive;
 mod list;
-mod reference;
+pub(super) mod reference;
 mod registry;
 mod store;
 mod transfer;

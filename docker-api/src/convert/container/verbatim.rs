@@ -1,0 +1,89 @@
+//! Shows the settings of a container as the Engine API client that created it spelled them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use api::node::Container;
+use serde_json::{Map, Value};
+
+use crate::types::{ContainerConfig, ContainerInspect, HostConfig, Inheritable, MountPoint, VerbatimContainer};
+
+/// Replaces the settings that were derived from the model. Does nothing for containers of other clients.
+pub fn restore(inspect: &mut ContainerInspect, container: &Container) {
+    let json = container.attach_config.as_ref().map_or("", |attach| attach.verbatim.as_str());
+    let Ok(sent) = serde_json::from_str::<VerbatimContainer>(json) else { return };
+    for attachment in &container.attachments {
+        let options = sent.driver_opts.get(&attachment.network).or(sent.driver_opts.get(&attachment.network_id));
+        if let Some(endpoint) = inspect.network_settings.networks.0.get_mut(&attachment.network) {
+            endpoint.driver_opts = options.cloned().or(endpoint.driver_opts.take());
+        }
+    }
+    restore_config(&mut inspect.config, &sent);
+    restore_modes(&mut inspect.mounts, &sent.host_config);
+    inspect.host_config = host_config(take(&mut inspect.host_config), sent.host_config);
+}
+
+fn restore_config(config: &mut ContainerConfig, sent: &VerbatimContainer) {
+    let order: BTreeMap<&str, usize> = sent.env_names.iter().map(String::as_str).zip(0..).collect();
+    if let Some(env) = &mut config.env {
+        env.sort_by_key(|entry| order.get(entry.split('=').next().unwrap_or_default()).copied().unwrap_or(usize::MAX));
+    }
+    // An anonymous volume in `Mounts` is not repeated in `Volumes`.
+    let mounted: BTreeSet<&String> =
+        sent.host_config.mounts.iter().filter(|it| it.source.is_empty()).map(|it| &it.target).collect();
+    config.volumes.iter_mut().for_each(|volumes| volumes.retain(|path, _| !mounted.contains(path)));
+    config.volumes.take_if(|volumes| volumes.is_empty());
+    if sent.empty_entrypoint {
+        config.entrypoint = Some(Inheritable::Own(Vec::new()));
+    }
+    for path in &sent.volumes {
+        config.volumes.get_or_insert_default().insert(path.clone(), Value::Object(Map::new()));
+    }
+    config.network_disabled = sent.network_disabled;
+    config.mac_address.clone_from(&sent.mac_address);
+}
+
+fn restore_modes(mounts: &mut [MountPoint], sent: &HostConfig) {
+    let modes: BTreeMap<&str, &str> =
+        sent.binds.iter().flatten().filter_map(|bind| bind.split_once(':')?.1.split_once(':')).collect();
+    for mount in mounts {
+        if let Some(mode) = modes.get(mount.destination.as_str()) {
+            mount.mode = (*mode).to_owned();
+        }
+    }
+}
+
+/// Keeps the `derived` settings that the node completes or that can be updated.
+fn host_config(derived: HostConfig, sent: HostConfig) -> HostConfig {
+    let is_resolved =
+        matches!(sent.network_mode.as_str(), "" | "default") || sent.network_mode.starts_with("container:");
+    let mut security_opt = sent.security_opt;
+    // Docker adds `label=disable` to the options of a privileged container.
+    if !security_opt.iter().flatten().any(|option| option.starts_with("label")) {
+        for option in derived.security_opt.iter().flatten().filter(|option| option.starts_with("label")) {
+            security_opt.get_or_insert_default().push(option.clone());
+        }
+    }
+    HostConfig {
+        binds: sent.binds,
+        network_mode: if is_resolved { derived.network_mode } else { sent.network_mode },
+        port_bindings: sent.port_bindings,
+        volume_driver: sent.volume_driver,
+        volumes_from: sent.volumes_from,
+        console_size: sent.console_size,
+        cap_add: sent.cap_add,
+        cap_drop: sent.cap_drop,
+        dns: sent.dns,
+        dns_options: sent.dns_options,
+        dns_search: sent.dns_search,
+        extra_hosts: sent.extra_hosts,
+        group_add: sent.group_add,
+        security_opt,
+        tmpfs: sent.tmpfs,
+        isolation: sent.isolation,
+        mounts: sent.mounts,
+        masked_paths: derived.masked_paths.or(sent.masked_paths),
+        readonly_paths: derived.readonly_paths.or(sent.readonly_paths),
+        ..derived
+    }
+}

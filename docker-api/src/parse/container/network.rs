@@ -1,0 +1,81 @@
+//! Converts the networks and ports of a new container. Pure.
+
+use model::{AttachmentSpec, NetworkMode, PortSpec};
+
+use crate::parse::fields::{endpoint, optional};
+use crate::parse::value_error::{ValueError, invalid};
+use crate::parse::values::{self, parse_links};
+use crate::types::{ContainerCreate, PortMap};
+
+/// Every port of the three protocols. Overlapping ranges could otherwise expand to any size.
+const EXPOSED_MAX: usize = 3 << 16;
+
+/// Resolves the names that stand for the default network.
+pub fn name(network: &str) -> &str {
+    if matches!(network, "" | "default") { "bridge" } else { network }
+}
+
+/// Combines `NetworkMode` and the endpoints. As in Docker, a network that is only named by `NetworkMode` is joined only
+/// if there are no endpoints.
+pub fn mode(body: &ContainerCreate, warnings: &mut Vec<String>) -> Result<NetworkMode, ValueError> {
+    if body.network_disabled {
+        return Ok(NetworkMode::None);
+    }
+    let primary = name(&body.host_config.network_mode);
+    let bare = AttachmentSpec { network: primary.into(), ..AttachmentSpec::default() };
+    let endpoints = body.networking_config.endpoints_config.iter();
+    let specs = endpoints.map(|(network, settings)| endpoint(name(network), settings.clone(), warnings));
+    let mut specs = specs.collect::<Result<Vec<_>, _>>()?;
+    if specs.is_empty() {
+        specs.push(bare.clone());
+    }
+    specs.sort_by_key(|spec| spec.network != primary);
+    if let Some(first) = specs.first_mut() {
+        first.mac_address = first.mac_address.or(optional("MAC address", &body.mac_address)?);
+        for link in body.host_config.links.iter().flatten() {
+            first.links.extend(parse_links(std::slice::from_ref(link)).map_err(invalid("Links"))?);
+        }
+    }
+    let mode = match (primary, primary.strip_prefix("container:")) {
+        ("none", _) => NetworkMode::None,
+        ("host", _) => NetworkMode::Host,
+        (_, Some("")) => return Err("invalid network mode: expected container:<name|id>".into()),
+        (_, Some(other)) => NetworkMode::Container(other.into()),
+        _ => {
+            specs.sort_by_key(|spec| std::cmp::Reverse(spec.gateway_priority));
+            return Ok(NetworkMode::Networks(specs));
+        }
+    };
+    if specs.iter().any(|spec| spec.network != primary) {
+        return Err(format!("conflicting options: network mode {primary} cannot be combined with networks").into());
+    }
+    if specs != [bare] {
+        warnings.push(format!("Addresses, aliases and links are discarded when using network mode {primary}"));
+    }
+    Ok(mode)
+}
+
+/// Converts `PortBindings`. As in Docker, a port with an empty list of bindings is published on any free port.
+pub fn published(bindings: &PortMap) -> Result<Vec<PortSpec>, ValueError> {
+    let (mut ports, any) = (Vec::new(), vec![Default::default()]);
+    for (port, bindings) in &bindings.0 {
+        for binding in bindings.as_ref().filter(|bindings| !bindings.is_empty()).unwrap_or(&any) {
+            let text = format!("[{}]:{}:{port}", binding.host_ip, binding.host_port);
+            ports.extend(values::ports(&text).map_err(invalid("port specification"))?);
+            model::check_port_count(ports.len()).map_err(invalid("PortBindings"))?;
+        }
+    }
+    Ok(ports)
+}
+
+/// Converts the keys of `ExposedPorts` to one `PORT/PROTOCOL` per port.
+pub fn exposed<'a>(keys: impl Iterator<Item = &'a String>) -> Result<Vec<String>, ValueError> {
+    let mut ports = Vec::new();
+    for key in keys {
+        ports.extend(values::exposed(key).map_err(invalid("ExposedPorts"))?);
+        if ports.len() > EXPOSED_MAX {
+            return Err(format!("invalid ExposedPorts: more than {EXPOSED_MAX} ports").into());
+        }
+    }
+    Ok(ports)
+}

@@ -1,0 +1,118 @@
+//! Creates containers and changes their settings.
+
+use api::node::{Image, InspectImageRequest, RenameContainerRequest};
+use axum::http::StatusCode;
+use serde_json::Value;
+use tonic::{Code, Status};
+
+use super::uninterrupted;
+use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
+use crate::objects::containers::inspect;
+use crate::parse;
+use crate::types::{ContainerCreate, ContainerCreateResponse, ContainerUpdateResponse, HostConfig};
+
+pub async fn create(
+    mut engine: Engine,
+    version: ApiVersion,
+    query: Query,
+    Json(json): Json<Value>,
+) -> Result<(StatusCode, Json<ContainerCreateResponse>)> {
+    let mut body = parse::container_body(&json)?;
+    if body == ContainerCreate::default() {
+        return Err(ApiError::bad_request("config cannot be empty in order to create a container"));
+    }
+    if !body.image.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) && !body.image.starts_with("sha256:") {
+        body.image.parse::<image::Reference>().map_err(ApiError::bad_request)?;
+    }
+    apply_old_defaults(&mut body.host_config, version);
+    if let Some(platform) = query.get("platform").filter(|_| version >= ApiVersion(41)) {
+        check_platform(&body.image, &find_image(&mut engine, &body.image).await?, platform)?;
+    }
+    // In the model, any entrypoint discards the image's command. In Docker, an empty list does not.
+    if body.entrypoint.as_ref().is_some_and(Vec::is_empty) && body.cmd.as_ref().is_none_or(Vec::is_empty) {
+        let image = find_image(&mut engine, &body.image).await?;
+        let config: Value = serde_json::from_str(&image.config_json).unwrap_or_default();
+        body.cmd = serde_json::from_value(config["config"]["Cmd"].clone()).ok();
+    }
+    let mut warnings = Vec::new();
+    let mut request = parse::container_create(body, &mut warnings)?;
+    let name = query.get("name").unwrap_or_default().to_owned();
+    request.name = Some(name.clone());
+    let created = uninterrupted(async move {
+        match engine.node.create_container(request).await {
+            Ok(created) => Ok(created.into_inner()),
+            // Clients take status 404 to mean that they must pull the image.
+            Err(status) if status.code() == Code::NotFound && !status.message().starts_with("No such image") => {
+                Err(ApiError::bad_request(status.message()))
+            }
+            Err(status) => Err(explain_name_conflict(&mut engine, &name, status).await),
+        }
+    });
+    let created = created.await?;
+    warnings.extend(created.warnings);
+    Ok((StatusCode::CREATED, Json(ContainerCreateResponse { id: created.id, warnings })))
+}
+
+/// Source: `postContainersCreate` in moby.
+fn apply_old_defaults(host: &mut HostConfig, version: ApiVersion) {
+    // These clients remove the container themselves.
+    host.auto_remove &= version >= ApiVersion(25);
+    if version < ApiVersion(40) && host.ipc_mode.is_empty() {
+        host.ipc_mode = "shareable".into();
+    }
+    if version < ApiVersion(42) {
+        host.console_size = [0, 0];
+    }
+}
+
+async fn find_image(engine: &mut Engine, name: &str) -> Result<Image> {
+    Ok(engine.node.inspect_image(InspectImageRequest { image: name.into() }).await?.into_inner())
+}
+
+/// Returns status 404 if the image is for another platform, so that the client pulls the right one.
+fn check_platform(name: &str, image: &Image, platform: &str) -> Result<()> {
+    let wanted: image::manifest::Platform = platform.parse().map_err(ApiError::bad_request)?;
+    if wanted.os == image.os && wanted.architecture == image.architecture {
+        return Ok(());
+    }
+    Err(ApiError::not_found(format!(
+        "image with reference {name} was found but does not match the specified platform: wanted {platform}, actual: {}/{}",
+        image.os, image.architecture
+    )))
+}
+
+/// Gives a name conflict Docker's wording, from which clients extract the other container's ID.
+async fn explain_name_conflict(engine: &mut Engine, name: &str, status: Status) -> ApiError {
+    if status.code() != Code::AlreadyExists {
+        return status.into();
+    }
+    let Ok(holder) = inspect(engine, name.trim_start_matches('/')).await else { return status.into() };
+    ApiError::conflict(format!(
+        "Conflict. The container name \"/{}\" is already in use by container \"{}\". You have to remove (or rename) that container to be able to reuse that name.",
+        holder.name, holder.id
+    ))
+}
+
+pub async fn rename(mut engine: Engine, Name(container): Name, query: Query) -> Result<StatusCode> {
+    let name = query.get("name").ok_or_else(|| ApiError::bad_request("Neither old nor new names may be empty"))?;
+    match engine.node.rename_container(RenameContainerRequest { container, name: name.into() }).await {
+        Ok(_) => Ok(StatusCode::NO_CONTENT),
+        Err(status) => Err(explain_name_conflict(&mut engine, name, status).await),
+    }
+}
+
+pub async fn update(
+    mut engine: Engine,
+    version: ApiVersion,
+    Name(name): Name,
+    Json(json): Json<Value>,
+) -> Result<Json<ContainerUpdateResponse>> {
+    let mut warnings = Vec::new();
+    let mut request = parse::container_update(name, &json, &mut warnings)?;
+    // These clients always send 0, which would remove the limit.
+    if version < ApiVersion(40) {
+        request.limits.get_or_insert_default().pids = None;
+    }
+    warnings.extend(engine.node.update_container(request).await?.into_inner().warnings);
+    Ok(Json(ContainerUpdateResponse { warnings }))
+}

@@ -1,0 +1,76 @@
+//! Starts, stops, signals and pauses containers.
+
+use api::node::{KillContainerRequest, PauseContainerRequest, UnpauseContainerRequest};
+use axum::body::{Body, HttpBody};
+use axum::http::StatusCode;
+
+use crate::convert::summary::is_up;
+use crate::http::{ApiError, Engine, Name, Query, Result};
+use crate::objects::containers::inspect;
+use crate::objects::containers::lifecycle::{self, StopOptions};
+
+/// The longest body of a start request that cannot contain a setting, in bytes. Clients send `{}` and `null`.
+const EMPTY_BODY_MAX: u64 = 7;
+
+pub async fn start(mut engine: Engine, Name(name): Name, query: Query, body: Body) -> Result<StatusCode> {
+    if body.size_hint().lower() > EMPTY_BODY_MAX {
+        return Err(ApiError::bad_request(
+            "starting container with non-empty request body was deprecated since API v1.22 and removed in v1.24",
+        ));
+    }
+    if query.get("checkpoint").is_some() {
+        return Err(ApiError::not_implemented("checkpoints are not supported: start the container without one"));
+    }
+    let container = inspect(&mut engine, &name).await?;
+    Ok(changed(lifecycle::start(&mut engine, &container).await.map_err(start_error)?))
+}
+
+/// Gives a failed start Docker's status: 400 if the command cannot be run, and 500 otherwise.
+fn start_error(error: compose::Error) -> ApiError {
+    let compose::Error::Request(status) = error else { return error.into() };
+    match status.metadata().get(api::client::EXIT_CODE_KEY).map(|code| code.as_bytes()) {
+        Some(b"126" | b"127") => ApiError::bad_request(status.message()),
+        Some(_) => ApiError::internal(status.message()),
+        None => status.into(),
+    }
+}
+
+fn changed(has_changed: bool) -> StatusCode {
+    if has_changed { StatusCode::NO_CONTENT } else { StatusCode::NOT_MODIFIED }
+}
+
+fn stop_options(query: &Query) -> Result<StopOptions> {
+    Ok(StopOptions { timeout: query.number("t")?, signal: query.get("signal").map(str::to_owned) })
+}
+
+pub async fn stop(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
+    let (options, container) = (stop_options(&query)?, inspect(&mut engine, &name).await?);
+    // Also stop a container that is not running, because it may be about to start.
+    lifecycle::stop(&mut engine, &container, &options).await?;
+    Ok(changed(is_up(&container)))
+}
+
+pub async fn restart(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
+    let (options, container) = (stop_options(&query)?, inspect(&mut engine, &name).await?);
+    lifecycle::restart(&mut engine, &container, &options).await.map_err(start_error)?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub async fn kill(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
+    let request =
+        KillContainerRequest { container: name.clone(), signal: query.get("signal").unwrap_or_default().into() };
+    match engine.node.kill_container(request).await.map_err(ApiError::from) {
+        Ok(_) => Ok(StatusCode::NO_CONTENT),
+        Err(error) => Err(ApiError::new(error.status, format!("cannot kill container: {name}: {error}"))),
+    }
+}
+
+pub async fn pause(mut engine: Engine, Name(container): Name) -> Result<StatusCode> {
+    engine.node.pause_container(PauseContainerRequest { container }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub async fn unpause(mut engine: Engine, Name(container): Name) -> Result<StatusCode> {
+    engine.node.unpause_container(UnpauseContainerRequest { container }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,52 @@
+//! Removes containers and links.
+
+use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
+use api::types::ContainerPhase;
+use axum::http::StatusCode;
+use compose::containers::project_of_replica;
+
+use super::uninterrupted;
+use crate::convert::summary::phase;
+use crate::http::{ApiError, Engine, Json, Name, Query, Result};
+use crate::objects::containers::{self, PruneFilter, compose_owned};
+use crate::routes::prune_filters;
+use crate::types::ContainerPruneResponse;
+
+pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
+    if query.flag("link") {
+        engine.node.remove_link(RemoveLinkRequest { link: name }).await?;
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    let (force, volumes) = (query.flag("force"), query.flag("v"));
+    let container = containers::inspect(&mut engine, &name).await?;
+    if !force {
+        check_stopped(&container)?;
+    }
+    if project_of_replica(&container).is_some() {
+        uninterrupted(async move { Ok(compose_owned::remove(&mut engine, &[&container], volumes).await?) }).await?;
+    } else {
+        engine.node.remove_container(RemoveContainerRequest { container: container.id, force, volumes }).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn check_stopped(container: &Container) -> Result<()> {
+    let state = match phase(container) {
+        ContainerPhase::Paused => "paused and must be unpaused first",
+        ContainerPhase::Running => "running: stop the container before removing or force remove",
+        ContainerPhase::Restarting => "restarting: stop the container before removing or force remove",
+        _ => return Ok(()),
+    };
+    Err(ApiError::conflict(format!("cannot remove container \"/{}\": container is {state}", container.name)))
+}
+
+pub async fn prune(mut engine: Engine, query: Query) -> Result<Json<ContainerPruneResponse>> {
+    let filters = prune_filters::parse(&query, &["until", "label", "label!"])?;
+    let criteria = PruneFilter::parse(&prune_filters::resolve(&filters)?)?;
+    let pruned = containers::prune(&mut engine, &criteria).await?;
+    for warning in &pruned.warnings {
+        tracing::warn!("container prune: {warning}");
+    }
+    let containers_deleted = Some(pruned.removed).filter(|ids| !ids.is_empty());
+    Ok(Json(ContainerPruneResponse { containers_deleted, space_reclaimed: pruned.reclaimed }))
+}
