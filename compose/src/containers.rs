@@ -1,7 +1,7 @@
 //! Lists the containers of a project, and reads their Compose labels.
 
 use api::node::{Container, ListContainersRequest};
-use model::compose_label::{CONFIG_HASH, ONE_OFF, PROJECT, SERVICE, VERSION};
+use model::compose_label::{CONFIG_HASH, CONTAINER_NUMBER, ONE_OFF, PROJECT, SERVICE, VERSION};
 
 use crate::error::Result;
 use crate::session::Session;
@@ -24,7 +24,14 @@ pub async fn list(session: &Session, project: &str, only: &[String], all: bool) 
 
 /// Returns the container's index within its service, or 0 for a one-off container.
 pub fn replica_index(container: &Container) -> u32 {
-    container.task.as_ref().map_or(0, |task| task.slot)
+    let labelled = || container.labels.get(CONTAINER_NUMBER).filter(|_| is_foreign(container))?.parse().ok();
+    container.task.as_ref().map(|task| task.slot).or_else(labelled).unwrap_or(0)
+}
+
+/// Returns whether a container is a replica that Docker Compose has created. Ignores the labels of the image.
+pub fn is_foreign(container: &Container) -> bool {
+    let has_label = |key: &str| container.spec.as_ref().is_some_and(|spec| spec.labels.contains_key(key));
+    container.task.is_none() && [PROJECT, SERVICE, CONFIG_HASH].into_iter().all(has_label) && !is_one_off(container)
 }
 
 /// Returns whether a container was created by `compose run`.

@@ -12,6 +12,7 @@ use model::{NetworkSpec, ServiceMode, ServiceSpec, Stack, Task, Timestamp, Volum
 
 use crate::deployment::Deployment;
 use crate::error::{Error, Result};
+use crate::foreign::{Action, ForeignReplicas};
 use crate::graph::ServiceGraph;
 use crate::hooks::{Hooks, PendingImages};
 use crate::lifecycle::Lifecycle;
@@ -104,18 +105,21 @@ pub async fn create<H: Hooks>(
     local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let volumes = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?;
+    let foreign =
+        ForeignReplicas::take_replaced(&mut containers, &stack, options.recreate.one_off, options.no_recreate)?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
     if !options.recreate.volumes {
-        inherited_mounts::apply(session, hooks, &mut stack, &view).await?;
+        inherited_mounts::apply(session, hooks, &mut stack, &view, &foreign).await?;
     }
     let orphans = Orphans::find(app.project, &view, &containers).apply_policy(session, &view, options.orphans);
     if !orphans.services.is_empty() || !orphans.one_offs.is_empty() {
         local_node::preflight_without_ports(session, app.project, options.checkable(&stack)).await?;
         orphans.remove(lifecycle, &view).await?;
     }
-    local_node::preflight(session, app.project, &options.checkable(&stack)).await?;
-    networks.check_endpoints(session, &stack, &containers).await?;
+    local_node::preflight(session, app.project, &foreign.without_held_ports(options.checkable(&stack))).await?;
+    networks.check_endpoints(session, &stack, &[&containers[..], &foreign.0[..]].concat()).await?;
+    foreign.apply(lifecycle, Action::Remove, false).await?;
     let mut is_recreated = !networks.diverged.is_empty();
     networks.apply(lifecycle, app.project).await?;
     is_recreated |= volumes.apply(lifecycle, hooks, &stack, options.assume_yes).await?;
@@ -168,23 +172,26 @@ pub async fn prepare<H: Hooks>(
 ) -> Result<PreparedRequest, H::Error> {
     let NetworkChanges { missing: networks, diverged } = bind_to_node(session, &app, &mut stack, options).await?;
     let PendingImages { to_pull: pulled, to_build: built } = hooks.pending_images(&service_keys(&stack)).await?;
-    let (view, containers) = ProjectState::with_containers(session, &stack.name).await?;
+    let (view, mut containers) = ProjectState::with_containers(session, &stack.name).await?;
     local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let (recreated, implicit) = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?.dry_run();
+    let foreign =
+        ForeignReplicas::take_replaced(&mut containers, &stack, options.recreate.one_off, options.no_recreate)?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
     if !options.recreate.volumes {
-        inherited_mounts::apply(session, hooks, &mut stack, &view).await?;
+        inherited_mounts::apply(session, hooks, &mut stack, &view, &foreign).await?;
     }
     // Skip the preflight check for images that would be pulled or built first.
-    let mut checkable = options.checkable(&stack);
+    let mut checkable = foreign.without_held_ports(options.checkable(&stack));
     checkable
         .services
         .retain(|service| ![&pulled, &built].iter().any(|images| images.contains(&service.container.image)));
     local_node::preflight(session, app.project, &checkable).await?;
     let before = built.into_iter().map(|image| DryRunStep::new("Image", image, "Built"));
     let before = before.chain(pulled.into_iter().map(|image| DryRunStep::new("Image", image, "Pulled")));
+    let before = before.chain(foreign.steps(Action::Remove));
     let before = before.chain(recreated.into_iter().filter(|_| options.assume_yes));
     let before = before.chain(diverged.into_iter().map(|spec| DryRunStep::new("Network", spec.name, "Recreated")));
     let created = networks.iter().map(|spec| DryRunStep::new("Network", &spec.name, "Created"));

@@ -81,7 +81,8 @@ fn report_removal(session: &Session, kind: &str, name: &str, result: Result<(), 
     Ok(())
 }
 
-/// Stops and removes containers of `compose run`. With `volumes`, also removes their anonymous volumes.
+/// Stops and removes standalone containers, such as those of `compose run`. With `volumes`, also removes their
+/// anonymous volumes.
 pub async fn remove_one_offs(
     lifecycle: Lifecycle<'_>,
     one_offs: &[Container],

@@ -75,6 +75,14 @@ impl ServiceGraph {
         self.0.get(key).into_iter().flat_map(|node| &node.depends_on)
     }
 
+    /// Removes the services with these keys, and the dependencies on them.
+    pub(crate) fn without<'a>(mut self, keys: impl IntoIterator<Item = &'a str>) -> Self {
+        for key in keys {
+            self.0.remove(key);
+        }
+        self.without_dangling_edges()
+    }
+
     /// Keeps only the named services.
     pub fn only(self, named: &[String]) -> Self {
         self.keep_related(named, |_, _, _| false)

@@ -1,28 +1,45 @@
 //! Keeps the data of a service whose named volume or bind mount was removed from the Compose file.
 //!
 //! If the new container would get an anonymous volume at that path, it keeps the previous mount instead. Source:
-//! `buildContainerMountOptions` in Docker Compose.
+//! `buildContainerMountOptions` in Docker Compose. The anonymous volumes of a replica that Docker Compose has created
+//! are kept in the same way.
 
 use model::{Mount, MountSource, Stack};
 
+use crate::foreign::ForeignReplicas;
 use crate::hooks::Hooks;
 use crate::session::Session;
 use crate::state::ProjectState;
 
-/// Copies such mounts from the deployed services into `stack`, with a warning for each.
+/// Copies such mounts from the deployed services and the `foreign` replicas into `stack`. Warns about each that is not
+/// an anonymous volume.
 pub async fn apply<H: Hooks>(
     session: &Session,
     hooks: &mut H,
     stack: &mut Stack,
     view: &ProjectState,
+    foreign: &ForeignReplicas,
 ) -> Result<(), H::Error> {
     for spec in &mut stack.services {
-        let Some(deployed) = view.service(spec.key()).filter(|it| it.wants_containers()) else { continue };
-        for old in &deployed.spec.container.mounts {
+        let previous = match view.service(spec.key()).filter(|it| it.wants_containers()) {
+            Some(deployed) => deployed.spec.container.mounts.clone(),
+            None => foreign.volume_mounts(spec.key()),
+        };
+        for old in &previous {
             let (MountSource::Volume { name: Some(source), .. } | MountSource::Bind { path: source, .. }) = &old.source
             else {
                 continue;
             };
+            let is_generated = source.len() == 64 && source.bytes().all(|byte| byte.is_ascii_hexdigit());
+            // All replicas have the same spec, so they would share the volume.
+            if is_generated && spec.mode.slots().is_some_and(|replicas| replicas > 1) {
+                session.reporter().warn(&format!(
+                    "service {} has several replicas, which get new volumes at {}; the previous data stays in volume {source}",
+                    spec.key(),
+                    old.target
+                ));
+                continue;
+            }
             let mounts = &mut spec.container.mounts;
             match mounts.iter().position(|new| new.target == old.target) {
                 Some(at) if is_anonymous(&mounts[at]) => mounts[at] = old.clone(),
@@ -30,6 +47,9 @@ pub async fn apply<H: Hooks>(
                     mounts.push(old.clone())
                 }
                 _ => continue,
+            }
+            if is_generated {
+                continue;
             }
             session.reporter().warn(&format!(
                 "service {} keeps {source} at {} from its previous container; use `up --renew-anon-volumes` to get a new volume",

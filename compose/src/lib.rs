@@ -6,6 +6,7 @@
 //! - [`create`]: submit a project to the managers
 //! - [`lifecycle`]: start, stop and restart services in dependency order
 //! - [`down`], [`orphans`]: remove services and their resources
+//! - [`foreign`]: handle the containers that Docker Compose has created
 //! - [`networks`]: create and remove a project's local networks
 //! - [`ServiceGraph`]: select services and order them by their dependencies
 //! - [`dry_run`]: plan changes without making them
@@ -23,6 +24,7 @@ mod error;
 mod external;
 mod failure_logs;
 mod findings;
+pub mod foreign;
 mod graph;
 mod hooks;
 mod inherited_mounts;

@@ -27,6 +27,7 @@ pub enum OrphanPolicy {
 pub struct Orphans {
     /// The keys of the deployed services that the file does not define, even with all profiles enabled.
     pub services: Vec<String>,
+    /// The exited one-off containers, and the replicas that Docker Compose has created for undefined services.
     pub one_offs: Vec<Container>,
 }
 
@@ -39,10 +40,19 @@ impl Orphans {
             let phase = container.status.as_ref().map(|status| status.phase());
             containers::is_one_off(container) && matches!(phase, Some(ContainerPhase::Exited | ContainerPhase::Dead))
         };
+        let is_undefined =
+            |it: &&Container| containers::is_foreign(it) && project.any_service(containers::service(it)).is_none();
+        let foreign = containers.iter().filter(is_undefined);
         Self {
             services: services.map(|spec| spec.key().to_owned()).collect(),
             // A container that was started with `--rm` removes itself.
-            one_offs: containers.iter().filter(has_exited).filter(|it| !it.auto_remove).cloned().collect(),
+            one_offs: containers
+                .iter()
+                .filter(has_exited)
+                .filter(|it| !it.auto_remove)
+                .chain(foreign)
+                .cloned()
+                .collect(),
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::node::{Container, ListImagesRequest};
 use clap::{Args, ValueEnum};
 use compose::down::{self, Data};
+use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
 use compose::orphans::Orphans;
 use compose::{Progress, ProjectState, containers};
@@ -75,12 +76,16 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
         compose::local_node::check_owns_project(&session, &target.name, &view).await?;
     }
     let (services, one_offs) = containers_to_remove(&target, &view, &containers, args.remove_orphans);
+    let foreign = ForeignReplicas::select(&containers, |key| {
+        let is_orphan = file.is_some_and(|file| file.project.any_service(key).is_none());
+        target.selects(key) || services.iter().any(|service| service == key) || args.remove_orphans && is_orphan
+    });
     let networks = compose::networks::of_project(&session, &target.name, file.map(|file| &file.project)).await?;
     let mut data = Data { networks, ..Data::default() };
     if args.volumes {
         let is_removed =
             |it: &&Container| !containers::is_one_off(it) && services.iter().any(|key| key == containers::service(it));
-        let removed: Vec<&Container> = containers.iter().filter(is_removed).collect();
+        let removed: Vec<&Container> = containers.iter().filter(is_removed).chain(&foreign.0).collect();
         data.anonymous_volumes = down::anonymous_volumes(&session, &removed).await?;
         data.named_volumes = down::named_volumes(&session, &target.name, file.map(|file| &file.project)).await?;
     }
@@ -92,6 +97,7 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
         options::warn(&format!("No resource found to remove for project {:?}.", target.name));
     }
     if host.dry_run {
+        foreign.apply(lifecycle, Action::Remove, true).await?;
         down::dry_run_containers(lifecycle, &view, &services, &one_offs).await?;
         providers.shut_down_providers(ProviderAction::Down, true).await?;
         // The remaining services would keep the networks in use.
@@ -104,6 +110,7 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
     if target.named.is_empty() {
         providers.shut_down_dependent_providers(lifecycle, &target.graph(&view), ProviderAction::Down).await?;
     }
+    foreign.apply(lifecycle, Action::Remove, false).await?;
     down::remove_services(lifecycle, &view, &services, &mut Progress::new(&session)).await?;
     providers.shut_down_providers(ProviderAction::Down, false).await?;
     Ok(data.remove(&session).await?)
@@ -142,9 +149,7 @@ async fn images_to_remove(
     which: RemoveImages,
     remove_orphans: bool,
 ) -> Result<BTreeSet<String>> {
-    let is_selected = |service: &str| {
-        target.enables(service) && (target.named.is_empty() || target.named.iter().any(|key| key == service))
-    };
+    let is_selected = |service: &str| target.selects(service);
     let mut images = BTreeSet::new();
     match &target.file {
         Some(file) => {

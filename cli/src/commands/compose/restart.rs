@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use compose::ProjectState;
+use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
 
 use super::project::ProjectArgs;
@@ -30,10 +31,13 @@ pub async fn restart(host: &DaemonTarget, project: &ProjectArgs, args: RestartAr
     let session = reporter::session(&*Client::connect(host).await?);
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
-    let view = ProjectState::current(&session, &target.name).await?;
+    let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
     let graph = target.graph(&view).restart_edges();
     target.require_named(&graph)?;
     let graph = if no_deps { graph.only(&target.named) } else { graph.with_dependents(&target.named) };
+    let foreign = ForeignReplicas::select(&containers, |key| target.selects(key) || graph.contains(key));
+    foreign.apply(lifecycle, Action::Restart, host.dry_run).await?;
+    let graph = foreign.remove_from(graph, &view);
     match host.dry_run {
         true => Ok(lifecycle.dry_run_restart(&view, &graph).await?),
         false => Ok(lifecycle.restart(&view, graph).await?),

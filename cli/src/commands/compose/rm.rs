@@ -2,6 +2,7 @@
 
 use api::node::Container;
 use clap::Args;
+use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
 use compose::{DryRunStep, Progress, ProjectState, containers, down};
 use docker_api::convert::summary;
@@ -33,8 +34,11 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     let target = Target::new(project, &args.services)?;
     let session = reporter::session(&*Client::connect(host).await?);
     if args.stop {
-        let view = ProjectState::current(&session, &target.name).await?;
+        let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
         let (lifecycle, graph) = (Lifecycle::new(&session, &target.name), target.graph(&view));
+        ForeignReplicas::select(&containers, |key| target.selects(key))
+            .apply(lifecycle, Action::Stop, host.dry_run)
+            .await?;
         match host.dry_run {
             true => lifecycle.dry_run_stop(&view, &graph, &target.named).await?,
             false => lifecycle.stop(&graph, &target.named, &mut Progress::new(&session)).await?,
@@ -44,7 +48,8 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     // The containers of `pre_start` steps are removed with the last container of their service.
     let is_removable = |container: &&Container| {
         let is_stopped = !summary::is_up(container) || host.dry_run && args.stop;
-        is_stopped && containers::project_of_replica(container).is_some() && !containers::is_step(container)
+        let is_replica = containers::project_of_replica(container).is_some() || containers::is_foreign(container);
+        is_stopped && is_replica && !containers::is_step(container)
     };
     let stopped: Vec<&Container> = replicas.iter().filter(is_removable).collect();
     let names: Vec<&str> = stopped.iter().map(|container| container.name.as_str()).collect();
@@ -64,8 +69,12 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     } else if !terminal::confirm(&question)? {
         return Ok(());
     }
-    names.iter().for_each(|name| progress::report("Container", name, "Removing", false));
+    let (foreign, stopped): (Vec<&Container>, Vec<_>) = stopped.into_iter().partition(|it| containers::is_foreign(it));
+    ForeignReplicas::select(foreign, |_| true)
+        .apply(Lifecycle::new(&session, &target.name), Action::Remove, false)
+        .await?;
+    stopped.iter().for_each(|it| progress::report("Container", &it.name, "Removing", false));
     down::remove_replicas(&session, &target.name, &stopped).await?;
-    names.iter().for_each(|name| progress::done("Container", name, "Removed"));
+    stopped.iter().for_each(|it| progress::done("Container", &it.name, "Removed"));
     Ok(down::remove_anonymous(&session, anonymous).await?)
 }

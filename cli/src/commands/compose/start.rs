@@ -2,6 +2,7 @@
 
 use clap::Args;
 use compose::ProjectState;
+use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::{Lifecycle, with_wait_timeout};
 
 use super::project::ProjectArgs;
@@ -27,19 +28,26 @@ pub struct StartArgs {
 pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) -> Result<()> {
     let target = Target::new(project, &args.services)?;
     let session = reporter::session(&*Client::connect(host).await?);
-    let view = ProjectState::current(&session, &target.name).await?;
+    let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
     let graph = target.graph(&view);
+    let needed = graph.clone().with_dependencies(&target.named);
+    let lifecycle = Lifecycle::new(&session, &target.name);
+    let foreign = ForeignReplicas::select(&containers, |key| target.selects(key) || needed.contains(key));
+    foreign.apply(lifecycle, Action::Start, host.dry_run).await?;
+    if view.tasks.is_empty() && !foreign.0.is_empty() {
+        return Ok(());
+    }
     if view.tasks.is_empty() {
-        let reason = match (&target.file, graph.clone().with_dependencies(&target.named).keys(&[]).first()) {
+        let reason = match (&target.file, needed.keys(&[]).first()) {
             (Some(_), Some(service)) => format!("service {service:?} has no container to start"),
             _ => format!("no container found for project {:?}", target.name),
         };
         return Err(Error::NotConverged(format!("{reason}; create the containers with `orca up`")));
     }
     target.require_named(&graph)?;
-    let (graph, lifecycle) = (graph.with_dependencies(&target.named), Lifecycle::new(&session, &target.name));
+    let needed = foreign.remove_from(needed, &view);
     if host.dry_run {
-        return Ok(lifecycle.dry_run_start(&view, &graph).await?);
+        return Ok(lifecycle.dry_run_start(&view, &needed).await?);
     }
-    Ok(with_wait_timeout(args.wait_timeout, lifecycle.start(&view, graph, args.wait)).await?)
+    Ok(with_wait_timeout(args.wait_timeout, lifecycle.start(&view, needed, args.wait)).await?)
 }

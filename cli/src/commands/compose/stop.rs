@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
 use compose::{Progress, ProjectState};
 
@@ -30,8 +31,11 @@ pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: StopArgs) ->
     let session = reporter::session(&*Client::connect(host).await?);
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
-    let view = ProjectState::current(&session, &target.name).await?;
+    let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
     let graph = target.graph(&view);
+    ForeignReplicas::select(&containers, |key| target.selects(key))
+        .apply(lifecycle, Action::Stop, host.dry_run)
+        .await?;
     if host.dry_run {
         lifecycle.dry_run_stop(&view, &graph, &target.named).await?;
     } else {

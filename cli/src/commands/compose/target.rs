@@ -44,6 +44,11 @@ impl Target {
         self.file.as_ref().is_none_or(|file| file.project.service(service).is_some())
     }
 
+    /// Returns whether a service is named, or is enabled while none is named.
+    pub fn selects(&self, service: &str) -> bool {
+        self.enables(service) && (self.named.is_empty() || self.named.iter().any(|key| key == service))
+    }
+
     /// Returns the enabled services and their dependencies.
     pub fn graph(&self, view: &ProjectState) -> ServiceGraph {
         self.file

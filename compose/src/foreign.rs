@@ -1,0 +1,150 @@
+//! Handles the replicas that Docker Compose has created through the Engine API.
+//!
+//! They are standalone containers, which the managers do not know. `up` replaces them, and the other commands act on
+//! them through the node.
+
+use api::node::{Container, RestartContainerRequest, StartContainerRequest, StopContainerRequest};
+use futures::future::try_join_all;
+use model::compose_label::DEPENDS_ON;
+use model::{Dependency, DependencyCondition, Mount, MountSource, Stack, VolumeSpec};
+
+use crate::containers::{is_foreign, service};
+use crate::down;
+use crate::error::{Error, Result};
+use crate::graph::ServiceGraph;
+use crate::lifecycle::Lifecycle;
+use crate::plan::DryRunStep;
+use crate::progress::Progress;
+use crate::state::ProjectState;
+
+/// An operation on [`ForeignReplicas`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Start,
+    Stop,
+    Restart,
+    /// Stops and removes the containers, and keeps their volumes.
+    Remove,
+}
+
+impl Action {
+    /// Returns the progress texts for the beginning and the end.
+    fn texts(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Start => ("Starting", "Started"),
+            Self::Stop => ("Stopping", "Stopped"),
+            Self::Restart => ("Restarting", "Started"),
+            Self::Remove => ("Removing", "Removed"),
+        }
+    }
+}
+
+/// Some of a project's replicas that Docker Compose has created.
+#[derive(Debug)]
+pub struct ForeignReplicas(pub Vec<Container>);
+
+impl ForeignReplicas {
+    /// Selects the foreign replicas among `containers` by the key of their service.
+    pub fn select<'a>(containers: impl IntoIterator<Item = &'a Container>, is_selected: impl Fn(&str) -> bool) -> Self {
+        Self(containers.into_iter().filter(|it| is_foreign(it) && is_selected(service(it))).cloned().collect())
+    }
+
+    /// Takes the replicas that `stack` replaces out of `containers`. The service `one_off` keeps its replicas.
+    ///
+    /// # Errors
+    /// Fails if there are any and `no_recreate` is set.
+    pub(crate) fn take_replaced(
+        containers: &mut Vec<Container>,
+        stack: &Stack,
+        one_off: Option<&str>,
+        no_recreate: bool,
+    ) -> Result<Self> {
+        let is_replaced = |key: &str| Some(key) != one_off && stack.services.iter().any(|spec| spec.key() == key);
+        let replaced: Vec<_> = containers.extract_if(.., |it| is_foreign(it) && is_replaced(service(it))).collect();
+        match replaced.first() {
+            Some(Container { name, .. }) if no_recreate => Err(Error::Preflight(vec![format!(
+                "container {name} was created by Docker Compose and must be recreated: omit --no-recreate, or use `orca compose start`"
+            )])),
+            _ => Ok(Self(replaced)),
+        }
+    }
+
+    /// Returns `stack` without the host ports that become free when these containers are removed.
+    pub(crate) fn without_held_ports(&self, mut stack: Stack) -> Stack {
+        let held: Vec<u32> = self.0.iter().flat_map(|it| &it.ports).filter_map(|port| port.published).collect();
+        for spec in &mut stack.services {
+            spec.ports.retain(|port| port.published.is_none_or(|number| !held.contains(&number.into())));
+        }
+        stack
+    }
+
+    /// Returns `graph` without the services that have only these replicas, which the managers cannot wait for.
+    pub fn remove_from(&self, graph: ServiceGraph, view: &ProjectState) -> ServiceGraph {
+        graph
+            .without(self.0.iter().map(service).filter(|key| view.service(key).is_none_or(|it| !it.wants_containers())))
+    }
+
+    /// Returns the volumes of a service's replicas, as mounts by name.
+    pub(crate) fn volume_mounts(&self, key: &str) -> Vec<Mount> {
+        let points = self.0.iter().filter(|it| service(it) == key).flat_map(|it| &it.mounts);
+        let mounts = points.filter(|point| point.kind == "volume").map(|point| {
+            let name = Some(point.name.clone());
+            let source = MountSource::Volume { name, no_copy: false, subpath: None, spec: VolumeSpec::default() };
+            Mount { target: point.target.clone(), read_only: point.read_only, source }
+        });
+        mounts.collect()
+    }
+
+    pub(crate) fn steps(&self, action: Action) -> impl Iterator<Item = DryRunStep> {
+        self.0.iter().map(move |container| DryRunStep::new("Container", &container.name, action.texts().1))
+    }
+
+    /// Applies `action` in dependency order, or only reports it in a dry run. Does not wait for health checks.
+    pub async fn apply(&self, lifecycle: Lifecycle<'_>, action: Action, dry_run: bool) -> Result<()> {
+        if dry_run || self.0.is_empty() {
+            lifecycle.session.report_dry_run(self.steps(action));
+            return Ok(());
+        }
+        let (mut levels, mut progress) = (self.graph().levels(), Progress::new(lifecycle.session));
+        if matches!(action, Action::Stop | Action::Remove) {
+            levels.reverse();
+        }
+        for keys in levels {
+            let Self(level) = Self::select(&self.0, |service| keys.iter().any(|key| key == service));
+            if action == Action::Remove {
+                down::remove_one_offs(lifecycle, &level, false, &mut progress).await?;
+                continue;
+            }
+            level.iter().for_each(|container| progress.working(&container.name, action.texts().0));
+            try_join_all(level.iter().map(|container| request(lifecycle, container.id.clone(), action))).await?;
+            level.iter().for_each(|container| progress.done(&container.name, action.texts().1));
+        }
+        Ok(())
+    }
+
+    /// Reads the dependencies from the labels, because there may be no Compose file.
+    fn graph(&self) -> ServiceGraph {
+        let mut graph = ServiceGraph::default();
+        let started = Dependency { condition: DependencyCondition::ServiceStarted, restart: false, required: false };
+        for container in &self.0 {
+            let entries = container.labels.get(DEPENDS_ON).into_iter().flat_map(|label| label.split(','));
+            let keys = entries.filter_map(|entry| entry.split(':').next());
+            let present = keys.filter(|key| self.0.iter().any(|other| service(other) == *key));
+            graph.insert(service(container), present.map(|key| (key.to_owned(), started)).collect());
+        }
+        graph
+    }
+}
+
+async fn request(lifecycle: Lifecycle<'_>, container: String, action: Action) -> Result<()> {
+    let (mut node, signal) = (lifecycle.session.node(), None);
+    let timeout = lifecycle.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
+    match action {
+        Action::Start => drop(node.start_container(StartContainerRequest { container }).await?),
+        Action::Restart => drop(node.restart_container(RestartContainerRequest { container, timeout, signal }).await?),
+        Action::Stop | Action::Remove => {
+            drop(node.stop_container(StopContainerRequest { container, timeout, signal }).await?)
+        }
+    }
+    Ok(())
+}
