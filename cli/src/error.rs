@@ -164,6 +164,15 @@ impl From<builder::client::Error> for Error {
     }
 }
 
+impl From<docker_api::select::LookupError> for Error {
+    fn from(error: docker_api::select::LookupError) -> Self {
+        match error {
+            docker_api::select::LookupError::NotFound { kind, name } => Self::NotFound { kind, name },
+            ambiguous => Self::NotConverged(ambiguous.to_string()),
+        }
+    }
+}
+
 impl From<compose::Error> for Error {
     fn from(error: compose::Error) -> Self {
         match error {

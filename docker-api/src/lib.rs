@@ -25,5 +25,7 @@ pub mod json;
 pub mod objects;
 pub mod parse;
 pub mod registry_auth;
+mod round_trip;
 pub mod routes;
+pub mod select;
 pub mod types;

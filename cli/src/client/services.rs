@@ -1,10 +1,10 @@
 //! Lists the services of the cluster and looks them up by name or ID.
 
-use api::control::ListServicesRequest;
-use model::Service;
+use api::control::{ListNetworksRequest, ListServicesRequest};
+use model::{Network, Service};
 
 use super::Client;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::output::format::natural_key;
 
 /// Returns the services of `stack`, or all services if it is `None`, sorted by name.
@@ -18,23 +18,17 @@ pub async fn list_all(client: &mut Client, stack: Option<String>) -> Result<Vec<
 
 /// Finds a service by name, ID or ID prefix.
 pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
-    let exact = |service: &&Service| service.spec.name == name || service.id.to_string() == name;
-    if let Some(service) = services.iter().find(exact) {
-        return Ok(service);
-    }
-    let by_prefix = services.iter().filter(|service| !name.is_empty() && service.id.to_string().starts_with(name));
-    match by_prefix.collect::<Vec<_>>().as_slice() {
-        [service] => Ok(service),
-        [] => Err(Error::NotFound { kind: "service", name: name.to_owned() }),
-        several => Err(Error::NotConverged(format!(
-            "service {name} is ambiguous ({} matches found): use the service ID",
-            several.len()
-        ))),
-    }
+    Ok(docker_api::select::service(services, name)?)
 }
 
 /// Fetches a service by name, ID or ID prefix.
 pub async fn fetch(client: &mut Client, name: &str) -> Result<Service> {
     let services = list_all(client, None).await?;
     find(&services, name).cloned()
+}
+
+/// Returns the cluster's networks, whose IDs and subnets appear in the descriptions of services and tasks.
+pub async fn networks(client: &mut Client) -> Result<Vec<Network>> {
+    let networks = client.control.list_networks(ListNetworksRequest::default()).await?.into_inner().networks;
+    Ok(networks.into_iter().map(Network::try_from).collect::<Result<_, api::Error>>()?)
 }

@@ -1,12 +1,10 @@
 //! Parsers for the values of service flags. Pure.
 
-use model::{
-    AttachmentSpec, ConfigFile, FileTarget, NetworkMode, PortSpec, Protocol, PublishMode, RestartCondition, SecretFile,
-    ServiceMode,
-};
+use model::{AttachmentSpec, ConfigFile, FileTarget, PortSpec, Protocol, PublishMode, SecretFile, ServiceMode};
 
 use super::ValueError;
 use super::flags;
+pub use docker_api::parse::task_spec::{network_mode as networks, restart_condition as condition};
 
 /// Parses `--publish`: `8080:80[/udp]`, or `published=8080,target=80,protocol=tcp,mode=ingress`.
 pub fn publish(value: &str) -> Result<Vec<PortSpec>, ValueError> {
@@ -62,21 +60,6 @@ pub fn network(value: &str) -> Result<AttachmentSpec, ValueError> {
         }
     }
     if attachment.network.is_empty() { Err("missing network name: expected name=NAME".into()) } else { Ok(attachment) }
-}
-
-/// Combines the network attachments of a service into a network mode. If there are none, the service's containers can
-/// reach external hosts but not other containers.
-pub fn networks(attachments: Vec<AttachmentSpec>) -> Result<NetworkMode, ValueError> {
-    let contains = |name: &str| attachments.iter().any(|attachment| attachment.network == name);
-    match attachments.len() {
-        0 => Ok(NetworkMode::Networks(vec![AttachmentSpec { network: "bridge".into(), ..AttachmentSpec::default() }])),
-        1 if contains("host") => Ok(NetworkMode::Host),
-        1 if contains("none") => Ok(NetworkMode::None),
-        _ if contains("host") || contains("none") => {
-            Err("the networks host and none cannot be combined with other networks".into())
-        }
-        _ => Ok(NetworkMode::Networks(attachments)),
-    }
 }
 
 /// Parses `NAME`, or `source=NAME,target=PATH,uid=0,gid=0,mode=0444`. A relative target is resolved against `base`.
@@ -144,16 +127,6 @@ pub fn preference(value: &str) -> Result<model::Attribute, ValueError> {
     attribute.parse().map_err(|error: model::PlacementError| error.to_string().into())
 }
 
-/// Parses a restart condition: `none`, `on-failure` or `any`.
-pub fn condition(value: &str) -> Result<RestartCondition, ValueError> {
-    match value {
-        "none" => Ok(RestartCondition::No),
-        "on-failure" => Ok(RestartCondition::OnFailure),
-        "any" => Ok(RestartCondition::Always),
-        _ => Err("expected none, on-failure or any".into()),
-    }
-}
-
 /// Parses a ratio from 0 to 1 and returns it in millionths.
 pub fn ratio(value: &str) -> Result<u32, ValueError> {
     match value.parse::<f64>() {
@@ -191,6 +164,8 @@ pub fn mode(name: &str, replicas: Option<u32>, concurrent: Option<u32>) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use model::NetworkMode;
+
     use super::*;
 
     #[test]

@@ -47,7 +47,7 @@ pub fn meta(meta: &model::Meta) -> Meta {
 
 pub fn generic_resources(counts: &BTreeMap<String, u64>) -> Vec<GenericResource> {
     let specs = counts.iter().map(|(kind, count)| DiscreteResourceSpec { kind: kind.clone(), value: *count });
-    specs.map(|discrete_resource_spec| GenericResource { discrete_resource_spec }).collect()
+    specs.map(|spec| GenericResource { discrete_resource_spec: Some(spec), named_resource_spec: None }).collect()
 }
 
 pub fn ulimits(limits: &BTreeMap<String, model::Ulimit>) -> Vec<Ulimit> {

@@ -57,6 +57,7 @@ fn description(description: &model::NodeDescription) -> NodeDescription {
             engine_version: description.engine_version.clone(),
             labels: description.labels.clone(),
         },
+        tls_info: Default::default(),
         volumes: description.volumes.iter().cloned().collect(),
     }
 }

@@ -36,5 +36,5 @@ pub fn config(config: &model::Config) -> Config {
 }
 
 fn templating(is_template: bool) -> Option<Driver> {
-    is_template.then(|| Driver { name: "golang".into() })
+    is_template.then(|| Driver { name: "golang".into(), ..Driver::default() })
 }

@@ -1,55 +1,95 @@
 //! Converts services to the output of `service inspect`.
 
-use model::{EndpointMode, PortSpec, PublishMode, Vip};
+use std::net::IpAddr;
+
+use model::{EndpointMode, Network, NetworkId, PortSpec, PublishMode, Task, TaskState, Vip};
 
 use super::fields::{meta, nanos};
 use super::task_spec::task_spec;
 use crate::types::{
-    Endpoint, EndpointPortConfig, EndpointSpec, EndpointVirtualIp, JobStatus, ObjectVersion, Service, ServiceMode,
-    ServiceSpec, UpdateConfig, UpdateStatus,
+    Empty, Endpoint, EndpointPortConfig, EndpointSpec, EndpointVirtualIp, JobStatus, ObjectVersion, Replicated,
+    ReplicatedJob, Service, ServiceMode, ServiceSpec, ServiceStatus, UpdateConfig, UpdateStatus,
 };
 
-/// Describes a service, with its previous spec and update status if it has been updated.
-pub fn service(service: &model::Service) -> Service {
+/// Describes a service, with its previous spec and update status if it has been updated. `networks` lists the
+/// cluster's networks.
+pub fn service(service: &model::Service, networks: &[Network]) -> Service {
     let job_status = JobStatus { job_iteration: ObjectVersion { index: service.spec_version } };
     Service {
         id: service.id.to_string(),
         meta: meta(&service.meta),
-        spec: service_spec(&service.spec),
+        spec: service_spec(&service.spec, networks),
         endpoint: Endpoint {
             spec: endpoint_spec(&service.spec),
             ports: service.endpoint.ports.iter().map(port).collect(),
-            virtual_ips: service.endpoint.vips.iter().map(virtual_ip).collect(),
+            virtual_ips: service.endpoint.vips.iter().map(|vip| virtual_ip(vip, networks)).collect(),
         },
-        previous_spec: service.previous_spec().map(service_spec),
+        previous_spec: service.previous_spec().map(|spec| service_spec(spec, networks)),
         update_status: service.update.as_ref().map(update_status),
         job_status: service.spec.mode.is_job().then_some(job_status),
+        service_status: None,
     }
 }
 
-pub(super) fn service_spec(spec: &model::ServiceSpec) -> ServiceSpec {
+/// Counts the desired and completed tasks among the `tasks` of a service.
+pub fn service_status<'a>(
+    service: &model::Service,
+    tasks: impl Iterator<Item = &'a Task>,
+    running_tasks: usize,
+) -> ServiceStatus {
+    let current: Vec<&Task> =
+        tasks.filter(|task| task.is_live() && task.spec_version == service.spec_version).collect();
+    let done = current.iter().filter(|task| task.status.state == TaskState::Complete).count();
+    let (desired_tasks, completed_tasks) = match service.spec.mode {
+        model::ServiceMode::Replicated { replicas } => (replicas as usize, 0),
+        model::ServiceMode::Global => (current.len(), 0),
+        model::ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
+            ((total_completions as usize).saturating_sub(done).min(max_concurrent as usize), done)
+        }
+        model::ServiceMode::GlobalJob => (current.len() - done, done),
+    };
+    ServiceStatus { running_tasks, desired_tasks, completed_tasks }
+}
+
+/// Fills in the settings that `spec` leaves to their defaults.
+pub fn insert_defaults(spec: &mut ServiceSpec) {
+    let grace = nanos(model::ContainerSpec::default().stop_grace());
+    spec.task_template.container_spec.stop_grace_period.get_or_insert(grace);
+    if spec.update_config.is_some() {
+        spec.rollback_config.get_or_insert_with(|| update_config(model::UpdateConfig::default()));
+    }
+}
+
+/// Converts a spec. Settings that Docker's services do not have are left out.
+pub fn service_spec(spec: &model::ServiceSpec, networks: &[Network]) -> ServiceSpec {
     let unless_job = |config: Option<model::UpdateConfig>| config.filter(|_| !spec.mode.is_job()).map(update_config);
     ServiceSpec {
         name: spec.name.clone(),
         labels: spec.labels.clone(),
-        task_template: task_spec(spec),
+        task_template: task_spec(spec, networks),
+        networks: Vec::new(),
         mode: mode(spec.mode),
         endpoint_spec: endpoint_spec(spec),
-        singleton: spec.singleton,
+        singleton: spec.singleton.then_some(true),
         update_config: unless_job(spec.update),
         rollback_config: unless_job(spec.rollback),
     }
 }
 
 fn mode(mode: model::ServiceMode) -> ServiceMode {
+    let mut shown = ServiceMode::default();
     match mode {
-        model::ServiceMode::Replicated { replicas } => ServiceMode::Replicated { replicas },
-        model::ServiceMode::Global => ServiceMode::Global {},
+        model::ServiceMode::Replicated { replicas } => shown.replicated = Some(Replicated { replicas: Some(replicas) }),
+        model::ServiceMode::Global => shown.global = Some(Empty {}),
         model::ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            ServiceMode::ReplicatedJob { max_concurrent, total_completions }
+            shown.replicated_job = Some(ReplicatedJob {
+                max_concurrent: Some(max_concurrent),
+                total_completions: Some(total_completions),
+            });
         }
-        model::ServiceMode::GlobalJob => ServiceMode::GlobalJob {},
+        model::ServiceMode::GlobalJob => shown.global_job = Some(Empty {}),
     }
+    shown
 }
 
 fn update_config(config: model::UpdateConfig) -> UpdateConfig {
@@ -77,8 +117,9 @@ fn endpoint_spec(spec: &model::ServiceSpec) -> EndpointSpec {
     EndpointSpec { mode: mode.into(), ports: spec.ports.iter().map(port).collect() }
 }
 
-fn port(port: &PortSpec) -> EndpointPortConfig {
+pub(super) fn port(port: &PortSpec) -> EndpointPortConfig {
     EndpointPortConfig {
+        name: port.name.clone().unwrap_or_default(),
         protocol: port.protocol.to_string(),
         target_port: port.target,
         published_port: port.published,
@@ -86,7 +127,13 @@ fn port(port: &PortSpec) -> EndpointPortConfig {
     }
 }
 
-fn virtual_ip(vip: &Vip) -> EndpointVirtualIp {
-    let length = if vip.address.is_ipv4() { 32 } else { 128 };
-    EndpointVirtualIp { network_id: vip.network.to_string(), addr: format!("{}/{length}", vip.address) }
+fn virtual_ip(vip: &Vip, networks: &[Network]) -> EndpointVirtualIp {
+    EndpointVirtualIp { network_id: vip.network.to_string(), addr: cidr(vip.address, vip.network, networks) }
+}
+
+/// Formats an address with the prefix length of its subnet, or as a single host if the subnet is unknown.
+pub(super) fn cidr(address: IpAddr, network: NetworkId, networks: &[Network]) -> String {
+    let mut subnets = networks.iter().filter(|known| known.id == network).flat_map(|known| &known.subnets);
+    let host = if address.is_ipv4() { 32 } else { 128 };
+    format!("{address}/{}", subnets.find(|subnet| subnet.contains(address)).map_or(host, |subnet| subnet.prefix()))
 }

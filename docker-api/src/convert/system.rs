@@ -139,7 +139,7 @@ pub fn add_cluster(info: &mut SwarmInfo, cluster_id: &str, nodes: &[Node]) {
     let specs = nodes.iter().filter_map(|node| node.spec.as_ref());
     info.nodes = Some(nodes.len());
     info.managers = Some(specs.filter(|spec| spec.role == i32::from(NodeRole::Manager)).count());
-    info.cluster = Some(ClusterInfo { id: cluster_id.into() });
+    info.cluster = Some(ClusterInfo { id: cluster_id.into(), ..ClusterInfo::default() });
 }
 
 /// Describes the daemon's version. `api_version` is reported as both the current and the minimum API version.

@@ -2,26 +2,30 @@
 
 use std::collections::BTreeMap;
 
-use model::ServiceSpec;
+use model::{Network, PublishMode, Service, ServiceMode, ServiceSpec, TaskState};
 
 use super::fields::meta;
-use super::task_spec::task_spec;
-use crate::types::{AttachedNetwork, ContainerStatus, Empty, NetworkAttachment, Task, TaskStatus};
+use super::service::{cidr, port};
+use super::task_spec::{placement, task_spec};
+use crate::types::{
+    AttachedNetwork, AttachedNetworkSpec, ContainerStatus, NetworkAttachment, ObjectVersion, PortStatus, Task,
+    TaskStatus,
+};
 
 /// Converts a task to Docker's task object. The resulting spec has no placement rules, because only the service stores
 /// them.
-pub fn task(task: &model::Task) -> Task {
+pub fn task(task: &model::Task, networks: &[Network]) -> Task {
     let (container, network) = (task.spec.container.clone(), task.spec.network.clone());
     let attachments = task.status.container.iter().flat_map(|container| &container.attachments);
     let attachment = |attachment: &model::Attachment| NetworkAttachment {
-        network: AttachedNetwork { id: attachment.network.to_string() },
-        addresses: attachment.addresses.clone(),
+        network: attached_network(attachment.network, networks),
+        addresses: attachment.addresses.iter().map(|address| cidr(*address, attachment.network, networks)).collect(),
     };
     Task {
         id: task.id.to_string(),
         meta: meta(&task.meta),
         labels: BTreeMap::new(),
-        spec: task_spec(&ServiceSpec { container, network, ..ServiceSpec::default() }),
+        spec: task_spec(&ServiceSpec { container, network, ..ServiceSpec::default() }, networks),
         service_id: task.service.to_string(),
         // A task of a global service is pinned to its node and has no slot.
         slot: task.pinned_node.is_none().then_some(task.slot),
@@ -29,7 +33,48 @@ pub fn task(task: &model::Task) -> Task {
         status: status(&task.status),
         desired_state: task.desired.to_string(),
         networks_attachments: attachments.map(attachment).collect(),
+        job_iteration: None,
     }
+}
+
+/// Converts a task of `service`, with the states that the task would have in Swarm. Clients rely on them to route
+/// traffic and to detect convergence.
+pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network]) -> Task {
+    let (mut shown, spec) = (task(source, networks), &service.spec);
+    shown.node_id = source.node.or(source.pinned_node).map(|node| node.to_string());
+    if source.spec_version == service.spec_version {
+        (shown.spec.placement, shown.spec.force_update) = (placement(&spec.placement), spec.force_update);
+    }
+    if source.status.state == TaskState::Running {
+        let ports = service.endpoint.ports.iter().filter(|port| port.mode == PublishMode::Host);
+        shown.status.port_status.ports = ports.map(port).collect();
+        // Swarm reports a task as running only once it is healthy, and never restarts a container in place.
+        if source.is_live() && !source.status.is_serving() {
+            shown.status.state = TaskState::Starting.to_string();
+        }
+    }
+    shown.desired_state = desired_state(source, service).to_string();
+    shown.job_iteration = spec.mode.is_job().then_some(ObjectVersion { index: source.spec_version });
+    // Swarm numbers the slots of a job from 0.
+    if matches!(spec.mode, ServiceMode::ReplicatedJob { .. }) {
+        shown.slot = Some(source.slot.saturating_sub(1));
+    }
+    shown
+}
+
+/// Returns the desired state that a task of `service` would have in Swarm.
+pub fn desired_state(task: &model::Task, service: &Service) -> TaskState {
+    match task.desired {
+        TaskState::Running if service.spec.mode.is_job() => TaskState::Complete,
+        TaskState::Running if task.status.state.is_terminal() => TaskState::Shutdown,
+        desired => desired,
+    }
+}
+
+fn attached_network(id: model::NetworkId, networks: &[Network]) -> AttachedNetwork {
+    let known = networks.iter().find(|known| known.id == id).map(|known| &known.spec);
+    let spec = known.map(|spec| AttachedNetworkSpec { name: spec.name.clone(), labels: spec.labels.clone() });
+    AttachedNetwork { id: id.to_string(), spec: spec.unwrap_or_default() }
 }
 
 fn status(status: &model::TaskStatus) -> TaskStatus {
@@ -43,6 +88,6 @@ fn status(status: &model::TaskStatus) -> TaskStatus {
             pid: container.pid.unwrap_or(0),
             exit_code: container.exit_code.unwrap_or(0),
         }),
-        port_status: Empty {},
+        port_status: PortStatus::default(),
     }
 }

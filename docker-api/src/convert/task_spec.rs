@@ -1,22 +1,28 @@
 //! Converts a service spec to Docker's task template.
 
-use model::{HostAddress, NetworkMode, RestartCondition, ServiceSpec};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use model::{
+    HostAddress, LogConfig, LogDriver, Network, NetworkMode, RestartCondition, SeccompProfile, SecurityOptions,
+    ServiceSpec,
+};
 
 use super::fields::{generic_resources, health_config, key_values, nanos, non_empty, ulimits};
 use super::mount::mount;
 use crate::types::{
-    ConfigFileReference, ContainerSpec, DnsConfig, FileTarget, Limit, NetworkAttachmentConfig, Placement,
-    PlacementPreference, Platform, ResourceObject, ResourceRequirements, SecretReference, SpreadOver,
-    TaskRestartPolicy, TaskSpec,
+    AppArmorOptions, ConfigFileReference, ContainerSpec, DnsConfig, Driver, FileTarget, Limit, NetworkAttachmentConfig,
+    Placement, PlacementPreference, Platform, Privileges, ResourceObject, ResourceRequirements, SeccompOptions,
+    SecretReference, SelinuxContext, SpreadOver, TaskRestartPolicy, TaskSpec,
 };
 
-pub fn task_spec(spec: &ServiceSpec) -> TaskSpec {
+pub fn task_spec(spec: &ServiceSpec, known: &[Network]) -> TaskSpec {
     TaskSpec {
         container_spec: container_spec(&spec.container),
         resources: resources(&spec.container.resources),
         restart_policy: restart_policy(&spec.container.restart),
         placement: placement(&spec.placement),
-        networks: networks(&spec.network),
+        networks: networks(&spec.network, known),
+        log_driver: log_driver(&spec.container.log),
         force_update: spec.force_update,
         runtime: "container".into(),
     }
@@ -28,11 +34,13 @@ fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
         HostAddress::HostGateway => format!("host-gateway {}", entry.host),
     };
     let secret = |secret: &model::SecretFile| SecretReference {
-        file: file_target(&secret.file),
+        file: file_target(&secret.file, secret.file.path.strip_prefix("/run/secrets/")),
+        secret_id: secret.id.map(|id| id.to_string()).unwrap_or_default(),
         secret_name: secret.secret.clone(),
     };
     let config = |config: &model::ConfigFile| ConfigFileReference {
-        file: file_target(&config.file),
+        file: file_target(&config.file, config.file.path.strip_prefix('/').filter(|name| *name == config.config)),
+        config_id: config.id.map(|id| id.to_string()).unwrap_or_default(),
         config_name: config.config.clone(),
     };
     ContainerSpec {
@@ -41,11 +49,13 @@ fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
         command: container.entrypoint.clone().unwrap_or_default(),
         args: container.command.clone().unwrap_or_default(),
         hostname: container.hostname.clone().unwrap_or_default(),
-        env: key_values(&container.env),
+        env: [key_values(&container.env), container.unset_env.clone()].concat(),
         dir: container.working_dir.clone().unwrap_or_default(),
         user: container.user.clone().unwrap_or_default(),
         groups: container.group_add.clone(),
+        privileges: privileges(&container.security),
         tty: container.tty,
+        open_stdin: container.open_stdin,
         read_only: container.read_only,
         mounts: container.mounts.iter().map(mount).collect(),
         stop_signal: container.stop_signal.clone().unwrap_or_default(),
@@ -69,8 +79,13 @@ fn container_spec(container: &model::ContainerSpec) -> ContainerSpec {
     }
 }
 
-fn file_target(file: &model::FileTarget) -> FileTarget {
-    FileTarget { name: file.path.clone(), uid: file.uid.clone(), gid: file.gid.clone(), mode: file.mode }
+fn file_target(file: &model::FileTarget, relative: Option<&str>) -> FileTarget {
+    FileTarget {
+        name: relative.unwrap_or(&file.path).to_owned(),
+        uid: file.uid.clone(),
+        gid: file.gid.clone(),
+        mode: file.mode,
+    }
 }
 
 fn resources(model::Resources { limits, reservations }: &model::Resources) -> ResourceRequirements {
@@ -98,7 +113,7 @@ fn restart_policy(restart: &model::RestartPolicy) -> TaskRestartPolicy {
     }
 }
 
-fn placement(placement: &model::Placement) -> Placement {
+pub fn placement(placement: &model::Placement) -> Placement {
     let spread = |attribute: &model::Attribute| PlacementPreference {
         spread: SpreadOver { spread_descriptor: attribute.to_string() },
     };
@@ -115,13 +130,47 @@ fn platform(text: &str) -> Option<Platform> {
     Some(Platform { architecture: architecture.into(), os: os.into() })
 }
 
-fn networks(mode: &NetworkMode) -> Vec<NetworkAttachmentConfig> {
-    let attachment = |spec: &model::AttachmentSpec| NetworkAttachmentConfig {
-        target: spec.network.clone(),
-        aliases: spec.aliases.clone(),
+fn networks(mode: &NetworkMode, known: &[Network]) -> Vec<NetworkAttachmentConfig> {
+    let builtin = |name: &str| vec![NetworkAttachmentConfig { target: name.into(), ..Default::default() }];
+    let attachment = |spec: &model::AttachmentSpec| {
+        let network = known.iter().find(|known| known.spec.name == spec.network && !spec.local);
+        let target = network.map_or_else(|| spec.network.clone(), |network| network.id.to_string());
+        NetworkAttachmentConfig { target, aliases: spec.aliases.clone(), ..Default::default() }
     };
-    match mode {
-        NetworkMode::Host => vec![NetworkAttachmentConfig { target: "host".into(), aliases: Vec::new() }],
-        mode => mode.attachments().iter().map(attachment).collect(),
+    match (mode, mode.attachments()) {
+        (NetworkMode::Host, _) => builtin("host"),
+        (NetworkMode::None, _) => builtin("none"),
+        // The default network is implied.
+        (_, [only]) if only.network == "bridge" && only.aliases.is_empty() => Vec::new(),
+        (_, attachments) => attachments.iter().map(attachment).collect(),
+    }
+}
+
+fn log_driver(log: &LogConfig) -> Option<Driver> {
+    let name = if log.driver == LogDriver::Default { "" } else { log.driver.name() };
+    non_empty(Driver { name: name.into(), options: log.options.clone() })
+}
+
+fn privileges(security: &SecurityOptions) -> Privileges {
+    let label = |prefix: &str| security.labels.iter().find_map(|label| label.strip_prefix(prefix));
+    let part = |prefix: &str| label(prefix).unwrap_or_default().to_owned();
+    let (mode, profile) = match &security.seccomp {
+        SeccompProfile::Default => ("", ""),
+        SeccompProfile::Unconfined => ("unconfined", ""),
+        SeccompProfile::Custom(profile) => ("custom", profile.as_str()),
+    };
+    let apparmor = if security.apparmor.as_deref() == Some("unconfined") { "disabled" } else { "" };
+    Privileges {
+        selinux_context: SelinuxContext {
+            disable: label("disable").is_some(),
+            user: part("user:"),
+            role: part("role:"),
+            kind: part("type:"),
+            level: part("level:"),
+        },
+        seccomp: SeccompOptions { mode: mode.into(), profile: STANDARD.encode(profile) },
+        app_armor: AppArmorOptions { mode: apparmor.into() },
+        no_new_privileges: security.no_new_privileges,
+        ..Privileges::default()
     }
 }

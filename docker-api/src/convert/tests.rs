@@ -6,7 +6,6 @@ use api::types::{ContainerPhase, ContainerStatus, PortSpec};
 use model::{Healthcheck, ServiceMode, ServiceSpec};
 use serde_json::{Value as Json, json};
 
-use super::service::service_spec;
 use super::*;
 
 fn keys(object: &Json) -> String {
@@ -53,7 +52,7 @@ fn service_spec_omits_empty_values_but_keeps_explicit_zeros() {
     spec.container.hostname = Some(String::new());
     spec.container.healthcheck = Some(Healthcheck::default());
     spec.container.oom_score_adj = Some(0);
-    let object = json!(service_spec(&spec));
+    let object = json!(service_spec(&spec, &[]));
     assert_eq!(object["Mode"].to_string(), r#"{"Global":{}}"#);
     assert_eq!(object["TaskTemplate"]["ContainerSpec"].to_string(), r#"{"OomScoreAdj":0,"Isolation":"default"}"#);
     assert_eq!(object["TaskTemplate"].get("Resources"), None);

@@ -4,6 +4,9 @@ mod container;
 mod fields;
 mod mount_object;
 pub mod mounts;
+pub mod service;
+pub mod swarm;
+pub mod task_spec;
 mod value_error;
 mod values;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{GenericResource, OrderedMap, is_default};
+use super::{ClusterInfo, GenericResource, OrderedMap, is_default};
 
 /// System-wide information about a node. Contains the subset of Docker's fields that applies to Orca.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -175,12 +175,4 @@ pub struct SwarmInfo {
 #[serde(rename_all = "PascalCase")]
 pub struct PeerNode {
     pub addr: String,
-}
-
-/// The identity of a swarm.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ClusterInfo {
-    #[serde(rename = "ID")]
-    pub id: String,
 }

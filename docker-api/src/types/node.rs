@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{Meta, Platform, ResourceObject, is_default};
+use super::{Meta, Platform, ResourceObject, TlsInfo, is_default};
 
 /// A member of the swarm.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -22,8 +22,8 @@ pub struct Node {
 }
 
 /// The settings of a node that an operator controls.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct NodeSpec {
     pub labels: BTreeMap<String, String>,
     pub role: String,
@@ -38,6 +38,8 @@ pub struct NodeDescription {
     pub platform: Platform,
     pub resources: ResourceObject,
     pub engine: EngineDescription,
+    #[serde(rename = "TLSInfo", skip_serializing_if = "is_default")]
+    pub tls_info: TlsInfo,
     /// The names of the node's volumes. An Orca extension.
     pub volumes: Vec<String>,
 }

@@ -1,6 +1,6 @@
 //! Fields that several swarm objects share.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::is_default;
 
@@ -21,8 +21,8 @@ pub struct ObjectVersion {
 }
 
 /// An operating system and a CPU architecture.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct Platform {
     pub architecture: String,
     #[serde(rename = "OS")]
@@ -30,8 +30,8 @@ pub struct Platform {
 }
 
 /// The resources that a node offers or a task reserves.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct ResourceObject {
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
     pub nano_cpus: Option<u64>,
@@ -42,16 +42,37 @@ pub struct ResourceObject {
 }
 
 /// A user-defined resource, such as GPUs.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct GenericResource {
-    pub discrete_resource_spec: DiscreteResourceSpec,
+    #[serde(skip_serializing_if = "is_default")]
+    pub discrete_resource_spec: Option<DiscreteResourceSpec>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub named_resource_spec: Option<NamedResourceSpec>,
 }
 
 /// A countable generic resource: its kind, such as `gpu`, and the number of units.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct DiscreteResourceSpec {
     pub kind: String,
     pub value: u64,
+}
+
+/// A generic resource that is identified by a name, such as the UUID of a GPU.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct NamedResourceSpec {
+    pub kind: String,
+    pub value: String,
+}
+
+/// The response to the creation of a service, secret or config.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SwarmObjectCreated {
+    #[serde(rename = "ID")]
+    pub id: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub warnings: Vec<String>,
 }

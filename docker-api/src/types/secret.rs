@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use super::{Meta, is_default};
 
@@ -50,9 +50,23 @@ pub struct ConfigSpec {
     pub templating: Option<Driver>,
 }
 
-/// The template engine that expands a secret or config.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+/// A logging driver, a secret store or a template engine.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct Driver {
     pub name: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub options: BTreeMap<String, String>,
+}
+
+/// A request to create or update a secret or config. It has no `Debug`, to keep the data out of logs.
+#[derive(Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SecretRequest {
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+    /// Base64-encoded.
+    pub data: String,
+    pub driver: Driver,
+    pub templating: Driver,
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{Meta, ObjectVersion, TaskSpec, is_default};
+use super::{Empty, Meta, NetworkAttachmentConfig, ObjectVersion, TaskSpec, is_default};
 
 /// A service's spec and the state that the managers keep for it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -23,40 +23,90 @@ pub struct Service {
     pub update_status: Option<UpdateStatus>,
     #[serde(skip_serializing_if = "is_default")]
     pub job_status: Option<JobStatus>,
+    /// Only in a list, on request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub service_status: Option<ServiceStatus>,
 }
 
 /// The desired state of a service.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct ServiceSpec {
     pub name: String,
     pub labels: BTreeMap<String, String>,
     pub task_template: TaskSpec,
     pub mode: ServiceMode,
+    /// Deprecated. Applies if the task template has no networks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub networks: Vec<NetworkAttachmentConfig>,
     pub endpoint_spec: EndpointSpec,
     /// An Orca extension; see [`model::ServiceSpec::singleton`].
     #[serde(skip_serializing_if = "is_default")]
-    pub singleton: bool,
+    pub singleton: Option<bool>,
     #[serde(skip_serializing_if = "is_default")]
     pub update_config: Option<UpdateConfig>,
     #[serde(skip_serializing_if = "is_default")]
     pub rollback_config: Option<UpdateConfig>,
 }
 
-/// How many tasks a service runs, and whether they run to completion.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-#[serde(rename_all_fields = "PascalCase")]
-pub enum ServiceMode {
-    Replicated { replicas: u32 },
-    // The braces make serde write `{"Global": {}}` instead of a string.
-    Global {},
-    ReplicatedJob { max_concurrent: u32, total_completions: u32 },
-    GlobalJob {},
+impl ServiceSpec {
+    /// Returns the networks of the tasks, from whichever field lists them.
+    pub fn attachments(&self) -> &[NetworkAttachmentConfig] {
+        if self.task_template.networks.is_empty() { &self.networks } else { &self.task_template.networks }
+    }
+}
+
+/// How many tasks a service runs, and whether they run to completion. At most one field is set.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ServiceMode {
+    #[serde(skip_serializing_if = "is_default")]
+    pub replicated: Option<Replicated>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub global: Option<Empty>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub replicated_job: Option<ReplicatedJob>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub global_job: Option<Empty>,
+}
+
+/// The size of a replicated service. The default is 1.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Replicated {
+    pub replicas: Option<u32>,
+}
+
+/// The size of a replicated job.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ReplicatedJob {
+    /// The default is 1.
+    pub max_concurrent: Option<u32>,
+    /// The default is `max_concurrent`.
+    pub total_completions: Option<u32>,
+}
+
+/// The task counts of a service.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ServiceStatus {
+    pub running_tasks: usize,
+    pub desired_tasks: usize,
+    /// Zero unless the service is a job.
+    pub completed_tasks: usize,
+}
+
+/// The response of `POST /services/{id}/update`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ServiceUpdateResponse {
+    pub warnings: Vec<String>,
 }
 
 /// The strategy for a rolling update or rollback. Durations are in nanoseconds.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct UpdateConfig {
     pub parallelism: u32,
     pub delay: u64,
@@ -86,8 +136,8 @@ pub struct JobStatus {
 }
 
 /// The requested load balancing mode and ports of a service.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct EndpointSpec {
     pub mode: String,
     #[serde(skip_serializing_if = "is_default")]
@@ -106,9 +156,11 @@ pub struct Endpoint {
 }
 
 /// A published port of a service.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct EndpointPortConfig {
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
     pub protocol: String,
     pub target_port: u16,
     #[serde(skip_serializing_if = "is_default")]

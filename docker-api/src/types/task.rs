@@ -1,11 +1,10 @@
 //! The response of `GET /tasks/{id}`.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use serde::Serialize;
 
-use super::{Empty, Meta, TaskSpec, is_default};
+use super::{EndpointPortConfig, Meta, ObjectVersion, TaskSpec, is_default};
 
 /// One instance of a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -29,6 +28,9 @@ pub struct Task {
     pub desired_state: String,
     #[serde(skip_serializing_if = "is_default")]
     pub networks_attachments: Vec<NetworkAttachment>,
+    /// The run of the job that the task belongs to.
+    #[serde(skip_serializing_if = "is_default")]
+    pub job_iteration: Option<ObjectVersion>,
 }
 
 /// The last observed state of a task.
@@ -42,7 +44,7 @@ pub struct TaskStatus {
     pub err: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     pub container_status: Option<ContainerStatus>,
-    pub port_status: Empty,
+    pub port_status: PortStatus,
 }
 
 /// The container of a task. An unknown PID or exit code is zero.
@@ -61,7 +63,8 @@ pub struct ContainerStatus {
 #[serde(rename_all = "PascalCase")]
 pub struct NetworkAttachment {
     pub network: AttachedNetwork,
-    pub addresses: Vec<IpAddr>,
+    /// In CIDR notation.
+    pub addresses: Vec<String>,
 }
 
 /// The network of a [`NetworkAttachment`].
@@ -70,4 +73,21 @@ pub struct NetworkAttachment {
 pub struct AttachedNetwork {
     #[serde(rename = "ID")]
     pub id: String,
+    pub spec: AttachedNetworkSpec,
+}
+
+/// The name and labels of an [`AttachedNetwork`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AttachedNetworkSpec {
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The ports that a task publishes in host mode.
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PortStatus {
+    #[serde(skip_serializing_if = "is_default")]
+    pub ports: Vec<EndpointPortConfig>,
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{HealthConfig, Mount, Platform, ResourceObject, Ulimit, is_default};
+use super::{Driver, HealthConfig, Mount, Platform, ResourceObject, Ulimit, is_default};
 
 /// The template for a service's tasks: their container, resources, restart policy, placement and networks.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct TaskSpec {
     pub container_spec: ContainerSpec,
     #[serde(skip_serializing_if = "is_default")]
@@ -18,14 +18,16 @@ pub struct TaskSpec {
     pub placement: Placement,
     #[serde(skip_serializing_if = "is_default")]
     pub networks: Vec<NetworkAttachmentConfig>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub log_driver: Option<Driver>,
     /// A counter that triggers an update even if nothing else changed.
     pub force_update: u64,
     pub runtime: String,
 }
 
 /// The container of a task.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct ContainerSpec {
     #[serde(skip_serializing_if = "is_default")]
     pub image: String,
@@ -47,8 +49,12 @@ pub struct ContainerSpec {
     pub user: String,
     #[serde(skip_serializing_if = "is_default")]
     pub groups: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub privileges: Privileges,
     #[serde(rename = "TTY", skip_serializing_if = "is_default")]
     pub tty: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub open_stdin: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub read_only: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -85,8 +91,8 @@ pub struct ContainerSpec {
 }
 
 /// Settings for `resolv.conf(5)`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct DnsConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub nameservers: Vec<model::NameServer>,
@@ -97,24 +103,28 @@ pub struct DnsConfig {
 }
 
 /// A secret that is mounted in a container.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct SecretReference {
     pub file: FileTarget,
+    #[serde(rename = "SecretID")]
+    pub secret_id: String,
     pub secret_name: String,
 }
 
 /// A config that is mounted in a container.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct ConfigFileReference {
     pub file: FileTarget,
+    #[serde(rename = "ConfigID")]
+    pub config_id: String,
     pub config_name: String,
 }
 
 /// The path, owner and permissions of a secret or config in a container.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct FileTarget {
     pub name: String,
     #[serde(rename = "UID")]
@@ -125,8 +135,8 @@ pub struct FileTarget {
 }
 
 /// The resources that a task may use and those that the scheduler reserves for it.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct ResourceRequirements {
     #[serde(skip_serializing_if = "is_default")]
     pub limits: Limit,
@@ -135,8 +145,8 @@ pub struct ResourceRequirements {
 }
 
 /// The maximum resources that a task may use.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct Limit {
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_default")]
     pub nano_cpus: Option<u64>,
@@ -147,8 +157,8 @@ pub struct Limit {
 }
 
 /// The policy for replacing a task after it exits. Durations are in nanoseconds.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct TaskRestartPolicy {
     pub condition: String,
     #[serde(skip_serializing_if = "is_default")]
@@ -160,8 +170,8 @@ pub struct TaskRestartPolicy {
 }
 
 /// The rules for choosing a task's node.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct Placement {
     #[serde(skip_serializing_if = "is_default")]
     pub constraints: Vec<String>,
@@ -175,25 +185,74 @@ pub struct Placement {
 }
 
 /// A soft placement rule. Unlike a constraint, a preference never excludes a node.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct PlacementPreference {
     pub spread: SpreadOver,
 }
 
 /// Spreads tasks evenly over the values of a node attribute.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct SpreadOver {
     pub spread_descriptor: String,
 }
 
 /// A network that tasks are attached to.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
 pub struct NetworkAttachmentConfig {
     #[serde(skip_serializing_if = "is_default")]
     pub target: String,
     #[serde(skip_serializing_if = "is_default")]
     pub aliases: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub driver_opts: BTreeMap<String, String>,
+}
+
+/// The security options of a task's container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Privileges {
+    /// Only used on Windows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub credential_spec: BTreeMap<String, String>,
+    #[serde(rename = "SELinuxContext", skip_serializing_if = "is_default")]
+    pub selinux_context: SelinuxContext,
+    #[serde(skip_serializing_if = "is_default")]
+    pub seccomp: SeccompOptions,
+    #[serde(skip_serializing_if = "is_default")]
+    pub app_armor: AppArmorOptions,
+    pub no_new_privileges: bool,
+}
+
+/// The SELinux label of a container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SelinuxContext {
+    pub disable: bool,
+    pub user: String,
+    pub role: String,
+    #[serde(rename = "Type")]
+    pub kind: String,
+    pub level: String,
+}
+
+/// The seccomp profile of a container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct SeccompOptions {
+    /// `default`, `unconfined` or `custom`.
+    pub mode: String,
+    /// The JSON of a custom profile, Base64-encoded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub profile: String,
+}
+
+/// The AppArmor confinement of a container.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct AppArmorOptions {
+    /// `default` or `disabled`.
+    pub mode: String,
 }

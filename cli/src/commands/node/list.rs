@@ -2,6 +2,7 @@
 
 use docker_api::convert::node_state;
 use docker_api::filters::Filters;
+use docker_api::select::node_matches;
 use model::Node;
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -40,7 +41,7 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let format = listing_format(args.format, args.quiet, |config| &config.nodes_format)?;
     let mut client = Client::connect(host).await?;
     let nodes = ClusterNodes::fetch(&mut client).await?;
-    let mut shown: Vec<&Node> = nodes.nodes.iter().filter(|node| matches_filters(&filters, node)).collect();
+    let mut shown: Vec<&Node> = nodes.nodes.iter().filter(|node| node_matches(&filters, node)).collect();
     shown.sort_by_cached_key(|node| (format::natural_key(&node.description.hostname), node.id));
     let rows: Vec<Value> = shown.iter().map(|node| Value::row(&row(&nodes, node), Default::default())).collect();
     if args.quiet && format == Format::Table {
@@ -63,16 +64,6 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn matches_filters(filters: &Filters, node: &Node) -> bool {
-    let has_label = |filter_value: &str| model::filter::has_label(&node.spec.labels, filter_value);
-    filters.any("id", |filter_value| node.id.to_string().starts_with(filter_value))
-        && filters.matches("name", &node.description.hostname)
-        && filters.any("role", |filter_value| node.spec.role.as_str() == filter_value)
-        && filters.any("membership", |filter_value| filter_value == "accepted")
-        && filters.any("node.label", has_label)
-        && filters.matches_labels(&node.description.labels)
 }
 
 fn row(nodes: &ClusterNodes, node: &Node) -> Json {
@@ -101,7 +92,7 @@ mod tests {
         let description = NodeDescription { labels, ..NodeDescription::default() };
         let node = Node::new(NodeId::from_random(1), Meta::default(), description, NodeState::Ready);
         let matches = |filter: &str| {
-            matches_filters(&Filters::parse(&[filter.to_owned()], &["label", "node.label"]).unwrap(), &node)
+            node_matches(&Filters::parse(&[filter.to_owned()], &["label", "node.label"]).unwrap(), &node)
         };
         assert!(matches("label=rack") && matches("label=rack=7"));
         assert!(!matches("label=rack=8") && !matches("label=disk") && !matches("node.label=rack"));

@@ -74,25 +74,7 @@ struct ClusterNodes {
 /// # Errors
 /// Fails if no node or more than one node matches.
 pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
-    let id = |node: &&Node| node.id.to_string() == if name == "self" { own } else { name };
-    if let Some(node) = nodes.iter().find(id) {
-        return Ok(node);
-    }
-    // Give ID prefixes the same precedence as hostnames. Otherwise a worker, which chooses its own hostname, could
-    // shadow another node's ID prefix. Names shorter than three characters prefer the hostname, because they often
-    // match an ID by chance.
-    let is_prefix = |node: &Node| name.len() >= 3 && node.id.to_string().starts_with(name);
-    let named: Vec<&Node> = nodes.iter().filter(|node| node.description.hostname == name || is_prefix(node)).collect();
-    let by_prefix = || nodes.iter().filter(|node| node.id.to_string().starts_with(name)).collect::<Vec<_>>();
-    let found = if named.is_empty() && !name.is_empty() { by_prefix() } else { named };
-    match found.as_slice() {
-        [] => Err(Error::NotFound { kind: "node", name: name.into() }),
-        [node] => Ok(node),
-        several => {
-            let count = several.len();
-            Err(Error::NotConverged(format!("node {name} is ambiguous ({count} matches found): use the node ID")))
-        }
-    }
+    Ok(docker_api::select::node(nodes, if name == "self" { own } else { name })?)
 }
 
 /// Returns another node that advertises the same WireGuard endpoint as `node`, together with that address.

@@ -136,20 +136,7 @@ async fn list_all(client: &mut Client, kind: Kind) -> Result<Vec<SecretOrConfig>
 
 /// Finds a secret or config by name, ID or unique ID prefix.
 fn find<'a>(kind: Kind, all: &'a [SecretOrConfig], name: &str) -> Result<&'a SecretOrConfig> {
-    if let Some(content) = all.iter().find(|content| content.name == name || content.id == name) {
-        return Ok(content);
-    }
-    let by_prefix: Vec<&SecretOrConfig> =
-        all.iter().filter(|content| !name.is_empty() && content.id.starts_with(name)).collect();
-    match by_prefix.as_slice() {
-        [content] => Ok(content),
-        [] => Err(Error::NotFound { kind: kind.as_str(), name: name.to_owned() }),
-        several => Err(Error::NotConverged(format!(
-            "{} {name} is ambiguous ({} matches found): use the full ID",
-            kind.as_str(),
-            several.len()
-        ))),
-    }
+    Ok(docker_api::select::object(kind.as_str(), all, name, |content| (content.id.clone(), content.name.as_str()))?)
 }
 
 /// Combines the collected failure messages into one error, or returns `Ok` if there are none.

@@ -1,7 +1,8 @@
 //! `orca service create`.
 
 use api::control::CreateServiceRequest;
-use model::{Service, ServiceId};
+use docker_api::parse::service::generate_name;
+use model::ServiceId;
 
 use super::args::CreateArgs;
 use super::progress::{self, Operation};
@@ -41,16 +42,4 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
 
 fn parse_service_id(id: &str) -> Result<ServiceId> {
     id.parse().map_err(|_| Error::NotConverged(format!("the daemon returned an invalid service ID {id:?}")))
-}
-
-/// Derives a service name from the image name, and appends a number if that name is already in use.
-fn generate_name(services: &[Service], image: &str) -> String {
-    let image = image.split('@').next().unwrap_or_default();
-    let last = image.rsplit('/').next().unwrap_or_default();
-    let base: String =
-        last.split(':').next().unwrap_or_default().chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
-    let base = if base.is_empty() { "service".to_owned() } else { base };
-    let taken = |name: &str| services.iter().any(|service| service.spec.name == name);
-    let mut names = (1..).map(|number| if number == 1 { base.clone() } else { format!("{base}-{number}") });
-    names.find(|name| !taken(name)).unwrap_or(base)
 }

@@ -39,7 +39,8 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
         let texts: Vec<String> = found.iter().map(|service| pretty::pretty(service)).collect();
         format::write(&texts.join("\n"))?;
     } else {
-        let objects: Vec<Json> = found.iter().map(|service| json!(convert::service(service))).collect();
+        let networks = services::networks(&mut client).await?;
+        let objects: Vec<Json> = found.iter().map(|service| json!(convert::service(service, &networks))).collect();
         format::print_inspected(args.format.as_deref(), &objects)?;
     }
     combine_errors(failed)
@@ -47,5 +48,6 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
 
 /// Looks up a service and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
-    Ok(json!(convert::service(&services::fetch(client, name).await?)))
+    let service = services::fetch(client, name).await?;
+    Ok(json!(convert::service(&service, &services::networks(client).await?)))
 }

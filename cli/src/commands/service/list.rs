@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use api::control::{GetClusterRequest, ListTasksRequest};
 use docker_api::filters::Filters;
-use model::{Node, PortSpec, PublishMode, Service, ServiceMode, Task, TaskState};
+use docker_api::{convert, select};
+use model::{Node, PortSpec, PublishMode, Service, ServiceMode, Task};
 use serde_json::{Value as Json, json};
 use template::Value;
 
@@ -62,16 +63,9 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let (nodes, now) = (nodes.collect::<Result<BTreeMap<_, _>, api::Error>>()?, crate::clock::now());
     let is_running = |task: &&Task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now);
     let running = |service: &Service| tasks.iter().filter(|task| task.service == service.id).filter(is_running).count();
-    let matches = |service: &&Service| {
-        let spec = &service.spec;
-        filters.any("id", |wanted| service.id.to_string().starts_with(wanted))
-            && filters.any("name", |wanted| spec.name.starts_with(wanted))
-            && filters.any("mode", |wanted| spec.mode.as_str() == wanted)
-            && filters.matches_labels(&spec.labels)
-    };
     let rows: Vec<Value> = services
         .iter()
-        .filter(matches)
+        .filter(|service| select::service_matches(&filters, service))
         .map(|service| Value::row(&row(service, &tasks, running(service), flags.quiet), service.spec.labels.clone()))
         .collect();
     if flags.quiet && format == Format::Table {
@@ -94,22 +88,15 @@ fn row(service: &Service, tasks: &[Task], running: usize, no_trunc: bool) -> Jso
 
 /// Formats the REPLICAS column, such as `2/3`, with the per-node limit or the completions of a job.
 fn replicas(service: &Service, tasks: &[Task], running: usize) -> String {
-    let live = || tasks.iter().filter(|task| task.service == service.id && task.is_live());
-    let current = |task: &&Task| task.spec_version == service.spec_version;
-    let done = live().filter(current).filter(|task| task.status.state == TaskState::Complete).count();
-    let max = service.spec.placement.max_replicas;
+    let status = convert::service_status(service, tasks.iter().filter(|task| task.service == service.id), running);
+    let (desired, done, max) = (status.desired_tasks, status.completed_tasks, service.spec.placement.max_replicas);
     match service.spec.mode {
-        ServiceMode::Replicated { replicas } if max > 0 => format!("{running}/{replicas} (max {max} per node)"),
-        ServiceMode::Replicated { replicas } => format!("{running}/{replicas}"),
-        ServiceMode::Global => format!("{running}/{}", live().filter(current).count()),
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            let wanted = max_concurrent.min(total_completions.saturating_sub(u32::try_from(done).unwrap_or(u32::MAX)));
-            format!("{running}/{wanted} ({done}/{total_completions} completed)")
+        ServiceMode::Replicated { .. } if max > 0 => format!("{running}/{desired} (max {max} per node)"),
+        ServiceMode::Replicated { .. } | ServiceMode::Global => format!("{running}/{desired}"),
+        ServiceMode::ReplicatedJob { total_completions, .. } => {
+            format!("{running}/{desired} ({done}/{total_completions} completed)")
         }
-        ServiceMode::GlobalJob => {
-            let all = live().filter(current).count();
-            format!("{running}/{} ({done}/{all} completed)", all - done)
-        }
+        ServiceMode::GlobalJob => format!("{running}/{desired} ({done}/{} completed)", desired + done),
     }
 }
 

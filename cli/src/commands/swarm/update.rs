@@ -77,18 +77,11 @@ pub fn nanos(duration: Duration) -> u64 {
 /// them.
 pub fn pools(subnets: &[IpSubnet], prefix: u8) -> Result<Vec<AddressPool>> {
     let pool = |subnet: &IpSubnet| {
-        let invalid = |reason: &str| Error::Flag {
+        docker_api::parse::swarm::address_pool(*subnet, prefix).map_err(|error| Error::Flag {
             flag: "--default-addr-pool",
             value: subnet.to_string(),
-            reason: reason.into(),
-        };
-        if !subnet.is_ipv4() {
-            return Err(invalid("IPv6 pools are not supported: use --subnet to give a network an IPv6 subnet"));
-        }
-        if prefix < subnet.prefix() || prefix > 29 {
-            return Err(invalid("--default-addr-pool-mask-length must be between the pool's prefix length and 29"));
-        }
-        Ok(AddressPool { base: *subnet, prefix })
+            reason: error.to_string(),
+        })
     };
     subnets.iter().map(pool).collect()
 }

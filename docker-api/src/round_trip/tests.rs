@@ -1,0 +1,119 @@
+use model::{AttachmentSpec, MountSource, NetworkMode, PortSpec, RestartCondition, ServiceId, VolumeSpec};
+use serde_json::{Value, json};
+
+use super::*;
+
+fn inspect(spec: &model::ServiceSpec) -> ServiceSpec {
+    show(&model::Service::new(ServiceId::from_random(1), model::Meta::default(), spec.clone(), false), &[]).spec
+}
+
+fn submit(json: Value, current: Option<&model::ServiceSpec>) -> Result<model::ServiceSpec, ValueError> {
+    accept(&serde_json::from_value(json).unwrap(), current, &[], &mut Vec::new())
+}
+
+/// Returns a spec with settings that Docker's format cannot express.
+fn orca_spec() -> model::ServiceSpec {
+    let mut spec = model::ServiceSpec { update: Some(Default::default()), singleton: true, ..Default::default() };
+    spec.balancing.affinity = true;
+    spec.ports = vec![PortSpec { target: 80, snat: true, ..PortSpec::default() }];
+    let attachment = AttachmentSpec { network: "front".into(), gateway_priority: 3, ..AttachmentSpec::default() };
+    spec.network = NetworkMode::Networks(vec![attachment]);
+    let container = &mut spec.container;
+    (container.image, container.entrypoint, container.shm_size) = ("web".into(), Some(Vec::new()), Some(1));
+    container.restart.condition = RestartCondition::UnlessStopped;
+    container.resources.limits.cpu_shares = Some(2);
+    container.security.apparmor = Some("custom".into());
+    let external = VolumeSpec { external: true, ..VolumeSpec::default() };
+    let source = MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: external };
+    container.mounts = vec![model::Mount { target: "/data".into(), read_only: false, source }];
+    spec
+}
+
+/// Returns a request that sets every field.
+fn docker_spec() -> Value {
+    let file = |name| json!({"Name": name, "UID": "1", "GID": "2", "Mode": 256});
+    let rolling = json!({"Parallelism": 2, "Delay": 3, "FailureAction": "continue", "Monitor": 4,
+        "MaxFailureRatio": 0.4, "Order": "start-first"});
+    let privileges = json!({"SELinuxContext": {"Disable": false, "User": "u", "Role": "r", "Type": "t", "Level": "l"},
+        "Seccomp": {"Mode": "custom", "Profile": "e30="}, "AppArmor": {"Mode": "disabled"}, "NoNewPrivileges": true});
+    let container = json!({
+        "Image": "db", "Labels": {"c": "d"}, "Command": ["sh"], "Args": ["-x"], "Hostname": "h", "Env": ["A=1", "B"],
+        "Dir": "/d", "User": "u", "Groups": ["g"], "Privileges": privileges, "TTY": true, "OpenStdin": true,
+        "ReadOnly": true, "Mounts": [{"Type": "tmpfs", "Target": "/t"}], "StopSignal": "SIGINT", "StopGracePeriod": 5,
+        "Healthcheck": {"Test": ["NONE"]}, "Hosts": ["::1 a"], "Init": true, "Sysctls": {"a.b": "1"},
+        "DNSConfig": {"Nameservers": ["10.0.0.1"], "Search": ["s"], "Options": ["o"]},
+        "Secrets": [{"File": file("s"), "SecretID": "", "SecretName": "s"}],
+        "Configs": [{"File": file("/etc/c"), "ConfigID": "", "ConfigName": "c"}],
+        "CapabilityAdd": ["CAP_SYSLOG"], "CapabilityDrop": ["ALL"], "OomScoreAdj": 1, "Isolation": "default",
+        "Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 2}],
+    });
+    let task = json!({
+        "ContainerSpec": container, "ForceUpdate": 1, "Runtime": "container", "LogDriver": {"Name": "none"},
+        "Resources": {"Limits": {"NanoCPUs": 1, "MemoryBytes": 2, "Pids": 3}, "Reservations": {"NanoCPUs": 4}},
+        "RestartPolicy": {"Condition": "on-failure", "Delay": 1, "MaxAttempts": 2, "Window": 0},
+        "Placement": {"Constraints": ["node.role == manager"], "MaxReplicas": 1,
+            "Preferences": [{"Spread": {"SpreadDescriptor": "node.labels.a"}}],
+            "Platforms": [{"Architecture": "amd64", "OS": "linux"}]},
+        "Networks": [{"Target": "back", "Aliases": ["a"], "DriverOpts": {"foo": "bar"}}],
+    });
+    let port = json!({"Name": "p", "Protocol": "udp", "TargetPort": 1, "PublishedPort": 2, "PublishMode": "host"});
+    json!({"Name": "db", "Labels": {"a": "b"}, "TaskTemplate": task, "Mode": {"Replicated": {"Replicas": 3}},
+        "EndpointSpec": {"Mode": "dnsrr", "Ports": [port]}, "UpdateConfig": rolling, "RollbackConfig": rolling})
+}
+
+#[test]
+fn every_submitted_field_is_returned_after_create_and_update() {
+    for current in [None, Some(model::ServiceSpec { singleton: false, ..orca_spec() })] {
+        let stored = submit(docker_spec(), current.as_ref()).unwrap();
+        assert_eq!(json!(inspect(&stored)), docker_spec());
+        assert_eq!(submit(docker_spec(), Some(&stored)).unwrap(), stored);
+    }
+}
+
+#[test]
+fn unchanged_update_keeps_the_spec_even_with_defaults_inserted() {
+    let stored = orca_spec();
+    // Go clients drop the fields that they do not know.
+    let mut shown = ServiceSpec { singleton: None, ..inspect(&stored) };
+    assert_eq!(submit(json!(shown), Some(&stored)).unwrap(), stored);
+    convert::insert_defaults(&mut shown);
+    assert_eq!(submit(json!(shown), Some(&stored)).unwrap(), stored);
+}
+
+#[test]
+fn changing_a_list_keeps_the_extensions_of_its_other_items() {
+    let stored = orca_spec();
+    let mut shown = json!(inspect(&stored));
+    shown["EndpointSpec"]["Ports"].as_array_mut().unwrap().insert(0, json!({"TargetPort": 22}));
+    shown["TaskTemplate"]["Networks"][0]["Aliases"] = json!(["www"]);
+    let after = submit(shown, Some(&stored)).unwrap();
+    assert_eq!(after.ports, [stored.ports[0].clone(), PortSpec { target: 22, ..PortSpec::default() }]);
+    let expected = AttachmentSpec { aliases: vec!["www".into()], ..stored.network.attachments()[0].clone() };
+    assert_eq!(after.network.attachments(), [expected]);
+}
+
+#[test]
+fn verbatim_parts_are_ignored_once_the_setting_has_changed() {
+    let mut stored = submit(docker_spec(), None).unwrap();
+    (stored.placement.constraints, stored.network) = (Vec::new(), NetworkMode::Host);
+    let task = inspect(&stored).task_template;
+    assert!(task.placement.constraints.is_empty());
+    assert_eq!(task.networks[0].target, "host");
+}
+
+#[test]
+fn invalid_specs_are_rejected() {
+    for (pointer, value, expected) in [
+        ("/Mode", json!({"Global": {}, "Replicated": {}}), "only one service mode"),
+        ("/UpdateConfig/MaxFailureRatio", json!(1.5), "from 0 to 1"),
+        ("/TaskTemplate/Runtime", json!("plugin"), "unsupported runtime"),
+        ("/TaskTemplate/ContainerSpec/Image", json!(""), "must be provided"),
+        ("/TaskTemplate/ContainerSpec/Hosts/0", json!("name"), "ADDRESS NAME"),
+        ("/TaskTemplate/ContainerSpec/Configs/0/File", json!({}), "File.Name"),
+    ] {
+        let mut spec = docker_spec();
+        *spec.pointer_mut(pointer).unwrap() = value;
+        let error = submit(spec, None).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
