@@ -6,6 +6,7 @@
 //! - [`convert`] converts them from and to `api` and `model` values
 //! - [`parse`] converts requests and the values of flags
 //! - [`filters`] selects the objects of a list or a prune
+//! - [`select`] finds services, tasks and nodes
 //!
 //! The CLI also shares [`objects`], which finds, creates and prunes images, networks and volumes over gRPC.
 //!

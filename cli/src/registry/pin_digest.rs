@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::control::GetClusterRequest;
 use api::image::{ResolveRequest, ResolveResponse};
-use api::node::MissingImagesRequest;
 use clap::ValueEnum;
+use docker_api::objects::private_images::{has_mixed_architectures, private_images};
 use futures::{StreamExt, TryStreamExt};
 use image::Reference;
 use model::ServiceSpec;
@@ -102,16 +101,11 @@ pub async fn pin_image(client: &mut Client, service: &mut ServiceSpec) -> Result
 /// An image counts as private if the node can neither fetch it from another node nor pull it anonymously from its
 /// registry.
 pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: bool) -> Result<()> {
-    let request = MissingImagesRequest { images: images.into_iter().collect() };
-    let missing = client.node.missing_images(request).await?.into_inner().images;
-    let private: Vec<String> =
-        missing.into_iter().filter(|found| found.error.is_some()).map(|found| found.image).collect();
+    let private = private_images(client, images.into_iter().collect()).await?;
     if private.is_empty() {
         return Ok(());
     }
-    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
-    let architectures = nodes.into_iter().filter_map(|node| Some(node.description?.architecture));
-    if architectures.collect::<BTreeSet<String>>().len() > 1 {
+    if has_mixed_architectures(client).await? {
         return Err(Error::Unsupported {
             what: "--with-registry-auth in a cluster with mixed architectures".into(),
             instead: format!("run `orca login` and `orca pull {}` on the nodes that need the image", private.join(" ")),

@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use api::control::GetClusterResponse;
 use api::image::GetRegistriesResponse;
 use api::node::GetNodeResponse;
 use api::swarm::GetSwarmResponse;
-use api::types::{Node, NodeRole};
+use api::types::NodeRole;
 use model::Timestamp;
 
 use super::fields::{DEFAULT_RUNTIME, STORAGE_DRIVER, generic_resources, key_values, non_empty, strings};
+use super::swarm::cluster_info;
 use crate::types::{
-    ClusterInfo, Commit, ComponentVersion, FirewallInfo, IndexInfo, PeerNode, PlatformInfo, PluginsInfo,
-    RegistryServiceConfig, Runtime, SwarmInfo, SystemInfo, SystemVersion,
+    Commit, ComponentVersion, FirewallInfo, IndexInfo, PeerNode, PlatformInfo, PluginsInfo, RegistryServiceConfig,
+    Runtime, SwarmInfo, SystemInfo, SystemVersion,
 };
 
 /// Builds the output of `info` for a node, with `now` as the system time. The client section is left unset.
@@ -129,17 +131,23 @@ pub fn swarm_info(swarm: &GetSwarmResponse) -> SwarmInfo {
         local_node_state: state.into(),
         control_available: swarm.role == i32::from(NodeRole::Manager) && !swarm.locked,
         error: swarm.error.clone(),
-        remote_managers: Some(swarm.managers.iter().map(|address| PeerNode { addr: address.clone() }).collect()),
+        remote_managers: Some(
+            swarm.managers.iter().map(|address| PeerNode { addr: address.clone(), ..PeerNode::default() }).collect(),
+        ),
         ..SwarmInfo::default()
     }
 }
 
-/// Adds the cluster's ID and its node and manager counts.
-pub fn add_cluster(info: &mut SwarmInfo, cluster_id: &str, nodes: &[Node]) {
+/// Adds the cluster's settings, its node and manager counts, and the IDs of the managers.
+pub fn add_cluster(info: &mut SwarmInfo, GetClusterResponse { cluster, nodes, .. }: GetClusterResponse) {
     let specs = nodes.iter().filter_map(|node| node.spec.as_ref());
     info.nodes = Some(nodes.len());
     info.managers = Some(specs.filter(|spec| spec.role == i32::from(NodeRole::Manager)).count());
-    info.cluster = Some(ClusterInfo { id: cluster_id.into(), ..ClusterInfo::default() });
+    info.cluster = cluster.and_then(|it| model::Cluster::try_from(it).ok()).map(|it| cluster_info(&it, false));
+    for peer in info.remote_managers.iter_mut().flatten() {
+        let node = nodes.iter().find(|node| node.manager.as_ref().is_some_and(|it| it.address == peer.addr));
+        peer.node_id = node.map(|node| node.id.clone()).unwrap_or_default();
+    }
 }
 
 /// Describes the daemon's version. `api_version` is reported as both the current and the minimum API version.

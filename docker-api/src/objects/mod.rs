@@ -4,5 +4,6 @@ pub mod containers;
 pub mod images;
 pub mod layers;
 pub mod networks;
+pub mod private_images;
 pub mod system;
 pub mod volumes;

@@ -26,7 +26,7 @@ pub async fn swarm_info(client: &mut Connection) -> Result<SwarmInfo, Status> {
         "the cluster has no leader: more than half of the managers must be running and able to reach each other";
     let response = tokio::time::timeout(CLUSTER_TIMEOUT, client.control.get_cluster(GetClusterRequest {})).await;
     match response.unwrap_or_else(|_| Err(Status::unavailable(no_leader))) {
-        Ok(reply) => convert::add_cluster(&mut info, &swarm.cluster, &reply.into_inner().nodes),
+        Ok(reply) => convert::add_cluster(&mut info, reply.into_inner()),
         Err(status) if info.error.is_empty() && status.code() != Code::PermissionDenied => {
             info.error = status.message().into()
         }

@@ -174,5 +174,8 @@ pub struct SwarmInfo {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PeerNode {
+    /// Only known on a manager.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
     pub addr: String,
 }

@@ -1,0 +1,211 @@
+//! `/services`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::control::{CreateServiceRequest, RemoveServiceRequest, UpdateServiceRequest, WatchStackRequest};
+use axum::http::{HeaderMap, StatusCode};
+use model::{EndpointMode, Network, ServiceId, Task};
+use tonic::Code;
+
+use super::image::prepare_image;
+use super::state::{self, POLL_INTERVAL, REMOVE_ATTEMPTS, find_service, rejected};
+use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
+use crate::objects::networks::{self, PREDEFINED};
+use crate::parse::service::generate_name;
+use crate::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
+use crate::{convert, round_trip, select};
+
+/// How long a new service waits for a removed service to release its name.
+const NAME_TIMEOUT: Duration = Duration::from_secs(45);
+/// How long the creation of a service waits for its VIPs and ports.
+const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum number of networks in a request. Each may need a lookup.
+const MAX_NETWORKS: usize = 1024;
+
+pub async fn list(mut engine: Engine, query: Query) -> Result<Json<Vec<Service>>> {
+    let filters = query.filters(&["id", "label", "mode", "name", "runtime"])?;
+    let mut services = state::services(&mut engine).await?;
+    services.retain(|it| select::service_matches(&filters, it) && filters.any("runtime", |name| name == "container"));
+    let networks = state::networks(&mut engine).await?;
+    let mut shown: Vec<Service> = services.iter().map(|service| round_trip::show(service, &networks)).collect();
+    if query.flag("status") {
+        let statuses = statuses(&mut engine, &services).await?;
+        shown.iter_mut().zip(statuses).for_each(|(service, status)| service.service_status = Some(status));
+    }
+    Ok(Json(shown))
+}
+
+async fn statuses(engine: &mut Engine, services: &[model::Service]) -> Result<Vec<ServiceStatus>> {
+    let nodes: BTreeMap<_, _> = state::members(engine).await?.nodes.into_iter().map(|node| (node.id, node)).collect();
+    let mut tasks: BTreeMap<ServiceId, Vec<Task>> = BTreeMap::new();
+    for task in state::tasks_of(engine, services).await? {
+        tasks.entry(task.service).or_default().push(task);
+    }
+    let now = crate::clock::now();
+    let status = |service: &model::Service| {
+        let tasks = tasks.remove(&service.id).unwrap_or_default();
+        let running = tasks.iter().filter(|task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now));
+        convert::service_status(service, tasks.iter(), running.count())
+    };
+    Ok(services.iter().map(status).collect())
+}
+
+pub async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<Json<Service>> {
+    let service = find_service(&mut engine, &name).await?;
+    let mut shown = round_trip::show(&service, &state::networks(&mut engine).await?);
+    if query.flag("insertDefaults") {
+        convert::insert_defaults(&mut shown.spec);
+    }
+    Ok(Json(shown))
+}
+
+pub async fn create(
+    mut engine: Engine,
+    version: ApiVersion,
+    headers: HeaderMap,
+    Json(mut given): Json<ServiceSpec>,
+) -> Result<(StatusCode, Json<SwarmObjectCreated>)> {
+    let services = wait_for_name(&mut engine, &given.name).await?;
+    if given.name.is_empty() {
+        given.name = generate_name(&services, &given.task_template.container_spec.image);
+    }
+    let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;
+    warnings.extend(prepare_image(&mut engine, &mut spec, version, &headers).await);
+    let request = CreateServiceRequest { spec: Some(spec.into()) };
+    let id = engine.control.create_service(request).await.map_err(rejected)?.into_inner().id;
+    // The service exists even if no address or port is left for it.
+    let _ = tokio::time::timeout(ALLOCATION_TIMEOUT, allocated(&mut engine, id.clone())).await;
+    Ok((StatusCode::CREATED, Json(SwarmObjectCreated { id, warnings })))
+}
+
+/// Waits until a new service has its VIPs and ports. The allocation changes the service's version, which would fail an
+/// update that follows at once.
+async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
+    let is_pending = |model::Service { spec, endpoint, .. }: &model::Service| {
+        let needs_vip = spec.endpoint_mode == EndpointMode::Vip && !spec.network.attachments().is_empty();
+        let needs_ports = !spec.ports.is_empty() && spec.mode.slots() != Some(0);
+        (needs_vip || needs_ports) && *endpoint == model::Endpoint::default()
+    };
+    let request = WatchStackRequest { stack: String::new(), services: vec![id] };
+    let mut updates = engine.control.watch_stack(request).await?.into_inner();
+    while let Some(update) = updates.message().await? {
+        let services: Vec<model::Service> = state::decode(update.services)?;
+        if !services.iter().any(is_pending) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns all services once none that is being removed holds `name`. Swarm releases a name at once, so clients reuse
+/// it right after a removal.
+async fn wait_for_name(engine: &mut Engine, name: &str) -> Result<Vec<model::Service>> {
+    let start = tokio::time::Instant::now();
+    loop {
+        let services = state::all_services(engine).await?;
+        if !services.iter().any(|service| service.removing && service.spec.name == name) {
+            return Ok(services);
+        }
+        if start.elapsed() > NAME_TIMEOUT {
+            return Err(ApiError::conflict(format!(
+                "service {name} is still being removed: retry when its tasks have stopped"
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL + start.elapsed() / 10).await;
+    }
+}
+
+pub async fn update(
+    mut engine: Engine,
+    Name(name): Name,
+    query: Query,
+    version: ApiVersion,
+    headers: HeaderMap,
+    Json(given): Json<ServiceSpec>,
+) -> Result<Json<ServiceUpdateResponse>> {
+    let current = find_service(&mut engine, &name).await?;
+    let expected_version = state::expected_version(&query, "service")?;
+    if expected_version != current.meta.version {
+        return Err(state::out_of_sequence());
+    }
+    if !matches!(query.get("registryAuthFrom"), None | Some("spec" | "previous-spec")) {
+        return Err(ApiError::bad_request("unsupported registryAuthFrom value: expected spec or previous-spec"));
+    }
+    let (spec, warnings) = match query.get("rollback") {
+        Some("previous") => (None, Vec::new()),
+        None | Some("none") => {
+            let (mut spec, mut warnings) = accept(&mut engine, given, Some(&current.spec)).await?;
+            check_immutable(&current.spec, &spec)?;
+            warnings.extend(prepare_image(&mut engine, &mut spec, version, &headers).await);
+            (Some(spec.into()), warnings)
+        }
+        Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
+    };
+    let request =
+        UpdateServiceRequest { service: current.id.to_string(), rollback: spec.is_none(), spec, expected_version };
+    engine.control.update_service(request).await.map_err(rejected)?;
+    Ok(Json(ServiceUpdateResponse { warnings }))
+}
+
+fn check_immutable(before: &model::ServiceSpec, after: &model::ServiceSpec) -> Result<()> {
+    if before.name != after.name {
+        return Err(ApiError::not_implemented("renaming services is not supported"));
+    }
+    if before.mode.as_str() != after.mode.as_str() {
+        return Err(ApiError::not_implemented("service mode change is not allowed"));
+    }
+    Ok(())
+}
+
+pub async fn remove(mut engine: Engine, Name(name): Name) -> Result<()> {
+    for _ in 0..REMOVE_ATTEMPTS {
+        let service = find_service(&mut engine, &name).await?;
+        let request = RemoveServiceRequest { service: service.id.to_string(), expected_version: service.meta.version };
+        match engine.control.remove_service(request).await {
+            Err(status) if status.code() == Code::Aborted => {}
+            result => return result.map(drop).map_err(rejected),
+        }
+    }
+    Err(state::out_of_sequence())
+}
+
+/// Returns the spec to store for `given`, and the warnings for the client.
+async fn accept(
+    engine: &mut Engine,
+    mut given: ServiceSpec,
+    current: Option<&model::ServiceSpec>,
+) -> Result<(model::ServiceSpec, Vec<String>)> {
+    if given.attachments().len() > MAX_NETWORKS {
+        return Err(ApiError::bad_request(format!("a service can have at most {MAX_NETWORKS} networks")));
+    }
+    let networks = state::networks(engine).await?;
+    let attached = current.map_or(&[][..], |spec| spec.network.attachments());
+    given.task_template.networks = given.attachments().to_vec();
+    for attachment in &mut given.task_template.networks {
+        if !attached.iter().any(|known| known.local && known.network == attachment.target) {
+            attachment.target = resolve_network(engine, &attachment.target, &networks).await?;
+        }
+    }
+    let mut warnings = Vec::new();
+    Ok((round_trip::accept(&given, current, &networks, &mut warnings)?, warnings))
+}
+
+/// Returns the full ID of a cluster network, or the name of a built-in network.
+async fn resolve_network(engine: &mut Engine, target: &str, networks: &[Network]) -> Result<String> {
+    if PREDEFINED.contains(&target) {
+        return Ok(target.to_owned());
+    }
+    let error = match select::object("network", networks, target, |it| (it.id.to_string(), it.spec.name.as_str())) {
+        Ok(network) => return Ok(network.id.to_string()),
+        Err(error) => error,
+    };
+    let local = networks::find(engine, target, |_| ()).await.ok().and_then(|found| found.network);
+    match local.ok_or(error)?.name {
+        name if PREDEFINED.contains(&name.as_str()) => Ok(name),
+        name => Err(ApiError::forbidden(format!(
+            "The network {name} cannot be used with services. Only networks scoped to the swarm can be used, such as \
+             those created with the overlay driver."
+        ))),
+    }
+}
