@@ -50,7 +50,10 @@ impl Draft<'_> {
         self.pin_secrets_and_configs(&mut spec)?;
         self.check_service(&spec)?;
         let (name, recreate) = (spec.name.clone(), before.spec.needs_recreate(&spec));
-        let after = self.with_new_spec(before, spec, recreate);
+        let is_changed = before.spec != spec && self.state.has_feature_level(2);
+        let mut after = self.with_new_spec(before, spec, recreate);
+        // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
+        after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
         self.put_service(after);
         self.check_conflicts(&name)
     }
