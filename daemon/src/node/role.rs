@@ -87,13 +87,17 @@ impl ClusterNode {
     }
 
     /// Handles `swarm init`: makes this standalone node the first manager of a new cluster.
-    pub(super) async fn init(&self, request: InitRequest) -> Result<InitResponse, Status> {
+    pub(super) async fn init(&self, mut request: InitRequest) -> Result<InitResponse, Status> {
         if request.force_new_cluster {
             return self.force_new(request).await;
         }
         let mut running = self.running.lock().await;
         self.require_standalone()?;
         let manager = running.manager.clone().ok_or_else(|| internal("this node has no manager"))?;
+        // Scripts pass 127.0.0.1 for a single-node swarm only to skip address detection, as the daemon's flag does.
+        if request.advertise_address == "127.0.0.1" && !self.flags.advertise.is_empty() {
+            request.advertise_address.clear();
+        }
         let address_flags =
             AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
