@@ -10,6 +10,8 @@
 //!
 //! The CLI also shares [`objects`], which finds, creates and prunes images, networks and volumes over gRPC.
 //!
+//! The CLI also shares [`log_mux`] and [`swarm_events`], which follow logs and events across a cluster.
+//!
 //! The daemon uses these:
 //!
 //! - [`http`] serves connections, and has the extractors and responses
@@ -23,10 +25,12 @@ pub mod convert;
 pub mod filters;
 pub mod http;
 pub mod json;
+pub mod log_mux;
 pub mod objects;
 pub mod parse;
 pub mod registry_auth;
 mod round_trip;
 pub mod routes;
 pub mod select;
+pub mod swarm_events;
 pub mod types;

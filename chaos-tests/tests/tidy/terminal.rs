@@ -13,7 +13,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("logging/mod.rs", "log lines with escaped fields"),
     ("stdio.rs", "a container's own output"),
     ("commands/container/logs.rs", "a container's own output"),
-    ("log_mux/mod.rs", "a container's own output"),
+    ("log_mux.rs", "a container's own output"),
     ("commands/compose/logs.rs", "a container's own output"),
     ("commands/compose/watch/sync.rs", "a container's own output"),
     ("commands/service/logs.rs", "a container's own output"),

@@ -2,9 +2,8 @@
 
 pub mod address_flags;
 pub mod attachment;
-pub mod detach_keys;
 pub mod flags;
 pub mod log_driver;
 pub mod service_flags;
 
-pub use docker_api::parse::{ValueError, mounts};
+pub use docker_api::parse::{ValueError, detach_keys, mounts};

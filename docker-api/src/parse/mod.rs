@@ -1,6 +1,7 @@
 //! Conversions from Docker's request objects and flag syntax to `api` and `model` values. Pure.
 
 mod container;
+pub mod detach_keys;
 mod fields;
 mod mount_object;
 pub mod mounts;

@@ -13,7 +13,11 @@ use crate::types::{EndpointPortConfig, ServiceMode, ServiceSpec, UpdateConfig};
 ///
 /// # Errors
 /// Fails if a value is invalid, or if the tasks are not Linux containers.
-pub fn service_spec(given: &ServiceSpec, networks: &[Network], warnings: &mut Vec<String>) -> Result<model::ServiceSpec, ValueError> {
+pub fn service_spec(
+    given: &ServiceSpec,
+    networks: &[Network],
+    warnings: &mut Vec<String>,
+) -> Result<model::ServiceSpec, ValueError> {
     let task = &given.task_template;
     let mut spec = model::ServiceSpec {
         name: given.name.clone(),

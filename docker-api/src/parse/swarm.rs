@@ -29,7 +29,8 @@ pub fn cluster_spec(given: &SwarmSpec, before: ClusterSpec) -> Result<ClusterSpe
         recorded: RecordedSettings {
             snapshot_interval: non_zero(raft.snapshot_interval).unwrap_or(old.snapshot_interval),
             keep_old_snapshots: raft.keep_old_snapshots.unwrap_or(old.keep_old_snapshots),
-            log_entries_for_slow_followers: non_zero(raft.log_entries_for_slow_followers).unwrap_or(old.log_entries_for_slow_followers),
+            log_entries_for_slow_followers: non_zero(raft.log_entries_for_slow_followers)
+                .unwrap_or(old.log_entries_for_slow_followers),
             force_rotate: non_zero(given.ca_config.force_rotate).unwrap_or(old.force_rotate),
         },
         ..before
@@ -41,7 +42,10 @@ fn check_supported(given: &SwarmSpec) -> Result<(), ValueError> {
     let rules = [
         (matches!(given.name.as_str(), "" | "default"), "swarm spec must be named \"default\""),
         (given.labels.is_empty(), "swarm labels are not supported: label the nodes or services instead"),
-        (given.task_defaults == TaskDefaults::default(), "TaskDefaults is not supported: use the daemon's --log-driver"),
+        (
+            given.task_defaults == TaskDefaults::default(),
+            "TaskDefaults is not supported: use the daemon's --log-driver",
+        ),
         (matches!(raft.election_tick, 0 | RaftConfig::ELECTION_TICK), "Raft.ElectionTick cannot be changed"),
         (matches!(raft.heartbeat_tick, 0 | RaftConfig::HEARTBEAT_TICK), "Raft.HeartbeatTick cannot be changed"),
         (ca.signing_ca_key.is_empty(), "SigningCAKey is not supported: use an external CA"),
@@ -57,7 +61,10 @@ fn check_supported(given: &SwarmSpec) -> Result<(), ValueError> {
 pub fn external_ca(given: &CaConfig) -> Result<Option<RotateCaRequest>, ValueError> {
     match given.external_cas.as_slice() {
         [] => Ok(None),
-        [ca] if ca.protocol.eq_ignore_ascii_case("cfssl") && ca.url.starts_with("https://") && ca.options.is_empty() => {
+        [ca] if ca.protocol.eq_ignore_ascii_case("cfssl")
+            && ca.url.starts_with("https://")
+            && ca.options.is_empty() =>
+        {
             let certificate = non_zero(given.signing_ca_cert.as_str()).unwrap_or(&ca.ca_cert).to_owned();
             Ok(Some(RotateCaRequest { signer: ca.url.clone(), certificate }))
         }

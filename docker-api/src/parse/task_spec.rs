@@ -4,12 +4,18 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use model::{AttachmentSpec, ConfigFile, HostEntry, LogConfig, LogDriver, MountSource, Network, NetworkMode, RestartCondition, SeccompProfile, SecretFile, SecurityOptions};
+use model::{
+    AttachmentSpec, ConfigFile, HostEntry, LogConfig, LogDriver, MountSource, Network, NetworkMode, RestartCondition,
+    SeccompProfile, SecretFile, SecurityOptions,
+};
 
 use super::fields::{endpoint, environment, healthcheck, non_zero, ulimits};
 use super::value_error::{ValueError, invalid};
 use super::values::extra_host;
-use crate::types::{ConfigFileReference, Driver, EndpointSettings, FileTarget, Mount, NetworkAttachmentConfig, Placement, Platform, Privileges, ResourceRequirements, SecretReference, TaskRestartPolicy, TaskSpec};
+use crate::types::{
+    ConfigFileReference, Driver, EndpointSettings, FileTarget, Mount, NetworkAttachmentConfig, Placement, Platform,
+    Privileges, ResourceRequirements, SecretReference, TaskRestartPolicy, TaskSpec,
+};
 
 type Result<T, E = ValueError> = std::result::Result<T, E>;
 
@@ -66,7 +72,11 @@ fn check_runtime(task: &TaskSpec) -> Result<()> {
 fn mount(given: Mount) -> Result<model::Mount> {
     match given.kind.as_str() {
         // An Orca extension that a client may have read from the service.
-        "volumes-from" => Ok(model::Mount { target: given.target, read_only: given.read_only, source: MountSource::VolumesOf { container: given.source } }),
+        "volumes-from" => Ok(model::Mount {
+            target: given.target,
+            read_only: given.read_only,
+            source: MountSource::VolumesOf { container: given.source },
+        }),
         "" => super::mount_object::mount(Mount { kind: "bind".into(), ..given }),
         _ => super::mount_object::mount(given),
     }
@@ -146,8 +156,17 @@ pub(crate) fn resources(given: &ResourceRequirements, warnings: &mut Vec<String>
     }
     let counts = generic().filter_map(|resource| resource.discrete_resource_spec.as_ref());
     model::Resources {
-        limits: model::Limits { nano_cpus: limits.nano_cpus.and_then(non_zero), memory: limits.memory_bytes.and_then(non_zero), pids: limits.pids.filter(|limit| *limit > 0), ..model::Limits::default() },
-        reservations: model::Reservations { nano_cpus: reservations.nano_cpus.unwrap_or(0), memory: reservations.memory_bytes.unwrap_or(0), generic: counts.map(|count| (count.kind.clone(), count.value)).collect() },
+        limits: model::Limits {
+            nano_cpus: limits.nano_cpus.and_then(non_zero),
+            memory: limits.memory_bytes.and_then(non_zero),
+            pids: limits.pids.filter(|limit| *limit > 0),
+            ..model::Limits::default()
+        },
+        reservations: model::Reservations {
+            nano_cpus: reservations.nano_cpus.unwrap_or(0),
+            memory: reservations.memory_bytes.unwrap_or(0),
+            generic: counts.map(|count| (count.kind.clone(), count.value)).collect(),
+        },
     }
 }
 
@@ -183,7 +202,11 @@ pub(crate) fn placement(given: &Placement, warnings: &mut Vec<String>) -> Result
 }
 
 /// Converts attachments whose targets are names, or full IDs of `known` networks.
-pub(crate) fn networks(given: &[NetworkAttachmentConfig], known: &[Network], warnings: &mut Vec<String>) -> Result<NetworkMode> {
+pub(crate) fn networks(
+    given: &[NetworkAttachmentConfig],
+    known: &[Network],
+    warnings: &mut Vec<String>,
+) -> Result<NetworkMode> {
     let attachment = |given: &NetworkAttachmentConfig| {
         let id = given.target.parse::<model::NetworkId>().ok();
         let name = known.iter().find(|it| Some(it.id) == id).map_or(&given.target, |it| &it.spec.name);
@@ -217,4 +240,3 @@ pub fn restart_condition(value: &str) -> Result<RestartCondition> {
         _ => Err("expected none, on-failure or any".into()),
     }
 }
-

@@ -207,7 +207,7 @@ impl AttachedApp {
     async fn open_streams(&mut self, view: &ProjectState) {
         for (_, task) in self.tasks(view, &self.options.unlogged) {
             let Some(id) = task.status.container.as_ref().map(|container| container.id.to_string()) else { continue };
-            if let Some(stream) = LiveStream::open(&self.client, id.clone()).await {
+            if let Some(stream) = LiveStream::open(self.client.clone(), id.clone()).await {
                 self.streams.insert(id, stream);
             }
         }
@@ -288,7 +288,8 @@ impl AttachedApp {
                     self.printer.print(stderr, texts);
                 }
             }
-            LogEvent::Unavailable(number, error) => {
+            LogEvent::Unavailable(number, status) => {
+                let error = Error::from(status);
                 eprintln!("orca: the logs of {} are incomplete: {error}", self.labels[number])
             }
         }

@@ -224,7 +224,8 @@ impl LogReader {
                 // As in Compose, both streams go to standard output.
                 self.printer.print(false, texts)
             }
-            LogEvent::Unavailable(number, error) => {
+            LogEvent::Unavailable(number, status) => {
+                let error = Error::from(status);
                 eprintln!("orca: the logs of {} are incomplete: {error}", self.labels[number]);
                 true
             }

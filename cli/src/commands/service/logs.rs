@@ -6,7 +6,8 @@ use api::control::{GetClusterRequest, ListTasksRequest};
 use api::node::LogsRequest;
 use api::swarm::GetSwarmRequest;
 use compose::{ProjectState, StateWatch};
-use model::{ContainerStatus, Node, NodeId, Service, ServiceId, Task, TaskId};
+use docker_api::log_mux::StartedTask;
+use model::{Node, NodeId, Service, ServiceId, Task, TaskId};
 
 use super::{combine_errors, ps};
 use crate::client::services::{find, list_all};
@@ -120,20 +121,8 @@ impl LogPrinter {
     /// Starts reading the logs of containers that are new in `view`. Returns whether to keep watching for containers
     /// that start later.
     async fn update(&mut self, view: &ProjectState) -> bool {
-        let mut tasks: Vec<&Task> = view.tasks.iter().filter(|task| self.task.is_none_or(|id| id == task.id)).collect();
-        tasks.sort_by_key(|task| (task.slot_key(), task.meta.created_at));
-        let has_ended = |task: &Task| task.status.state.is_terminal();
-        let following = self.request.follow
-            && match self.task {
-                Some(_) => !tasks.iter().all(|task| has_ended(task)),
-                None => !view.services.is_empty(),
-            };
-        let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
-        let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
-        self.outputs.set_expected(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)).collect(), following);
-        for (task, container) in runs {
-            let (id, service) = (container.id.to_string(), view.services.iter().find(|it| it.id == task.service));
-            let (Some(service), Some(node), false) = (service, task.node, self.outputs.contains(&id)) else { continue };
+        let (started, following) = self.outputs.expect_tasks(view, self.task, self.request.follow);
+        for StartedTask { service, task, node, container } in started {
             let client = match node.to_string() {
                 node if node == self.local_node => Ok(self.client.clone()),
                 node => self.client.for_node(&node),
@@ -142,7 +131,11 @@ impl LogPrinter {
             let Ok(client) = client else { continue };
             let line_prefix = self.line_prefix(service, task, node).await;
             self.prefixes.push(line_prefix);
-            self.outputs.add_reader(client, LogsRequest { container: id, ..self.request.clone() }, has_ended(task));
+            self.outputs.add_reader(
+                client,
+                LogsRequest { container, ..self.request.clone() },
+                task.status.state.is_terminal(),
+            );
         }
         // `--tail` does not apply to containers that start later, because all of their lines are new.
         self.request.tail = None;
@@ -169,7 +162,8 @@ impl LogPrinter {
     fn print(&mut self, event: LogEvent) -> bool {
         let lines = match event {
             LogEvent::Lines(lines) => lines,
-            LogEvent::Unavailable(number, error) => {
+            LogEvent::Unavailable(number, status) => {
+                let error = Error::from(status);
                 let warning = format!("warning: incomplete log stream: {}: {error}", self.prefixes[number].source);
                 match self.request.follow {
                     true => eprintln!("{warning}"),

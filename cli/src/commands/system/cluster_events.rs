@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::control::{GetClusterRequest, WatchAuditLogRequest};
-use api::node::{Event, EventsRequest};
+use api::control::GetClusterRequest;
+use api::node::EventsRequest;
 use api::swarm::GetSwarmRequest;
-use api::types::AuditEvent;
-use model::Timestamp;
-use model::event::{EventType, Filters, NodeEvent};
+pub use docker_api::swarm_events::StreamItem;
+use docker_api::swarm_events::follow_managers;
+use model::event::Filters;
 use tokio::sync::mpsc;
 
 use crate::client::Client;
@@ -24,15 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The event attribute that holds the node name.
 const NODE_ATTRIBUTE: &str = "node";
-
-/// An item of the merged event stream.
-pub enum StreamItem {
-    /// An event from a node or from the managers.
-    Event(Event),
-    /// A notice that events from a source are missing. Holds the name of the source (a node or the managers) and the
-    /// error.
-    Missing(String, Error),
-}
 
 /// A node that events are read from.
 #[derive(Clone)]
@@ -54,7 +45,7 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
     let filters = Filters::new(filters.collect()).map_err(|error| Error::NotConverged(error.to_string()))?;
     request.filters.remove(NODE_ATTRIBUTE);
     let (sender, items) = mpsc::channel(QUEUE_CAPACITY);
-    tokio::spawn(follow_managers(client.clone(), filters, request.clone(), sender.clone()));
+    tokio::spawn(follow_managers(client.control.clone(), filters, request.clone(), sender.clone()));
     let client = client.clone();
     tokio::spawn(async move {
         let mut new = first;
@@ -74,75 +65,6 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
         }
     });
     Ok(Some(items))
-}
-
-/// Forwards the managers' events until the receiver is dropped or `until` is reached. Resumes after an interruption
-/// without losing events.
-async fn follow_managers(
-    mut client: Client,
-    filters: Filters,
-    request: EventsRequest,
-    sender: mpsc::Sender<StreamItem>,
-) {
-    // As on a node, `until` alone starts at the oldest event.
-    let since = Some(request.since.or(request.until.map(|_| 0)).unwrap_or_else(|| clock::now().0));
-    // The state version of the last event, and how many events of that version have been forwarded.
-    let (mut last_version, mut forwarded) = (0_u64, 0_usize);
-    let mut gap_reported = false;
-    loop {
-        let time_left = request.until.map_or(Duration::MAX, |until| Timestamp(until).since(clock::now()));
-        let follow = !time_left.is_zero();
-        let audit_request = WatchAuditLogRequest { since, after: last_version.saturating_sub(1), follow };
-        let mut repeated = forwarded;
-        let read = async {
-            let mut entries = client.control.watch_audit_log(audit_request).await?.into_inner();
-            while let Some(entry) = entries.message().await? {
-                let version = entry.version;
-                if version == last_version && repeated > 0 {
-                    repeated -= 1;
-                    continue;
-                }
-                let is_late = request.until.is_some_and(|until| entry.at > until);
-                if let Some(event) = audit_event(entry, &filters).filter(|_| !is_late)
-                    && sender.send(StreamItem::Event(event)).await.is_err()
-                {
-                    break;
-                }
-                forwarded = if version == last_version { forwarded + 1 } else { 1 };
-                (last_version, repeated, gap_reported) = (version, 0, false);
-            }
-            Ok::<_, Error>(())
-        };
-        // At `until`, a slow reader may be behind. The last request fetches the rest and has no time limit.
-        let Ok(result) = tokio::time::timeout(if follow { time_left } else { Duration::MAX }, read).await else {
-            continue;
-        };
-        if let Err(error) = result
-            && !std::mem::replace(&mut gap_reported, true)
-        {
-            let _ = sender.send(StreamItem::Missing("the managers".into(), error)).await;
-        }
-        if !follow || sender.is_closed() {
-            return;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Converts an audit log entry to an event. Returns `None` if the event does not match the filters or its type is not
-/// swarm-scoped. Network events are skipped because the nodes report them.
-fn audit_event(entry: AuditEvent, filters: &Filters) -> Option<Event> {
-    let kind = EventType::from_name(&entry.kind).filter(|kind| kind.scope() == "swarm")?;
-    let mut attributes = entry.attributes;
-    attributes.insert("name".into(), entry.name);
-    if !entry.actor.is_empty() {
-        attributes.insert("by".into(), entry.actor);
-    }
-    let event = NodeEvent { at: Timestamp(entry.at), kind, action: entry.action, id: entry.id, attributes };
-    let is_match = filters.matches(&event);
-    let NodeEvent { at, kind, action, id, attributes } = event;
-    let attributes = attributes.into_iter().collect();
-    is_match.then(|| Event { at: at.0, r#type: kind.as_str().into(), action, id, attributes })
 }
 
 /// Returns the nodes that `wanted` selects and that are not in `known` yet, and adds their IDs to `known`. Returns
@@ -197,7 +119,7 @@ impl NodeSource {
         request: &mut EventsRequest,
         sender: &mpsc::Sender<StreamItem>,
         gap_reported: &mut bool,
-    ) -> Result<()> {
+    ) -> Result<(), tonic::Status> {
         let mut events = self.client.node.events(request.clone()).await?.into_inner();
         *gap_reported = false;
         while let Some(mut event) = events.message().await? {

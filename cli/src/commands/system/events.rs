@@ -100,7 +100,9 @@ async fn next_event(items: &mut mpsc::Receiver<StreamItem>) -> Option<Event> {
     loop {
         match items.recv().await? {
             StreamItem::Event(event) => return Some(event),
-            StreamItem::Missing(source, error) => eprintln!("orca: warning: events from {source} are missing: {error}"),
+            StreamItem::Missing(source, status) => {
+                eprintln!("orca: warning: events from {source} are missing: {}", Error::from(status))
+            }
         }
     }
 }

@@ -5,8 +5,7 @@ use model::Timestamp;
 use tonic::Streaming;
 
 use super::lines::LineSplitter;
-use super::{LogMux, LogReader, ReaderEvent};
-use crate::client::Client;
+use super::{LogMux, LogReader, LogSource, ReaderEvent};
 
 /// The output of a container from the time when the stream was opened.
 #[derive(Debug)]
@@ -14,8 +13,8 @@ pub struct LiveStream(Streaming<LiveOutput>);
 
 impl LiveStream {
     /// Attaches to a container. Returns `None` if it has logs, or on an error, which reading the logs then reports.
-    pub async fn open(client: &Client, container: String) -> Option<Self> {
-        let reply = client.node.clone().follow_output(FollowOutputRequest { container }).await;
+    pub async fn open(client: impl Into<LogSource>, container: String) -> Option<Self> {
+        let reply = client.into().node.follow_output(FollowOutputRequest { container }).await;
         Some(Self(reply.ok()?.into_inner()))
     }
 }
@@ -23,11 +22,16 @@ impl LiveStream {
 impl LogMux {
     /// Like [`add_reader`](Self::add_reader), but attaches to the container if it stores no logs. To miss no output,
     /// pass a `stream` that was opened before the container started.
-    pub fn add_live_reader(&mut self, client: Client, request: LogsRequest, mut stream: Option<LiveStream>) {
-        let mut reader = self.new_reader(client, request, false);
+    pub fn add_live_reader(
+        &mut self,
+        client: impl Into<LogSource>,
+        request: LogsRequest,
+        mut stream: Option<LiveStream>,
+    ) {
+        let mut reader = self.new_reader(client.into(), request, false);
         tokio::spawn(async move {
             if stream.is_none() {
-                stream = LiveStream::open(&reader.client, reader.request.container.clone()).await;
+                stream = LiveStream::open(reader.client.clone(), reader.request.container.clone()).await;
             }
             let Some(stream) = stream else { return reader.run_to_end().await };
             reader.read_live(stream).await;

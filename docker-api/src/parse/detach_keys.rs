@@ -5,6 +5,9 @@ use super::ValueError;
 /// Docker's default detach sequence: ctrl-p, then ctrl-q.
 pub const DEFAULT: &str = "ctrl-p,ctrl-q";
 
+/// The longest accepted sequence, in bytes of text. Matching gets slower with the length.
+const MAX_TEXT_BYTES: usize = 256;
+
 /// A matcher for the detach sequence in terminal input. Input that may be the start of the sequence is buffered until
 /// the next key decides the match.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +22,7 @@ impl DetachKeys {
     pub fn parse(text: &str) -> Result<Self, ValueError> {
         let keys: Result<Vec<u8>, ValueError> = match text {
             "" => Ok(Vec::new()),
+            text if text.len() > MAX_TEXT_BYTES => Err("the key sequence is too long".into()),
             text => text.split(',').map(key).collect(),
         };
         Ok(Self { keys: keys?, pending: Vec::new() })

@@ -7,26 +7,28 @@
 //! - [`lines`]: splits a container's log into lines and tracks the read position. Pure.
 //! - [`live`]: reads the output of a container that stores no logs.
 //! - [`merge`]: merges lines by timestamp. Pure.
+//! - [`tasks`]: selects the containers of a service.
 
 mod lines;
 mod live;
 mod merge;
+mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::time::Duration;
 
-use api::client::retry;
+use api::client::{PolicyChannel, retry};
 use api::node::LogsRequest;
+use api::node::node_client::NodeClient;
 use model::{Timestamp, rfc3339};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status};
 
-use crate::client::Client;
-use crate::error::Error;
-use lines::{Line, LineSplitter, LogCursor};
+pub use lines::Line;
+use lines::{LineSplitter, LogCursor};
 pub use live::LiveStream;
 use merge::LineMerger;
+pub use tasks::StartedTask;
 
 /// The delay between attempts to read from an unreachable container.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +45,7 @@ pub enum LogEvent {
     /// Lines that are ready to print. May be empty when a container's run has been read to its end.
     Lines(Vec<(usize, Line)>),
     /// A container's logs cannot currently be read, for the given reason.
-    Unavailable(usize, Error),
+    Unavailable(usize, Status),
 }
 
 /// A multiplexer that merges the logs of several containers.
@@ -87,14 +89,18 @@ enum ReaderEvent {
     Closed,
 }
 
-/// Writes container output, unescaped, to stdout or stderr. Returns `false` if the write fails, for example because the
-/// pipe is closed.
-pub fn write_raw(stderr: bool, text: &[u8]) -> bool {
-    if stderr {
-        return std::io::stderr().lock().write_all(text).is_ok();
+/// The node that has a container's logs.
+#[derive(Debug, Clone)]
+pub struct LogSource {
+    pub node: NodeClient<PolicyChannel>,
+    /// Whether a manager proxies the requests, so that an error may be the manager's and not the node's.
+    pub is_proxied: bool,
+}
+
+impl Default for LogMux {
+    fn default() -> Self {
+        Self::new()
     }
-    let mut stdout = std::io::stdout().lock();
-    stdout.write_all(text).and_then(|()| stdout.flush()).is_ok()
 }
 
 impl LogMux {
@@ -125,14 +131,14 @@ impl LogMux {
 
     /// Starts reading the logs of the container that `request` names. Returns the zero-based index that identifies the
     /// container in events. Set `has_exited` if the container has already exited.
-    pub fn add_reader(&mut self, client: Client, request: LogsRequest, has_exited: bool) -> usize {
-        let reader = self.new_reader(client, request, has_exited);
+    pub fn add_reader(&mut self, client: impl Into<LogSource>, request: LogsRequest, has_exited: bool) -> usize {
+        let reader = self.new_reader(client.into(), request, has_exited);
         let index = reader.index;
         tokio::spawn(reader.run_to_end());
         index
     }
 
-    fn new_reader(&mut self, client: Client, request: LogsRequest, has_exited: bool) -> LogReader {
+    fn new_reader(&mut self, client: LogSource, request: LogsRequest, has_exited: bool) -> LogReader {
         let index = self.sources.len();
         let run = self.expected.borrow().runs.get(&request.container).copied().unwrap_or_default();
         self.sources.insert(request.container.clone(), (index, run));
@@ -191,11 +197,11 @@ impl LogMux {
                 ReaderEvent::Failed(status) => {
                     self.merger.stop_waiting_for(index);
                     self.missing.insert(index);
-                    return LogEvent::Unavailable(index, status.into());
+                    return LogEvent::Unavailable(index, status);
                 }
                 ReaderEvent::NotStored(status) => {
                     self.merger.stop_waiting_for(index);
-                    return LogEvent::Unavailable(index, status.into());
+                    return LogEvent::Unavailable(index, status);
                 }
                 ReaderEvent::RunFinished(run) => {
                     if self.sources.values().any(|known| *known == (index, run)) {
@@ -216,7 +222,7 @@ impl LogMux {
 /// The task that reads one container's logs.
 struct LogReader {
     index: usize,
-    client: Client,
+    client: LogSource,
     request: LogsRequest,
     cursor: LogCursor,
     /// The start time of the run being read.
@@ -230,8 +236,11 @@ struct LogReader {
 
 impl LogReader {
     async fn run_to_end(mut self) {
-        // `None` means that there is nothing more to read or that the receiver was dropped.
-        let _: Option<()> = self.read_loop().await;
+        let events = self.events.clone();
+        tokio::select! {
+            _ = self.read_loop() => {}
+            () = events.closed() => {}
+        }
         let _ = self.send(ReaderEvent::Closed).await;
     }
 
@@ -270,7 +279,7 @@ impl LogReader {
 
     /// Reports a failed read and waits before the retry. Returns `None` if retrying cannot succeed.
     async fn handle_error(&mut self, status: Status, follows: bool) -> Option<()> {
-        let from_node = self.client.target_node().is_none() || status.metadata().contains_key(api::tunnel::NODE_HEADER);
+        let from_node = !self.client.is_proxied || status.metadata().contains_key(api::tunnel::NODE_HEADER);
         let is_permanent = from_node && !retry::is_transient(&status);
         let is_expected =
             |expected: &ExpectedRuns| expected.more_runs && expected.runs.contains_key(&self.request.container);
@@ -382,8 +391,7 @@ impl LogReader {
 
     async fn send_lines(&self, lines: Vec<Line>) {
         if !lines.is_empty() {
-            // Ignore the error if the receiver was dropped. The read loop stops when its next status event cannot be
-            // sent.
+            // Ignore the error if the receiver was dropped. That also cancels the read loop.
             let _ = self.send(ReaderEvent::Lines(lines)).await;
         }
     }

@@ -1,0 +1,24 @@
+//! Connects the shared log multiplexer to the CLI's client and standard streams.
+
+use std::io::Write;
+
+use docker_api::log_mux::LogSource;
+pub use docker_api::log_mux::{LiveStream, LogEvent, LogMux, StartTimes};
+
+use crate::client::Client;
+
+impl From<Client> for LogSource {
+    fn from(client: Client) -> Self {
+        Self { node: client.node.clone(), is_proxied: client.target_node().is_some() }
+    }
+}
+
+/// Writes container output, unescaped, to stdout or stderr. Returns `false` if the write fails, for example because the
+/// pipe is closed.
+pub fn write_raw(stderr: bool, text: &[u8]) -> bool {
+    if stderr {
+        return std::io::stderr().lock().write_all(text).is_ok();
+    }
+    let mut stdout = std::io::stdout().lock();
+    stdout.write_all(text).and_then(|()| stdout.flush()).is_ok()
+}
