@@ -165,8 +165,16 @@ impl StateWatch {
     }
 
     async fn start(session: &Session, request: WatchStackRequest, timeout: Duration) -> Result<Self> {
-        let retry = session.retry_window(timeout);
-        let mut watcher = Watcher { control: session.control(), request, states: None, retry };
+        Self::with_retry(session.control(), request, session.retry_window(timeout)).await
+    }
+
+    /// Starts watching without a session. `retry` limits how long the managers may be unavailable.
+    pub async fn with_retry(
+        control: ControlClient<PolicyChannel>,
+        request: WatchStackRequest,
+        retry: RetryWindow,
+    ) -> Result<Self> {
+        let mut watcher = Watcher { control, request, states: None, retry };
         let first = watcher.next().await?;
         let rest = stream::try_unfold(watcher, |mut watcher| async move {
             let next = watcher.next().await?;

@@ -17,6 +17,7 @@ mod task;
 mod task_spec;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod volume;
 
 pub use container::{container_inspect, container_summaries, container_summary, host_config, path_stat, summary};
@@ -29,5 +30,7 @@ pub use secret::{config, secret};
 pub use service::{insert_defaults, service, service_spec, service_status};
 pub use swarm::{cluster_info, node_tls_info};
 pub use system::{add_cluster, swarm_info, system_info, system_version};
+pub use task::task;
 pub use task::{desired_state, swarm_task, task};
+pub use usage::container_stats;
 pub use volume::volume;

@@ -28,6 +28,11 @@ impl DetachKeys {
         Ok(Self { keys: keys?, pending: Vec::new() })
     }
 
+    /// Returns the bytes that the keys of the sequence produce.
+    pub fn bytes(&self) -> &[u8] {
+        &self.keys
+    }
+
     /// Scans `typed` for the detach sequence. Returns the bytes to forward to the container, and whether the sequence
     /// was completed. Bytes after the sequence are discarded.
     pub fn feed(&mut self, typed: &[u8]) -> (Vec<u8>, bool) {

@@ -1,0 +1,102 @@
+//! Carries a byte stream in WebSocket messages (RFC 6455).
+
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
+use axum::http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
+use axum::http::request::Parts;
+use axum::response::Response;
+use futures::{SinkExt, StreamExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+use crate::http::{ApiError, ApiVersion, Hijack, RawStream, Result};
+
+/// The maximum size of a received message, in bytes.
+const MESSAGE_MAX: usize = 1 << 20;
+/// The maximum size of a sent message, in bytes.
+const CHUNK_BYTES: usize = 64 * 1024;
+/// How long one direction may continue after the other has closed.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A valid opening handshake.
+pub struct WebSocket {
+    accept_key: String,
+    /// Docker sends binary messages only since version 1.28.
+    sends_text: bool,
+}
+
+impl<S: Sync> FromRequestParts<S> for WebSocket {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
+        let sends_text = ApiVersion::from_request_parts(parts, state).await? < ApiVersion(28);
+        let is_upgrade = Hijack::from_request_parts(parts, state).await?.protocol.as_deref() == Some("websocket");
+        match (parts.headers.get(SEC_WEBSOCKET_KEY), parts.headers.get(SEC_WEBSOCKET_VERSION)) {
+            (Some(key), Some(version)) if is_upgrade && version == "13" => {
+                Ok(Self { accept_key: derive_accept_key(key.as_bytes()), sends_text })
+            }
+            _ => Err(ApiError::bad_request("this route requires a WebSocket handshake of version 13")),
+        }
+    }
+}
+
+impl WebSocket {
+    /// Completes the handshake, and runs `session` on the payload of the messages.
+    pub fn accept<F: Future<Output = ()> + Send + 'static>(
+        self,
+        session: impl FnOnce(RawStream) -> F + Send + 'static,
+    ) -> Response {
+        let Self { accept_key, sends_text } = self;
+        let headers = [(UPGRADE, "websocket"), (CONNECTION, "Upgrade"), (SEC_WEBSOCKET_ACCEPT, accept_key.as_str())];
+        Hijack::respond((StatusCode::SWITCHING_PROTOCOLS, headers), move |connection| async move {
+            let (near, far) = tokio::io::duplex(CHUNK_BYTES);
+            let mut bridge = std::pin::pin!(bridge(connection, far, sends_text));
+            tokio::select! {
+                () = session(Box::new(near)) => bridge.await,
+                () = &mut bridge => {}
+            }
+        })
+    }
+}
+
+async fn bridge(connection: RawStream, payload: DuplexStream, sends_text: bool) {
+    let config = WebSocketConfig::default()
+        .max_message_size(Some(MESSAGE_MAX))
+        .max_frame_size(Some(MESSAGE_MAX))
+        .max_write_buffer_size(MESSAGE_MAX);
+    let (mut sink, mut messages) =
+        WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await.split();
+    let (mut reader, mut writer) = tokio::io::split(payload);
+    let receive = async {
+        while let Some(Ok(message)) = messages.next().await {
+            if message.is_binary() || message.is_text() {
+                // If the session has ended, the other direction closes the connection.
+                let _ = writer.write_all(&message.into_data()).await;
+            }
+        }
+        let _ = writer.shutdown().await;
+    };
+    let send = async {
+        let mut buffer = vec![0; CHUNK_BYTES];
+        while let Ok(length @ 1..) = reader.read(&mut buffer).await {
+            let message = match sends_text {
+                true => Message::text(String::from_utf8_lossy(&buffer[..length]).into_owned()),
+                false => Message::binary(buffer[..length].to_vec()),
+            };
+            if sink.send(message).await.is_err() {
+                return;
+            }
+        }
+        let _ = sink.close().await;
+    };
+    tokio::pin!(receive, send);
+    let _ = tokio::select! {
+        () = &mut receive => tokio::time::timeout(CLOSE_TIMEOUT, send).await,
+        () = &mut send => tokio::time::timeout(CLOSE_TIMEOUT, receive).await,
+    };
+}
