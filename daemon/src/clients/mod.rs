@@ -97,8 +97,12 @@ impl ApiServer {
             return;
         }
         let caller = RestCaller { principal: Arc::new(principal), router: self.router, temp_dir: self.temp_dir };
-        let link =
-            Link { stream: Box::new(stream), allows_half_close: hangup.is_prompt, closed: Box::pin(hangup.wait()) };
+        let link = Link {
+            stream: Box::new(stream),
+            allows_half_close: hangup.is_prompt,
+            drained: Box::pin(hangup.drained()),
+            closed: Box::pin(hangup.wait()),
+        };
         docker_api::http::serve(self.routes, Arc::new(caller), link).await;
     }
 }

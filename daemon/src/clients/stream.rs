@@ -1,8 +1,9 @@
 //! Detects a connection's protocol, and when its client has disconnected.
 
 use std::io::{self, IoSlice};
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -97,9 +98,22 @@ impl AsyncWrite for ClientStream {
     }
 }
 
+async fn wait_until_read(socket: &OwnedFd) -> io::Result<()> {
+    // The kernel reports writability again whenever the peer has consumed a buffer.
+    let socket = tokio::net::UnixStream::from_std(socket.try_clone()?.into())?;
+    let check = || {
+        let mut queued: libc::c_int = 0;
+        // SAFETY: the descriptor is open, and TIOCOUTQ writes one int.
+        let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut queued) };
+        // During the wakeup, the kernel still counts one byte of the buffer that it frees (`sock_wfree`).
+        if result == 0 && queued > 1 { Err(io::Error::from(io::ErrorKind::WouldBlock)) } else { Ok(()) }
+    };
+    socket.async_io(Interest::WRITABLE, check).await
+}
+
 /// Watches a socket for `EPOLLHUP`, which means that both directions are closed (epoll_ctl(2)).
 pub struct Hangup {
-    socket: AsyncFd<OwnedFd>,
+    socket: Arc<AsyncFd<OwnedFd>>,
     /// Whether the hangup is reported as soon as the client closes its socket.
     pub is_prompt: bool,
 }
@@ -107,7 +121,8 @@ pub struct Hangup {
 impl Hangup {
     pub fn unix(socket: BorrowedFd<'_>) -> io::Result<Self> {
         // The kernel reports a hangup for any interest. This one causes no other wakeups.
-        Ok(Self { socket: AsyncFd::with_interest(socket.try_clone_to_owned()?, Interest::PRIORITY)?, is_prompt: true })
+        let socket = AsyncFd::with_interest(socket.try_clone_to_owned()?, Interest::PRIORITY)?;
+        Ok(Self { socket: Arc::new(socket), is_prompt: true })
     }
 
     /// In TCP, a closed socket looks like a half-closed one until a keepalive probe fails.
@@ -116,6 +131,17 @@ impl Hangup {
         sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
         sockopt::set_tcp_keepintvl(socket, KEEPALIVE)?;
         Ok(Self { is_prompt: false, ..Self::unix(socket)? })
+    }
+
+    /// Returns a future that waits until the peer of a Unix socket has read everything. For TCP, it does not wait.
+    pub fn drained(&self) -> impl Future<Output = ()> + use<> {
+        let socket = self.is_prompt.then(|| self.socket.clone());
+        async move {
+            if let Some(socket) = socket {
+                // Boxed, because most connections never need it. After an error, the caller just proceeds sooner.
+                let _ = Box::pin(wait_until_read(socket.get_ref())).await;
+            }
+        }
     }
 
     pub async fn wait(self) {

@@ -24,12 +24,16 @@ use super::router::Routes;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a hijacked session may process the remaining input of a client that has disconnected.
 const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
+/// How long a hijacked session waits for its client to read the response headers.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client's connection.
 pub struct Link {
     pub stream: RawStream,
     /// Completes when the client has closed both directions. An idle response stream has no other way to notice that.
     pub closed: BoxFuture<'static, ()>,
+    /// Completes when the client has read everything sent so far, or immediately if that cannot be known.
+    pub drained: BoxFuture<'static, ()>,
     /// Whether a client that has closed only its sending side still gets its response. Set this only if `closed`
     /// completes promptly, as it does for a Unix socket.
     pub allows_half_close: bool,
@@ -37,7 +41,7 @@ pub struct Link {
 
 /// Serves requests until the client disconnects or a hijacked session ends.
 pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
-    let Link { stream, mut closed, allows_half_close } = link;
+    let Link { stream, mut closed, drained, allows_half_close } = link;
     let (hijack, hijacked) = oneshot::channel();
     let hijack = Arc::new(Mutex::new(Some(hijack)));
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
@@ -74,6 +78,9 @@ pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
     }
     let session = async {
         if stream.write_all(&head).await.is_ok() && stream.flush().await.is_ok() {
+            // docker-py reads the headers through a buffer and the stream without it, so it loses output that arrives
+            // together with the headers.
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
             session(stream).await;
         }
     };
