@@ -1,11 +1,11 @@
 //! Parsers for the values of container flags: `-p`, `-e`, sizes and limits. Pure, except for the functions that read
 //! env and label files.
 
-use model::{Device, DeviceRequest, PortSpec, RestartCondition, RestartPolicy, Ulimit};
+use model::{Device, DeviceRequest, PortSpec, RestartCondition, RestartPolicy};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use docker_api::parse::{bytes, exposed, extra_host, grace_period, ports, split_protocol};
+pub use docker_api::parse::{bytes, exposed, extra_host, grace_period, ports, split_protocol, ulimit};
 
 use super::ValueError;
 use crate::error::Error;
@@ -143,14 +143,6 @@ pub fn label(item: &str) -> Result<String, ValueError> {
         None | Some("") => Err("the label has no name".into()),
         Some(_) => Ok(item.to_owned()),
     }
-}
-
-/// Parses a `--ulimit` value such as `nofile=1024:2048` or `nofile=1024`.
-pub fn ulimit(value: &str) -> Result<(String, Ulimit), ValueError> {
-    let (name, limits) = value.split_once('=').ok_or("expected NAME=SOFT[:HARD]")?;
-    let number = |text: &str| text.parse::<i64>().map_err(|_| format!("{text:?} is not a limit"));
-    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    Ok((name.to_owned(), Ulimit { soft: number(soft)?, hard: number(hard)? }))
 }
 
 /// A `--device` value: a device path, or a qualified Container Device Interface (CDI) name.

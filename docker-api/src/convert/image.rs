@@ -69,6 +69,11 @@ pub fn image_labels(image: &Image) -> BTreeMap<String, String> {
     serde_json::from_value(labels).unwrap_or_default()
 }
 
+/// Returns BuildKit's type name for a cache entry.
+pub fn build_cache_kind(entry: &api::image::BuildCacheEntry) -> &'static str {
+    if entry.mount { "exec.cachemount" } else { "regular" }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

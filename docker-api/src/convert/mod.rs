@@ -22,7 +22,7 @@ mod volume;
 
 pub use container::{container_inspect, container_summaries, container_summary, host_config, path_stat, summary};
 pub use event::event_message;
-pub use image::{history_item, image_inspect, image_labels, image_summary};
+pub use image::{build_cache_kind, history_item, image_inspect, image_labels, image_summary};
 pub use network::{has_ip_family, network, network_scope, network_services};
 pub use node::{node, node_state};
 pub use progress::{digest_status, layer_message, pull_status, transfer_messages};

@@ -16,4 +16,4 @@ pub use fields::{endpoint, environment, healthcheck, ulimits};
 pub use mount_object::mount;
 pub use mounts::check_driver;
 pub use value_error::ValueError;
-pub use values::{bytes, exposed, extra_host, grace_period, parse_links, ports, split_protocol};
+pub use values::{bytes, exposed, extra_host, grace_period, parse_links, ports, split_protocol, ulimit};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use model::{HostAddress, HostEntry, PortRange, PortSpec, Protocol, PublishMode};
+use model::{HostAddress, HostEntry, PortRange, PortSpec, Protocol, PublishMode, Ulimit};
 
 use super::ValueError;
 
@@ -84,6 +84,14 @@ pub fn bytes(text: &str) -> Result<u64, ValueError> {
 /// SIGKILL is never sent.
 pub fn grace_period(seconds: i64) -> Duration {
     u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)
+}
+
+/// Parses a `--ulimit` value such as `nofile=1024:2048` or `nofile=1024`.
+pub fn ulimit(value: &str) -> Result<(String, Ulimit), ValueError> {
+    let (name, limits) = value.split_once('=').ok_or("expected NAME=SOFT[:HARD]")?;
+    let number = |text: &str| text.parse::<i64>().map_err(|_| format!("{text:?} is not a limit"));
+    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
+    Ok((name.to_owned(), Ulimit { soft: number(soft)?, hard: number(hard)? }))
 }
 
 /// Parses an `--add-host` value: `host:address` or `host=address`. The address `host-gateway` refers to the host.

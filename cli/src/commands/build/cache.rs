@@ -1,6 +1,7 @@
 //! Lists, prunes and formats the entries of the local build cache, for the commands that work with it.
 
 use api::image::{BuildCacheEntry, ListBuildCacheRequest, PruneBuildCacheRequest};
+pub use docker_api::convert::build_cache_kind as kind;
 use model::Timestamp;
 
 use crate::client::Client;
@@ -21,11 +22,6 @@ pub async fn prune_cache(client: &mut Client, filters: Vec<String>) -> Result<u6
 /// Fetches all build cache entries from the daemon.
 pub async fn entries(client: &mut Client) -> Result<Vec<BuildCacheEntry>> {
     Ok(client.builder.list_build_cache(ListBuildCacheRequest {}).await?.into_inner().entries)
-}
-
-/// Returns BuildKit's type name for a cache entry.
-pub fn kind(entry: &BuildCacheEntry) -> &'static str {
-    if entry.mount { "exec.cachemount" } else { "regular" }
 }
 
 /// Converts one of an entry's times to a timestamp, saturating on overflow.

@@ -51,8 +51,8 @@ fn volume(volume: &api::node::Volume) -> Volume {
 
 fn cache_entry(entry: BuildCacheEntry) -> BuildCache {
     BuildCache {
+        kind: crate::convert::build_cache_kind(&entry).into(),
         id: entry.id,
-        kind: if entry.mount { "exec.cachemount" } else { "regular" }.into(),
         description: entry.description,
         size: entry.size,
         created_at: rfc3339::format_utc(entry.created_at, 0),
