@@ -30,43 +30,46 @@ pub async fn prune_build_cache(
     node: &Node,
     request: wire::PruneBuildCacheRequest,
 ) -> Result<wire::ListBuildCacheResponse, Status> {
-    let mut rules = Vec::new();
-    for filter in &request.filters {
-        let (key, value) = filter.split_once('=').unwrap_or((filter, ""));
-        rules.push(match key {
-            "until" => {
-                let time = model::time_spec::parse_unix(value)
-                    .map_err(|error| Status::invalid_argument(format!("invalid filter {filter:?}: {error}")))?;
-                PruneFilter::Until(time.unix_seconds())
-            }
-            "id" => PruneFilter::Id(value.to_owned()),
-            "description" => PruneFilter::Description(value.to_owned()),
-            _ => {
-                return Err(Status::invalid_argument(format!("invalid filter {key:?}: use until, id or description")));
-            }
-        });
-    }
+    let rules = Filter::parse_all(&request.filters)?;
     let store = node.images.clone();
     let pruned = blocking("pruning the build cache", move || {
         let kept = request.keep.map(|keep| store.recent_cache(keep)).transpose()?.unwrap_or_default();
-        Ok(store.prune_cache(|entry| !kept.contains(&entry.key) && rules.iter().all(|rule| rule.matches(entry)))?)
+        Ok(store.prune_cache(|own| !kept.contains(&own.key) && rules.iter().all(|rule| rule.matches(&entry(own))))?)
     });
     Ok(wire::ListBuildCacheResponse { entries: pruned.await?.iter().map(entry).collect() })
 }
 
-/// A filter for pruning the build cache.
-enum PruneFilter {
+/// A condition on build cache entries.
+pub enum Filter {
     Until(i64),
     Id(String),
     Description(String),
+    Kind(String),
 }
 
-impl PruneFilter {
-    fn matches(&self, entry: &CacheEntry) -> bool {
+impl Filter {
+    /// Parses `KEY=VALUE` conditions.
+    pub fn parse_all(filters: &[String]) -> Result<Vec<Filter>, Status> {
+        let parse = |filter: &String| match filter.split_once('=').unwrap_or((filter, "")) {
+            ("until", value) => match model::time_spec::parse_unix(value) {
+                Ok(time) => Ok(Filter::Until(time.unix_seconds())),
+                Err(error) => Err(format!("invalid filter {filter:?}: {error}")),
+            },
+            ("id", value) => Ok(Filter::Id(value.to_owned())),
+            ("description", value) => Ok(Filter::Description(value.to_owned())),
+            ("type", value) => Ok(Filter::Kind(value.to_owned())),
+            (key, _) => Err(format!("invalid filter {key:?}: use until, id, description or type")),
+        };
+        filters.iter().map(parse).collect::<Result<_, String>>().map_err(Status::invalid_argument)
+    }
+
+    /// Returns whether `entry` satisfies the condition.
+    pub fn matches(&self, entry: &wire::BuildCacheEntry) -> bool {
         match self {
-            PruneFilter::Until(time) => entry.last_used < *time,
-            PruneFilter::Id(id) => entry.key.hex().starts_with(id.as_str()),
-            PruneFilter::Description(text) => entry.record.description.contains(text.as_str()),
+            Filter::Until(time) => entry.used_at < *time,
+            Filter::Id(id) => entry.id.starts_with(id.as_str()),
+            Filter::Description(text) => entry.description.contains(text.as_str()),
+            Filter::Kind(kind) => docker_api::convert::build_cache_kind(entry) == kind,
         }
     }
 }

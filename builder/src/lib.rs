@@ -5,6 +5,7 @@
 //! | [`dockerfile`] | pure | Dockerfiles, `.dockerignore` and the config instructions of `--change` |
 //! | [`layer`] | I/O | build contexts; file selection and layers for COPY and ADD; cache keys |
 //! | [`client`] | I/O | the client side of a build: contexts, remote sources and external caches |
+//! | [`frontend`] | I/O | builds over the Engine API: `POST /build` and BuildKit's protocols |
 //! | `solve` | I/O | executes the stages of a build, with the agent's containers for RUN |
 //! | `cache` | I/O | lists and prunes the build cache |
 //! | `service` | I/O | the gRPC service, [`BuilderService`] |
@@ -14,6 +15,7 @@
 mod cache;
 pub mod client;
 pub mod dockerfile;
+pub mod frontend;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod layer;

@@ -137,6 +137,14 @@ impl BuildContext {
         Ok(BuildContext::Archive { spool, files })
     }
 
+    /// Returns the entries of an archive context. A directory context has none.
+    pub fn archive_files(&self) -> &[TarFile] {
+        match self {
+            BuildContext::Archive { files, .. } => files,
+            BuildContext::Directory { .. } => &[],
+        }
+    }
+
     /// Reads a file from an archive context, following symlinks. Returns `None` if the file does not exist or the
     /// context is a directory.
     pub fn read_archive_file(&self, path: &str) -> Result<Option<Vec<u8>>> {

@@ -4,13 +4,13 @@
 //! user's keys, proxies and network access.
 
 use std::fs::{DirBuilder, remove_dir_all};
-use std::io::{BufReader, ErrorKind};
+use std::io::{BufReader, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use url::Url;
 
-use super::context::{BuildContext, spool};
+use super::context::{BuildContext, is_archive, spool};
 use super::error::{Error, Result};
 use super::fetcher::Fetcher;
 use super::git::GitRef;
@@ -57,12 +57,16 @@ impl Remote {
         }
     }
 
-    /// Fetches a named context, which is a repository or an archive.
+    /// Fetches a named context. A download is unpacked if it is an archive.
     pub fn fetch_tree(&self, fetcher: &Fetcher) -> Result<BuildContext> {
-        match self {
-            Remote::Repository(_) => self.fetch(false, fetcher),
-            Remote::File(url) => BuildContext::from_archive(BufReader::new(fetcher.download(url)?), &fetcher.temp_dir),
+        let (fetched, mut head) = (self.fetch(false, fetcher)?, Vec::new());
+        if matches!(self, Remote::File(_)) {
+            fetched.open(0)?.take(512).read_to_end(&mut head).map_err(Error::file("read", "the download"))?;
         }
+        if !is_archive(&head) {
+            return Ok(fetched);
+        }
+        BuildContext::from_archive(BufReader::new(fetched.open(0)?), &fetcher.temp_dir)
     }
 
     /// Fetches the repository's files or the single file. `.git` is included only if `keep_git_dir` is set.

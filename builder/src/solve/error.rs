@@ -5,6 +5,9 @@ use tonic::{Code, Status};
 
 use crate::dockerfile::{ParseError, Span, excerpt};
 
+const BEFORE_REASON: &str = "\nfailed to solve: ";
+const BEFORE_EXIT_CODE: &str = "\" did not complete successfully: exit code: ";
+
 /// The reason a build failed.
 #[derive(Debug, Clone)]
 pub struct BuildError {
@@ -32,7 +35,8 @@ impl BuildError {
     }
 
     /// Creates an error for a `RUN` process that failed.
-    pub fn process_failed(message: String, output: String) -> BuildError {
+    pub fn process_failed(command: &str, code: impl std::fmt::Display, output: String) -> BuildError {
+        let message = format!("process \"{command}{BEFORE_EXIT_CODE}{code}");
         BuildError { span: None, message, output: Some(output), code: Code::FailedPrecondition }
     }
 
@@ -40,10 +44,23 @@ impl BuildError {
     pub fn with_excerpt(mut self, name: &str, text: &str) -> BuildError {
         if let Some(span) = self.span.take() {
             let output = self.output.take().map(|output| format!("------\n{output}------\n")).unwrap_or_default();
-            self.message = format!("{output}{}\nfailed to solve: {}", excerpt(name, text, span), self.message);
+            self.message = format!("{output}{}{BEFORE_REASON}{}", excerpt(name, text, span), self.message);
         }
         self
     }
+}
+
+/// Splits the message of a failed build into the Dockerfile excerpt, which may be empty, and the reason. Omits the
+/// process output.
+pub fn split_failure(message: &str) -> (&str, &str) {
+    let (before, reason) = message.rsplit_once(BEFORE_REASON).unwrap_or(("", message));
+    (before.rsplit("\n------\n").next().unwrap_or_default(), reason)
+}
+
+/// Returns the command and the exit code, if `reason` is from [`BuildError::process_failed`].
+pub fn failed_process(reason: &str) -> Option<(&str, i32)> {
+    let (command, code) = reason.strip_prefix("process \"")?.rsplit_once(BEFORE_EXIT_CODE)?;
+    Some((command, code.parse().ok()?))
 }
 
 impl From<BuildError> for Status {

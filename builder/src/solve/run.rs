@@ -165,9 +165,8 @@ impl Builder {
         let (code, tail) = self.run_and_stream(id, number).await?;
         if code != 0 {
             let program = args.join(" ");
-            let message = format!("process \"{program}\" did not complete successfully: exit code: {code}");
             container.remove().await?;
-            return Err(BuildError::process_failed(message, tail));
+            return Err(BuildError::process_failed(&program, code, tail));
         }
         let layer = self.commit_layer(id, &mounted).await;
         container.remove().await?;
@@ -274,7 +273,7 @@ fn check_platform(platform: &Platform, host: &Platform) -> Result<()> {
 
 /// Returns whether `binfmt_misc` has an interpreter for `architecture` with the `F` flag. The flag is required because
 /// the interpreter's file does not exist inside the container.
-fn has_emulator(architecture: &str) -> bool {
+pub fn has_emulator(architecture: &str) -> bool {
     let name = match architecture {
         "amd64" => "x86_64",
         "arm64" => "aarch64",

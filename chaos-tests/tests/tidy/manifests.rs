@@ -16,7 +16,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("manager", &["model", "api"]),
     ("histogram", &[]),
     ("agent", &["model", "api", "net", "registry", "image", "template"]),
-    ("builder", &["model", "api", "agent", "registry", "image"]),
+    ("builder", &["model", "api", "agent", "docker-api", "registry", "image"]),
     ("net", &["model"]),
     ("registry", &["model", "image"]),
     ("image", &["model"]),

@@ -31,7 +31,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Returns every route of the Engine API.
 pub fn rest_routes() -> Routes {
-    docker_api::routes::all()
+    builder::frontend::routes(docker_api::routes::all())
 }
 
 /// The API server, which any number of listeners can share.

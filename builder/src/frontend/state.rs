@@ -1,0 +1,84 @@
+//! The state that the requests of a build share.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Body;
+use docker_api::http::Engine;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::job::Job;
+use super::proto::{Attrs, SolveRequest};
+use super::session::Client;
+use super::status::{Events, Progress};
+use super::table::Table;
+use crate::client::git::Access;
+use crate::client::{BuildContext, Fetcher};
+
+/// The number of builds that run at once. Others wait, because each may occupy threads while its client is slow.
+const RUNNING_MAX: usize = 64;
+
+/// The builds and sessions of all callers.
+pub struct State {
+    pub sessions: Table<Channel>,
+    pub solves: Table<Arc<Solve>>,
+    /// The progress of each `Control.Solve`, until `Control.Status` takes it.
+    pub events: Table<Arc<Mutex<Option<Events>>>>,
+    /// Cancels a `POST /build`.
+    pub cancels: Table<Arc<Notify>>,
+    /// Passes a context to the `POST /build` that waits for it, which drops the sender when it has read the body.
+    pub uploads: Table<mpsc::Sender<(Body, oneshot::Sender<()>)>>,
+    pub running: Arc<Semaphore>,
+}
+
+impl Default for State {
+    fn default() -> State {
+        State {
+            sessions: Table::new("session"),
+            solves: Table::new("build"),
+            events: Table::new("build"),
+            cancels: Table::new("build"),
+            uploads: Table::new("build"),
+            running: Arc::new(Semaphore::new(RUNNING_MAX)),
+        }
+    }
+}
+
+/// An open `Control.Solve` call.
+pub struct Solve {
+    pub request: SolveRequest,
+    pub progress: Progress,
+    pub fetcher: Fetcher,
+    /// The finished build, which other builds may use as a context, and the metadata of its outputs.
+    pub built: OnceLock<(Job, Attrs)>,
+    /// The remote source that the client solved last in order to read files, with the ID of its reference.
+    pub source: Mutex<Option<(String, BuildContext)>>,
+    /// Ends the call.
+    pub finish: mpsc::Sender<Result<(), Status>>,
+}
+
+/// One caller's access to the daemon and to the shared state.
+#[derive(Clone)]
+pub struct Frontend {
+    pub engine: Engine,
+    pub state: Arc<State>,
+}
+
+impl Frontend {
+    /// Returns a fetcher that has none of the daemon's git credentials, and a guard that cancels it when dropped.
+    pub fn fetcher(&self) -> (Fetcher, watch::Sender<()>) {
+        let (guard, cancel) = watch::channel(());
+        (Fetcher { temp_dir: self.engine.temp_dir().to_owned(), access: Access::NONE, cancel: Some(cancel) }, guard)
+    }
+
+    /// Returns the client of one of the caller's sessions. With an empty ID, the client offers no services.
+    pub async fn client(&self, session: &str, fetcher: &Fetcher) -> Result<Client, Status> {
+        let channel = match session {
+            "" => None,
+            id => Some(self.state.sessions.wait(self.engine.caller(), id).await?),
+        };
+        Ok(Client { channel, fetcher: fetcher.clone(), logins: Default::default() })
+    }
+}

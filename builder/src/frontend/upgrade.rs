@@ -1,0 +1,87 @@
+//! `POST /grpc` and `POST /session`, which switch a connection to HTTP/2.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::http::header::{CONNECTION, UPGRADE};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::response::Response;
+use docker_api::http::{ApiError, Engine, Hijack, RawStream, Result};
+use hyper_util::rt::TokioIo;
+use tokio::io::{BufReader, DuplexStream};
+use tonic::transport::{Endpoint, Server};
+
+use super::proto::control_server::ControlServer;
+use super::proto::gateway::llb_bridge_server::LlbBridgeServer;
+use super::state::{Frontend, State};
+
+/// The size of each buffer between a client's connection and tonic, in bytes.
+const BUFFER_BYTES: usize = 64 << 10;
+/// The maximum number of concurrent calls on a connection. Each target of a bake makes three.
+const STREAMS_MAX: u32 = 4096;
+/// The interval between HTTP/2 pings, and the time to answer one.
+const PING_INTERVAL: Duration = Duration::from_secs(120);
+
+/// Serves BuildKit's services on the connection.
+pub async fn grpc(engine: Engine, Extension(state): Extension<Arc<State>>, hijack: Hijack) -> Result<Response> {
+    require_h2c(&hijack)?;
+    let (frontend, (inner, outer)) = (Frontend { engine, state }, tokio::io::duplex(BUFFER_BYTES));
+    let server = Server::builder()
+        .max_concurrent_streams(STREAMS_MAX)
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .http2_keepalive_timeout(Some(PING_INTERVAL))
+        .add_service(ControlServer::new(frontend.clone()))
+        .add_service(LlbBridgeServer::new(frontend));
+    // This returns once it has started a task for the connection.
+    server.serve_with_incoming(tokio_stream::once(io::Result::Ok(inner))).await.map_err(ApiError::internal)?;
+    Ok(relay(outer, ()))
+}
+
+/// Registers a session, on which the daemon is the gRPC client.
+pub async fn session(
+    engine: Engine,
+    Extension(state): Extension<Arc<State>>,
+    hijack: Hijack,
+    headers: HeaderMap,
+) -> Result<Response> {
+    require_h2c(&hijack)?;
+    let id = headers.get("x-docker-expose-session-uuid").and_then(|id| id.to_str().ok()).unwrap_or_default();
+    let (inner, outer) = tokio::io::duplex(BUFFER_BYTES);
+    let mut inner = Some(TokioIo::new(inner));
+    let connect =
+        move |_: Uri| std::future::ready(inner.take().ok_or_else(|| io::Error::other("the session has ended")));
+    let endpoint = Endpoint::from_static("http://session")
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL)
+        .keep_alive_while_idle(true);
+    let channel = endpoint.connect_with_connector(tower::service_fn(connect)).await.map_err(ApiError::internal)?;
+    Ok(relay(outer, state.sessions.register(engine.caller(), id, channel)?))
+}
+
+fn require_h2c(hijack: &Hijack) -> Result<()> {
+    match hijack.protocol.as_deref() {
+        Some("h2c") => Ok(()),
+        Some(other) => Err(ApiError::bad_request(format!("protocol {other} not supported: use Upgrade: h2c"))),
+        None => Err(ApiError::bad_request("no upgrade proto in request: use Upgrade: h2c")),
+    }
+}
+
+/// Switches protocols, relays between the client and `pipe` until either closes, and then drops `guard`.
+///
+/// tonic runs connections in tasks of its own. Given only a pipe, they cannot outlive the client's connection.
+fn relay(pipe: DuplexStream, guard: impl Send + 'static) -> Response {
+    let head = (StatusCode::SWITCHING_PROTOCOLS, [(CONNECTION, "Upgrade"), (UPGRADE, "h2c")]);
+    Hijack::respond(head, |client: RawStream| async move {
+        let (from_client, mut to_client) = tokio::io::split(client);
+        let (mut from_pipe, mut to_pipe) = tokio::io::split(pipe);
+        let mut from_client = BufReader::with_capacity(BUFFER_BYTES, from_client);
+        tokio::select! {
+            _ = tokio::io::copy_buf(&mut from_client, &mut to_pipe) => {}
+            // Unlike `copy_buf`, `copy` flushes when it has nothing to read, which TLS needs.
+            _ = tokio::io::copy(&mut from_pipe, &mut to_client) => {}
+        }
+        drop(guard);
+    })
+}
