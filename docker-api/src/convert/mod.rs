@@ -30,7 +30,6 @@ pub use secret::{config, secret};
 pub use service::{insert_defaults, service, service_spec, service_status};
 pub use swarm::{cluster_info, node_tls_info};
 pub use system::{add_cluster, swarm_info, system_info, system_version};
-pub use task::task;
 pub use task::{desired_state, swarm_task, task};
 pub use usage::container_stats;
 pub use volume::volume;

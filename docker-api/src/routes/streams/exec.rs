@@ -59,7 +59,7 @@ fn request(container: String, config: &ExecConfig) -> Result<ExecStart> {
 }
 
 fn console_size(size: &[u16]) -> Option<TerminalSize> {
-    let &[rows @ 1.., columns @ 1..] = size else { return None };
+    let &[rows @ (1..), columns @ (1..)] = size else { return None };
     Some(TerminalSize { rows: rows.into(), columns: columns.into() })
 }
 
