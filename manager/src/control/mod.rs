@@ -360,7 +360,7 @@ impl Control for ControlApi {
         &self,
         request: Request<UpdateConfigRequest>,
     ) -> Result<Response<UpdateConfigResponse>, Status> {
-        configs::update_config(&self.for_request(&request), request.into_inner()).await?;
+        secrets::update_config(&self.for_request(&request), request.into_inner()).await?;
         Ok(Response::new(UpdateConfigResponse {}))
     }
 
