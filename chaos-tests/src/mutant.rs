@@ -105,6 +105,8 @@ pub enum Mutant {
     IgnoresRemovalOrder,
     /// Managers approve every import that a node requests. Only [`crate::imports`] detects this.
     ApprovesImports,
+    /// The reaper deletes secrets that only have a stack's label. Only [`crate::labelled_stack`] detects this.
+    ReapsLabelledSecrets,
     /// Users with the same name have the same credential. Only [`crate::access`] detects this.
     IdentifiesUsersByName,
     /// A removed node keeps its assignments. Only [`crate::simulate_removal`] detects this.
@@ -185,6 +187,12 @@ impl Mutant {
                     && spec.placement == model::Placement::default()
                     && spec.container.resources.reservations == model::Reservations::default()
             }),
+            Self::ReapsLabelledSecrets => {
+                let labelled = state.secrets.values().filter(|it| it.spec.labels.contains_key(model::STACK_LABEL));
+                commands.extend(
+                    labelled.map(|it| Command::RemoveSecret { secret: it.id, expected_version: it.meta.version }),
+                );
+            }
             Self::ExcludesNodesWithConditions => commands.retain(|command| match command {
                 Command::AssignTask { node, .. } => {
                     state.nodes.get(node).is_none_or(|node| node.description.conditions.is_empty())

@@ -3,10 +3,10 @@
 
 use chaos_tests::mutant::Mutant;
 use chaos_tests::mutant::placement::Rule;
-use chaos_tests::placement;
 use chaos_tests::release::Release;
 use chaos_tests::rollout::Rollout;
 use chaos_tests::world::KillPoint;
+use chaos_tests::{labelled_stack, placement};
 
 /// Runs a scenario without faults and then once for every possible kill point. Returns the number of steps.
 fn with_every_kill_point(run: impl Fn(Option<KillPoint>) -> Result<u64, String>) -> Result<u64, String> {
@@ -74,4 +74,11 @@ fn log_entries_lost_on_leader_change_are_detected() {
             .map(broken)
             .any(|rollout| with_every_kill_point(|kill_point| rollout.run(kill_point)).is_err())
     );
+}
+
+#[test]
+fn labelled_objects_last_until_their_stack_is_removed() {
+    with_every_kill_point(|kill_point| labelled_stack::run(None, kill_point)).unwrap_or_else(|error| panic!("{error}"));
+    let error = labelled_stack::run(Some(Mutant::ReapsLabelledSecrets), None).err().unwrap_or_default();
+    assert!(error.contains("no stack manages it"), "the mutant was not detected: {error}");
 }

@@ -14,6 +14,8 @@ mod managers;
 mod mutants;
 mod setup;
 
+pub(crate) use setup::init_swarm;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -125,7 +125,8 @@ impl Scenario {
     }
 }
 
-fn init_swarm(world: &mut World) {
+/// Makes the first node the manager of a swarm.
+pub fn init_swarm(world: &mut World) {
     let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
     let open = InitSwarm {
         identity: RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None },

@@ -31,6 +31,7 @@ mod singletons;
 mod stale_replicas;
 mod start_first;
 mod stop_first;
+mod unowned_secrets;
 pub mod volumes;
 
 use std::fmt::Debug;
@@ -68,6 +69,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(short_outage::ShortOutage::default()),
         Box::new(running_counts::RunningCounts::default()),
         Box::new(scale_down::ScaleDown),
+        Box::new(unowned_secrets::UnownedSecrets),
         Box::new(shared_volumes::SharedVolumes),
         Box::new(run_once::RunOnce),
         Box::new(singletons::Singletons::default()),

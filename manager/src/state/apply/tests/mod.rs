@@ -10,4 +10,5 @@ mod random;
 mod releases;
 mod secrets;
 mod stack;
+mod stack_label;
 mod tasks;

@@ -1,0 +1,78 @@
+//! Tests of the commands with which Docker's clients manage a stack.
+
+use std::collections::BTreeMap;
+
+use model::{NetworkSpec, STACK_LABEL, SecretSpec, ServiceSpec, Stack};
+
+use super::networks::{cluster_of, create};
+use crate::state::{ApplyError, Command, IdSource};
+use crate::test_fixture::{NET, STACK, TestCluster, network, replicas, rolling, secret, stack};
+
+fn label(stack: &str) -> BTreeMap<String, String> {
+    [(STACK_LABEL.to_owned(), stack.to_owned())].into()
+}
+
+fn shop() -> Stack {
+    let networks = vec![NetworkSpec { labels: label(STACK), ..network(NET, &[]) }];
+    Stack { networks, ..stack([rolling("web", |_| ())]) }
+}
+
+#[test]
+fn deploy_adopts_only_objects_with_its_own_label() {
+    for (owner, is_adopted) in [(STACK, true), ("blog", false)] {
+        let mut world = cluster_of(1);
+        create(&mut world, NetworkSpec { stack: None, labels: label(owner), ..network(NET, &[]) }).unwrap();
+        assert_eq!(world.up(shop()).is_ok(), is_adopted);
+    }
+}
+
+#[test]
+fn removing_the_last_service_keeps_the_network_until_the_stack_is_removed() {
+    let mut world = cluster_of(1);
+    world.up(shop()).unwrap();
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    world.apply([Command::WithdrawService { service, expected_version }]);
+    world.converge();
+    assert!(world.state.services.is_empty() && world.state.network_named(NET).is_some());
+    world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+    world.converge();
+    assert!(world.state.network_named(NET).is_none());
+}
+
+#[test]
+fn labelled_service_joins_its_stack_under_a_unique_key() {
+    let create = |name: &str| {
+        let spec = Box::new(ServiceSpec { name: name.into(), labels: label(STACK), ..ServiceSpec::default() });
+        [Command::CreateService { spec, ids: IdSource::new(1) }]
+    };
+    let mut world = cluster_of(1);
+    world.apply(create("shop_web"));
+    assert_eq!(world.service("web").spec.name, "shop_web");
+    assert!(matches!(world.try_apply(create("web")), Err(ApplyError::Duplicate { .. })));
+}
+
+#[test]
+fn secret_update_changes_only_labels() {
+    let spec = |name, data, stack| Box::new(SecretSpec { stack: None, labels: label(stack), ..secret(name, data) });
+    let mut world = TestCluster::new(1);
+    world.apply([Command::CreateSecret { spec: spec("key", "x", "a"), ids: IdSource::new(1) }]);
+    for (name, data, is_valid) in [("key", "y", false), ("other", "x", false), ("key", "x", true), ("key", "", true)] {
+        let stored = world.state.secret_named("key").unwrap();
+        let (secret, expected_version) = (stored.id, stored.meta.version);
+        let update = Command::UpdateSecret { secret, spec: spec(name, data, "b"), expected_version };
+        assert_eq!(world.try_apply([update]).is_ok(), is_valid, "{name} {data}");
+    }
+    assert_eq!(world.state.secret_named("key").unwrap().spec, *spec("key", "x", "b"));
+}
+
+#[test]
+fn scaling_clears_the_status_of_a_completed_update() {
+    let mut world = TestCluster::new(1);
+    world.up(shop()).unwrap();
+    world.converge();
+    world.update("web", |spec| spec.force_update += 1);
+    world.finish();
+    assert!(world.service("web").update.is_some());
+    world.update("web", |spec| spec.mode = replicas(2));
+    assert_eq!(world.service("web").update, None);
+}
