@@ -1,12 +1,11 @@
 //! `orca stack rm`.
 
-use api::control::RemoveStackRequest;
+use api::control::{ListConfigsRequest, ListSecretsRequest, RemoveStackRequest};
 use compose::lifecycle::Lifecycle;
 use compose::{Progress, StateWatch};
 
-use super::services;
-use crate::client::{Client, DaemonTarget};
-use crate::error::Result;
+use crate::client::{Client, DaemonTarget, services};
+use crate::error::{Error, Result};
 use crate::output::{format, reporter};
 
 /// Arguments of `orca stack rm`.
@@ -23,7 +22,10 @@ pub struct RemoveArgs {
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     for stack in args.stacks {
-        let services = services(&mut client, &stack).await?;
+        let services = services::list_all(&mut client, Some(stack.clone())).await?;
+        if services.is_empty() && !has_labelled_objects(&mut client, &stack).await? {
+            return Err(Error::NotFound { kind: "stack", name: stack });
+        }
         let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
         let session = reporter::session(&client);
         let before = StateWatch::open(&session, &stack).await?.next().await?;
@@ -38,4 +40,17 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns whether a network, secret or config has the stack's label. They remain when services are removed one by one.
+async fn has_labelled_objects(client: &mut Client, stack: &str) -> Result<bool> {
+    let networks = services::networks(client).await?;
+    let secrets = client.control.list_secrets(ListSecretsRequest {}).await?.into_inner().secrets;
+    let configs = client.control.list_configs(ListConfigsRequest {}).await?.into_inner().configs;
+    let mut labels = networks
+        .into_iter()
+        .map(|it| it.spec.labels)
+        .chain(secrets.into_iter().filter_map(|it| Some(it.spec?.labels)))
+        .chain(configs.into_iter().filter_map(|it| Some(it.spec?.labels)));
+    Ok(labels.any(|labels| labels.get(model::STACK_LABEL).is_some_and(|name| name == stack)))
 }
