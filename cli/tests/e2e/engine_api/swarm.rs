@@ -1,1 +1,75 @@
 //! Engine API tests: swarm.
+
+use serde_json::{Value, json};
+
+use super::http::Api;
+use crate::support::Node;
+
+const STACK: &str = "
+services:
+  web: {image: busybox, command: sleep 600, stop_grace_period: 0s, shm_size: 1m}
+";
+
+fn init(api: &Api) {
+    api.call_json("POST /swarm/init", &json!({"AdvertiseAddr": "127.0.0.1"})).json(200);
+}
+
+/// Returns the request that updates the object at `path` from the version of `object`.
+fn update(path: &str, object: &Value) -> String {
+    format!("POST {path}/update?version={}", object["Version"]["Index"])
+}
+
+#[test]
+fn swarm_routes_have_dockers_statuses() {
+    let node = Node::start();
+    let api = Api::of(&node);
+    for path in ["swarm", "nodes", "services", "tasks", "secrets", "configs"] {
+        assert!(api.call(&format!("GET /{path}")).error(503).contains("not a swarm manager"), "{path}");
+    }
+    init(&api);
+    assert!(api.call_json("POST /swarm/init", &json!({})).error(503).contains("already part of a swarm"));
+    assert_eq!(api.call("GET /services/web").error(404), "service web not found");
+    for path in ["/secrets", "/configs"] {
+        let (create, key) = (format!("POST {path}/create"), format!("{path}/key"));
+        let spec = |data: &str| json!({"Name": "key", "Data": data});
+        api.call_json(&create, &spec("YQ==")).json(201);
+        api.call_json(&create, &spec("YQ==")).error(409);
+        let shown = api.call(&format!("GET {key}")).json(200);
+        assert_eq!(shown["Spec"]["Data"].is_null(), path == "/secrets");
+        assert!(api.call_json(&update(&key, &shown), &spec("Yg==")).error(400).contains("only updates to Labels"));
+        assert_eq!(api.call_json(&update(&key, &shown), &spec("YQ==")).status, 200);
+        assert!(api.call_json(&update(&key, &shown), &spec("YQ==")).error(500).ends_with("update out of sequence"));
+        assert_eq!(api.call(&format!("DELETE {key}")).status, 204);
+    }
+    api.call("POST /swarm/leave").error(503);
+    assert_eq!(api.call("POST /swarm/leave?force=1").status, 200);
+}
+
+#[test]
+fn stack_of_the_cli_can_be_inspected_updated_and_removed() {
+    let node = Node::start().with_busybox();
+    let api = Api::of(&node);
+    init(&api);
+    node.ok(&["stack", "deploy", "-c", node.file("stack.yml", STACK).to_str().unwrap(), "shop"]);
+    let current_tasks = || api.call("GET /tasks?filters=%7B%22_up-to-date%22:[%22true%22]%7D").json(200);
+    let write_back = |force_update: u64| {
+        node.wait_for("the update is based on the current version", || {
+            let mut service = api.call("GET /services/shop_web?insertDefaults=1").json(200);
+            service["Spec"]["TaskTemplate"]["ForceUpdate"] = force_update.into();
+            api.call_json(&update("/services/shop_web", &service), &service["Spec"]).status == 200
+        });
+    };
+    let task = current_tasks()[0].clone();
+    assert!(task["NetworksAttachments"][0]["Addresses"][0].as_str().unwrap().ends_with("/24"), "{task}");
+    write_back(0);
+    assert_eq!(current_tasks()[0]["ID"], task["ID"]);
+    write_back(1);
+    assert_ne!(current_tasks()[0]["ID"], task["ID"]);
+
+    assert_eq!(api.call("DELETE /services/shop_web").status, 200);
+    assert_eq!(api.call("GET /services").json(200), json!([]));
+    node.wait_for("the service is gone", || node.ok(&["service", "ls", "-q"]).is_empty());
+    api.call("GET /networks/shop_default").json(200);
+    node.ok(&["stack", "rm", "shop"]);
+    node.wait_for("the network is gone", || api.call("GET /networks/shop_default").status == 404);
+}
