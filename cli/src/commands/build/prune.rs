@@ -16,7 +16,7 @@ pub struct PruneArgs {
     /// Do not prompt for confirmation
     #[arg(short, long)]
     force: bool,
-    /// Provide filter values: until=TIME, id=ID or description=TEXT
+    /// Provide filter values: until=TIME, id=ID, description=TEXT or type=TYPE
     #[arg(long, value_name = "FILTER")]
     filter: Vec<String>,
     /// Amount of disk space to keep for the most recently used cache
