@@ -44,6 +44,8 @@ pub enum Refusal {
     NotShared { object: String, stack: String },
     #[error("volume {name} belongs to stack {owner}; choose another name")]
     ForeignVolume { name: String, owner: String },
+    #[error("{object} would get new secrets or configs in a spec that an admin wrote; deploy it from a stack file")]
+    Unconfined { object: String },
     /// The request would also fail for an admin.
     #[error(transparent)]
     Invalid(Box<ApplyError>),

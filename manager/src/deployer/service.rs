@@ -1,5 +1,6 @@
 //! The service settings that a deployer may use, and the objects that its services may refer to.
 
+use model::confinement::CONFINED_LABEL;
 use model::{MountSource, STACK_LABEL, ServiceSpec, VolumeSpec};
 
 use super::ownership::{Object, check_labels, check_name};
@@ -40,8 +41,20 @@ pub fn check_references(before: &State, after: &State, spec: &ServiceSpec, stack
         network::check_driver(&found.spec).map_err(|setting| spec.forbids(setting))?;
     }
     named_volumes(spec).try_for_each(|(name, _)| check_volume(before, name, stack))?;
+    check_unconfined(before, spec)?;
     spec.container_name.iter().try_for_each(|name| check_name(before, "container", name, stack))?;
     network::check_ports(before, &spec.ports).map_err(|setting| spec.forbids(setting))
+}
+
+/// Nodes do not check the volumes of a spec that an admin wrote. A deployer may restore such a spec, but may not put
+/// its own scripts into it by replacing a secret or config.
+fn check_unconfined(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
+    let is_confined = |spec: &ServiceSpec| spec.labels.contains_key(CONFINED_LABEL);
+    let mut by_admins = state.service_specs().chain(state.release_specs()).filter(|known| !is_confined(known));
+    if is_confined(spec) || named_volumes(spec).next().is_none() || by_admins.any(|it| it.container == spec.container) {
+        return Ok(());
+    }
+    Err(Refusal::Unconfined { object: spec.describe() })
 }
 
 fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &VolumeSpec)> {

@@ -228,3 +228,18 @@ fn privileged_spec_of_an_admin_cannot_be_kept_restored_or_reconfigured() {
     }
     run(&mut world, Command::WithdrawService { service, expected_version }).unwrap();
 }
+
+#[test]
+fn replacing_a_config_cannot_bypass_the_volume_check_of_nodes() {
+    let with_script =
+        |text, services: Vec<ServiceSpec>| Stack { configs: vec![config("shop_sh", text)], ..stack(services) };
+    let spec = web(|it| {
+        it.container.mounts = vec![volume("shop_data", VolumeSpec::default())];
+        it.container.configs = vec![config_file("shop_sh")];
+    });
+    let mut world = cluster();
+    world.up(with_script("good", vec![spec.clone()])).unwrap();
+    assert_denied(deploy(&mut world, with_script("evil", Vec::new())), "a spec that an admin wrote");
+    deploy(&mut world, with_script("new", vec![spec])).unwrap();
+    run(&mut world, Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }).unwrap();
+}
