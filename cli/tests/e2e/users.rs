@@ -7,16 +7,16 @@ use std::process::{Child, Command, Stdio};
 use crate::hosts::Cluster;
 use crate::support::Node;
 
-const ORCA: &str = env!("CARGO_BIN_EXE_orca");
-const LISTEN: [&str; 3] = ["-H", "tcp://127.0.0.1", "--tlsverify"];
+pub const ORCA: &str = env!("CARGO_BIN_EXE_orca");
+pub const LISTEN: [&str; 3] = ["-H", "tcp://127.0.0.1", "--tlsverify"];
 
 /// Makes `orca` connect to the local `tcp://` listener with a bundle.
-fn as_user(mut orca: Command, bundle: &Path, args: &[&str]) -> Command {
+pub fn as_user(mut orca: Command, bundle: &Path, args: &[&str]) -> Command {
     orca.env("ORCA_HOST", LISTEN[1]).env("ORCA_TLS_VERIFY", "1").env("ORCA_CERT_PATH", bundle).args(args);
     orca
 }
 
-fn curl(node: &Node, bundle: &Path, path: &str, args: &[&str]) -> Command {
+pub fn curl(node: &Node, bundle: &Path, path: &str, args: &[&str]) -> Command {
     let mut curl = node.host_command("curl");
     curl.current_dir(bundle).args(["-sSN", "--noproxy", "*", "--fail-with-body"]);
     curl.args(["--cacert", "ca.pem", "--cert", "cert.pem", "--key", "key.pem"]);
@@ -25,14 +25,14 @@ fn curl(node: &Node, bundle: &Path, path: &str, args: &[&str]) -> Command {
 }
 
 /// Returns the command's standard output and error, as an error if it failed.
-fn run(mut command: Command) -> Result<String, String> {
+pub fn run(mut command: Command) -> Result<String, String> {
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.success() { Ok(text) } else { Err(text) }
 }
 
 #[track_caller]
-fn assert_fails(command: Command, expected: &str) {
+pub fn assert_fails(command: Command, expected: &str) {
     let error = run(command).unwrap_err();
     assert!(error.contains(expected), "{error}");
 }
@@ -59,7 +59,7 @@ impl Drop for Stream {
     }
 }
 
-fn create(node: &Node, args: &[&str]) -> PathBuf {
+pub fn create(node: &Node, args: &[&str]) -> PathBuf {
     node.files().join(node.ok(&[&["user", "create"], args].concat()).trim())
 }
 

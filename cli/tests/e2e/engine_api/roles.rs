@@ -1,1 +1,129 @@
-//! Engine API tests: roles.
+//! Tests of the viewer and deployer roles, over gRPC and the Engine API.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::hosts::Cluster;
+use crate::support::{Node, busybox};
+use crate::users::{LISTEN, ORCA, as_user, assert_fails, create, curl, run};
+
+const PASSWORD: &str = "hunter2";
+const STACK: &str = r#"
+services:
+  web:
+    image: busybox
+    command: [sh, -c, "echo ready; sleep 9999"]
+    stop_grace_period: 0s
+    environment: {PASSWORD: hunter2}
+    volumes: [data:/data]
+volumes: {data: {}}
+"#;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn start_manager() -> Node {
+    let node = Node::start_with(&LISTEN).with_busybox();
+    node.ok(&words("swarm init --advertise-addr 127.0.0.1"));
+    node.file("stack.yaml", STACK);
+    node
+}
+
+#[test]
+fn viewer_reads_state_and_logs_but_no_values() {
+    let node = start_manager();
+    let viewer = create(&node, &["ann", "--role=viewer"]);
+    let orca = |line: &str| as_user(node.host_command(ORCA), &viewer, &words(line));
+    node.ok(&words("stack deploy --detach -c stack.yaml shop"));
+    let flags = words("run -d --name=db --stop-timeout=0 -e PASSWORD=hunter2 --log-opt env=PASSWORD busybox sh -c");
+    node.ok(&[&flags[..], &["exec sh -c 'echo ready; sleep 9999; true' $PASSWORD"]].concat());
+    node.wait_for("db is ready", || node.ok(&["logs", "db"]).contains("ready"));
+    node.ok(&words("commit db snapshot"));
+
+    for (command, path, visible) in [
+        ("inspect db", "/containers/db/json", "PASSWORD="),
+        ("image inspect snapshot", "/images/snapshot/json", "PASSWORD="),
+        ("service inspect shop_web", "/services", "PASSWORD="),
+        ("logs --details db", "/containers/db/logs?stdout=1&details=1", "ready"),
+        ("top db", "/containers/db/top", "sh"),
+    ] {
+        assert!(node.ok(&words(command)).contains(PASSWORD), "{command}");
+        for text in [orca(command), curl(&node, &viewer, path, &[])].map(|client| run(client).unwrap()) {
+            assert!(text.contains(visible) && !text.contains(PASSWORD), "{command}: {text}");
+        }
+    }
+    node.wait_for("a space ends the attributes that `docker service logs` parses", || {
+        let logs = run(curl(&node, &viewer, "/services/shop_web/logs?stdout=1&details=1", &[]));
+        logs.is_ok_and(|text| text.contains(" ready"))
+    });
+    for path in words("/info /swarm /nodes /tasks /networks /containers/json /system/df") {
+        let text = run(curl(&node, &viewer, path, &[])).unwrap();
+        assert!(!text.contains(PASSWORD) && !text.contains("TKN"), "{path}: {text}");
+    }
+    for command in ["exec db env", "cp db:/etc -", "swarm join-token worker", "stop db", "service rm shop_web"] {
+        assert_fails(orca(command), "ann has the viewer role");
+    }
+    for path in words("/containers/db/export /images/snapshot/get /swarm/unlockkey /containers/db/attach/ws") {
+        assert_fails(curl(&node, &viewer, path, &[]), "403");
+    }
+}
+
+#[test]
+fn deployer_changes_only_its_own_stack() {
+    let node = start_manager();
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+    let orca = |line: &str| {
+        let mut command = as_user(node.host_command(ORCA), &ci, &words(line));
+        command.current_dir(node.files());
+        command
+    };
+    run(orca("stack deploy --detach -c stack.yaml shop")).unwrap();
+    node.wait_for("the task runs", || node.ok(&["ps"]).contains("shop_web.1"));
+    run(orca("service update --detach --label-add tier=front shop_web")).unwrap();
+    assert!(node.ok(&words("service inspect shop_web")).contains(PASSWORD), "an update must keep the values");
+    assert_fails(orca("stack deploy --detach -c stack.yaml blog"), "outside the stacks");
+    assert_fails(orca("service update --detach --cap-add SYS_ADMIN shop_web"), "cap_add");
+    assert!(node.ok(&words("system audit --filter action=deny")).contains("cap_add"));
+
+    let create_service = |name: &str, mount: Value| {
+        let container = json!({ "Image": "busybox", "Args": ["true"], "Mounts": [mount] });
+        let labels = json!({ "com.docker.stack.namespace": "shop" });
+        let spec = json!({ "Name": name, "Labels": labels, "TaskTemplate": { "ContainerSpec": container } });
+        curl(&node, &ci, "/services/create", &["-H", "Content-Type: application/json", "-d", &spec.to_string()])
+    };
+    let socket = json!({ "Type": "bind", "Source": "/var/run/docker.sock", "Target": "/socket" });
+    assert_fails(create_service("shop_socket", socket), "403");
+    let own = "--label com.docker.stack.namespace=shop";
+    node.ok(&words(&format!("volume create {own} -o type=none -o o=bind -o device={} shop_host", ci.display())));
+    node.ok(&words("volume create --label com.docker.stack.namespace=shop_eu shop_eu_data"));
+    for (name, reason) in [("shop_host", "has driver options"), ("shop_eu_data", "does not have the label")] {
+        run(create_service(name, json!({ "Type": "volume", "Source": name, "Target": "/data" }))).unwrap();
+        node.wait_for(reason, || node.ok(&["service", "ps", "--no-trunc", name]).contains(reason));
+    }
+    run(orca("stack rm shop")).unwrap();
+}
+
+#[test]
+fn roles_apply_to_forwarded_requests() {
+    let mut cluster = Cluster::empty(Path::new(ORCA), None);
+    (0..2).for_each(|_| cluster.add(&LISTEN));
+    cluster.form(2, 0);
+    let dir = tempfile::tempdir().unwrap();
+    let ci = dir.path().join("ci");
+    cluster.host(1).ok(&["user", "create", "ci", "--role=deployer", "--stack=shop", "-o", ci.to_str().unwrap()]);
+    cluster.host(1).ok(&["import", busybox(dir.path()).to_str().unwrap(), "busybox"]);
+    let flags = "--detach --name db --constraint node.hostname==host1 --stop-grace-period 0s -e PASSWORD=hunter2";
+    cluster.host(1).ok(&words(&format!("service create {flags} busybox /bin/sleep 9999")));
+    // One of the managers is not the leader, and one does not run the task. Retries cover a leader election.
+    for host in [1, 2] {
+        let orca = |line: &str| run(as_user(cluster.host(host).command(ORCA), &ci, &words(line)));
+        cluster.wait_for("the container is shown without its values", || {
+            orca("container inspect db.1").is_ok_and(|text| text.contains("PASSWORD=") && !text.contains(PASSWORD))
+        });
+        for (command, reason) in [("service rm db", "outside the stacks"), ("exec db.1 env", "admin role")] {
+            cluster.wait_for(reason, || orca(command).unwrap_err().contains(reason));
+        }
+    }
+}
