@@ -114,14 +114,21 @@ impl ContainerManager {
         let mut paused = Vec::new();
         for &id in ids.iter().filter(|id| self.pid(**id).is_some()) {
             let bundle = self.bundle(id);
-            let is_running = match shim_client::state(&bundle).await {
-                Err(shim_client::ShimClientError::NotRunning { .. }) => false,
-                state => state?.status == model::shim::Status::Running,
-            };
-            if is_running {
-                paused.push((id, PauseGuard::freeze(bundle).await?));
-                self.emit_event(id, "pause", &[]);
+            if !is_running(&bundle).await? {
+                continue;
             }
+            match PauseGuard::freeze(bundle.clone()).await {
+                Ok(guard) => paused.push((id, guard)),
+                // The container has exited, or a user has paused it, since the check.
+                Err(Error::ShimClient(shim_client::ShimClientError::Refused(failure)))
+                    if failure.class == model::shim::ErrorClass::WrongState =>
+                {
+                    continue;
+                }
+                Err(Error::ShimClient(error)) if error.is_gone() && !is_running(&bundle).await? => continue,
+                Err(error) => return Err(error),
+            }
+            self.emit_event(id, "pause", &[]);
         }
         let done = work.await;
         for (id, thaw) in paused {
@@ -142,6 +149,13 @@ impl ContainerManager {
             tracing::warn!(container = %id.short(), %error, "failed to unpause a temporarily paused container: use `orca unpause`");
         }
         thawed.is_ok()
+    }
+}
+
+async fn is_running(bundle: &std::path::Path) -> Result<bool> {
+    match shim_client::state(bundle).await {
+        Err(error) if error.is_gone() => Ok(false),
+        state => Ok(state?.status == model::shim::Status::Running),
     }
 }
 
@@ -184,7 +198,7 @@ impl PauseGuard {
     async fn thaw(bundle: &std::path::Path) -> Result<()> {
         let thawed = match shim_client::resume(bundle).await {
             // The container has exited or is already unpaused.
-            Err(shim_client::ShimClientError::NotRunning { .. } | shim_client::ShimClientError::Refused(_)) => Ok(()),
+            Err(error) if error.is_gone() || matches!(error, shim_client::ShimClientError::Refused(_)) => Ok(()),
             done => done.map_err(Error::from),
         };
         let _ = tokio::fs::remove_file(bundle.join(MARKER)).await;

@@ -72,5 +72,17 @@ pub enum ShimClientError {
     },
 }
 
+impl ShimClientError {
+    /// Returns whether the shim exited before or during the request.
+    pub fn is_gone(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => {
+                matches!(source.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
+            }
+            other => matches!(other, Self::NotRunning { .. } | Self::Lost { .. }),
+        }
+    }
+}
+
 /// The result of a request to a shim.
 pub type Result<T, E = ShimClientError> = std::result::Result<T, E>;
