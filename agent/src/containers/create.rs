@@ -40,7 +40,8 @@ impl ContainerManagerInner {
         let effective = bundle::EffectiveSpec::new(&spec, self.executor.host());
         warnings.extend(effective.discarded.iter().map(ToString::to_string));
         warnings.extend(crate::cgroup::reservation::warning(spec.resources.reservations.memory));
-        if matches!(network, NetworkMode::Networks(_)) {
+        if let NetworkMode::Networks(specs) = &network {
+            warnings.extend(specs.iter().filter_map(|on| self.executor.networks().ignored_address_warning(on)));
             warnings.extend(self.executor.networks().creation_warnings(publish_all || !ports.is_empty()).await);
         }
         let image = self.executor.image(&spec.image).await?;

@@ -9,11 +9,11 @@ use model::{
 };
 use net::plan::Family;
 
-use super::NetworkController;
 use super::claims::remote_claims;
 use super::ip_allocator;
 use super::plan::{Sandbox, SandboxAttachment};
 use super::resolved::ResolvedNetwork;
+use super::{BRIDGE, NetworkController};
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
 
@@ -56,7 +56,20 @@ fn addresses_on<N: PartialEq>(all: &[(N, IpAddr)], network: &N) -> Vec<IpAddr> {
     all.iter().filter(|(on, _)| on == network).map(|(_, address)| *address).collect()
 }
 
+/// Returns whether a local network ignores static IPv6 addresses. Compose files often keep an IPv6 subnet and static
+/// addresses while `enable_ipv6` is false, which Docker accepts.
+fn ignores_ipv6(network: &ResolvedNetwork) -> bool {
+    network.name != BRIDGE && network.subnets.iter().all(IpSubnet::is_ipv4)
+}
+
 impl NetworkController {
+    /// Returns a warning if the attachment has a static IPv6 address that its network ignores.
+    pub fn ignored_address_warning(&self, spec: &AttachmentSpec) -> Option<String> {
+        let (address, name) = (spec.ipv6_address?, &spec.network);
+        let network = self.get_by_name(name, true)?;
+        ignores_ipv6(&network).then(|| format!("address {address} has no effect: IPv6 is disabled on network {name}"))
+    }
+
     /// Returns whether the container is on a network that has DNS names, which is any except the default bridge.
     pub fn needs_embedded_dns(&self, record: &ContainerRecord) -> bool {
         record.attachments.iter().any(|attachment| attachment.network != self.bridge.id)
@@ -139,7 +152,7 @@ impl NetworkController {
         for family in Family::ALL {
             let fixed = match family {
                 Family::V4 => spec.ipv4_address,
-                Family::V6 => spec.ipv6_address,
+                Family::V6 => spec.ipv6_address.filter(|_| !(is_local && ignores_ipv6(network))),
             };
             let (subnets, blocks) = network.subnets_and_blocks(family);
             let Some(first) = subnets.first() else {

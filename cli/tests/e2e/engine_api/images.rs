@@ -109,7 +109,9 @@ fn networks_and_volumes_in_use_have_docker_status_codes() {
     api.call("DELETE /networks/bridge").error(403);
 
     let id = node.ok(&["run", "-d", "--init", "--name", "box", "-v", "data:/data", "busybox", "sleep", "600"]);
-    let endpoint = json!({"Container": "box", "EndpointConfig": {"IPAMConfig": {"IPv4Address": "10.77.0.9"}}});
+    // The network has no IPv6, so that address is ignored.
+    let addresses = json!({"IPv4Address": "10.77.0.9", "IPv6Address": "fd00::9"});
+    let endpoint = json!({"Container": "box", "EndpointConfig": {"IPAMConfig": addresses}});
     api.call_json("POST /networks/my%20net/connect", &endpoint).json(200);
     assert_eq!(api.call("GET /networks/my%20net").json(200)["Containers"][id.trim()]["IPv4Address"], "10.77.0.9/24");
     assert!(api.call("DELETE /networks/my%20net").error(403).contains("has active endpoints"));
