@@ -112,9 +112,16 @@ impl Registries {
     }
 }
 
+/// Lists the tags at the first endpoint that has any.
 async fn all_tags(repositories: &[Arc<Repository>], reference: &Reference) -> Result<Vec<Reference>> {
-    let Some(repository) = repositories.last() else { return Ok(Vec::new()) };
-    let tags = repository.tags().await.map_err(|error| error.for_pull(reference))?;
+    let mut tags = Ok(Vec::new());
+    for repository in repositories {
+        tags = repository.tags().await;
+        if tags.as_ref().is_ok_and(|tags| !tags.is_empty()) {
+            break;
+        }
+    }
+    let tags = tags.map_err(|error| error.for_pull(reference))?;
     let name = |tag: &String| format!("{}:{tag}", reference.name()).parse::<Reference>();
     let names: image::Result<Vec<Reference>> = tags.iter().map(name).collect();
     Ok(names?)
