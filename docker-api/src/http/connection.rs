@@ -22,6 +22,8 @@ use super::router::Routes;
 
 /// How long a connection may take to send the headers of its next request. Docker has the same limit.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a finished connection keeps discarding input.
+const LINGER: Duration = Duration::from_secs(2);
 /// How long a hijacked session may process the remaining input of a client that has disconnected.
 const DISCONNECT_GRACE: Duration = Duration::from_secs(5);
 /// How long a hijacked session waits for its client to read the response headers.
@@ -67,7 +69,7 @@ pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
     let (head, session) = tokio::select! {
         biased;
         Ok(takeover) = hijacked => takeover,
-        _ = &mut connection => return,
+        _ = &mut connection => return linger(connection.into_parts().io.into_inner()).await,
         () = &mut closed => return,
     };
     let http1::Parts { io, read_buf, .. } = connection.into_parts();
@@ -88,6 +90,15 @@ pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
         () = session => {}
         () = closed.then(|()| tokio::time::sleep(DISCONNECT_GRACE)) => {}
     }
+}
+
+/// Lets a client that is still uploading read an early error response, instead of failing with a broken pipe.
+async fn linger(mut stream: RawStream) {
+    let discard = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    let _ = tokio::time::timeout(LINGER, discard).await;
 }
 
 /// Encodes the status line and the headers. Some clients compare them with Docker's byte for byte.
