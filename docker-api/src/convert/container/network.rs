@@ -81,7 +81,7 @@ fn endpoint(container: &Container, attachment: &NamedAttachment) -> EndpointSett
         ipam_config: requested.map(ipam_config).and_then(non_empty),
         links: non_empty(links(container, &attachment.network)),
         aliases: non_empty(aliases(container, attachment)),
-        mac_address: found.mac,
+        mac_address: non_empty(found.mac).or_else(|| requested?.mac_address.clone()).unwrap_or_default(),
         driver_opts: options(container, &attachment.network),
         gw_priority: requested.map_or(0, |spec| spec.gateway_priority),
         network_id: if summary::has_started(container) { attachment.network_id.clone() } else { String::new() },
