@@ -278,7 +278,7 @@ fn check_verbose_service_listing(cluster: &Cluster, manager: &Host, worker: &Hos
         cluster.wait_for("the service's tasks are serving", || {
             let inspected = host.ok(&["network", "inspect", "-v", "there"]);
             far = serde_json::from_str::<Value>(&inspected).unwrap()[0]["Services"]["far"].clone();
-            far.to_string().matches("\"Serves\":true").count() == tasks
+            far.to_string().matches(r#""Serves":"true""#).count() == tasks
         });
         assert_eq!(far["VIP"], vip.as_str(), "{far}");
         far["Version"].as_u64().unwrap()

@@ -65,7 +65,7 @@ fn service_info(endpoint: &ServiceEndpoint, network_id: &str) -> ServiceInfo {
             name: backend.name.clone(),
             endpoint_id: backend.task.clone(),
             endpoint_ip: attachment.map(|attachment| attachment.addresses.join(",")).unwrap_or_default(),
-            info: BackendInfo { node: backend.node.clone(), serves: backend.is_serving },
+            info: BackendInfo { node: backend.node.clone(), serves: backend.is_serving.to_string() },
         }
     };
     ServiceInfo {

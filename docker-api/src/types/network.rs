@@ -112,7 +112,8 @@ pub struct NetworkTaskInfo {
 #[serde(rename_all = "PascalCase")]
 pub struct BackendInfo {
     pub node: String,
-    pub serves: bool,
+    /// `true` or `false`. Docker's clients decode this object as a map of strings.
+    pub serves: String,
 }
 
 /// The body of `POST /networks/create`.
