@@ -1,8 +1,8 @@
 //! Deserializes JSON by the rules of Go's `encoding/json`, which Docker's clients rely on.
 //!
 //! Field names match in any case, unknown fields are ignored, and `null` is the zero value of every type. Structs need
-//! `#[serde(default)]`. Serde bypasses these rules inside `flatten` and `untagged`: to read two structs from one object,
-//! call [`from_value`] twice.
+//! `#[serde(default)]`. Serde bypasses these rules inside `flatten` and `untagged`: to read two structs from one
+//! object, call [`from_value`] twice.
 
 use std::collections::BTreeMap;
 

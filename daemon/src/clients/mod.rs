@@ -1,6 +1,7 @@
 //! Serves API clients. A connection carries either gRPC or the Docker Engine API, and its first bytes tell which.
 
 mod containers;
+mod quota;
 mod rest;
 mod stream;
 
@@ -16,7 +17,10 @@ use model::access::{Principal, Role};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Server;
+use tonic::transport::server::Connected;
 
+use self::quota::Quota;
 use self::rest::RestCaller;
 use self::stream::{ClientStream, Hangup};
 use crate::caller::UserNameCache;
@@ -28,6 +32,10 @@ use crate::router::Router;
 const TEMP_DIR: &str = "api-tmp";
 /// The pause after a failed accept(2), which usually means that the daemon is out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// The maximum number of concurrent calls on the gRPC connection of a viewer or deployer.
+const LIMITED_STREAMS: u32 = 512;
+/// The HTTP/2 flow-control window of such a connection, in bytes.
+const LIMITED_WINDOW: u32 = 1 << 20;
 
 /// Returns every route of the Engine API.
 pub fn rest_routes() -> Routes {
@@ -39,22 +47,35 @@ pub fn rest_routes() -> Routes {
 pub struct ApiServer {
     router: Router,
     routes: Arc<Routes>,
-    grpc: mpsc::Sender<io::Result<ClientStream>>,
+    admin_grpc: mpsc::Sender<io::Result<ClientStream>>,
+    limited_grpc: mpsc::Sender<io::Result<ClientStream>>,
+    quota: Quota,
     temp_dir: Arc<Path>,
 }
 
 impl ApiServer {
-    /// Starts the gRPC server, and deletes the temporary files of the previous daemon.
+    /// Starts the gRPC servers, and deletes the temporary files of the previous daemon.
     pub fn start(router: Router, data_dir: &Path, servers: &mut Servers) -> Result<Self> {
         let temp_dir = data_dir.join(TEMP_DIR);
         clear_dir(&temp_dir).map_err(|source| Error::File { action: "clear", path: temp_dir.clone(), source })?;
-        let (grpc, incoming) = mpsc::channel(16);
-        let incoming = ReceiverStream::new(incoming);
-        servers.spawn(
-            "serve its clients",
-            server().serve_with_incoming_shutdown(router.clone(), incoming, servers.stopped()),
-        );
-        Ok(Self { router, routes: Arc::new(rest_routes()), grpc, temp_dir: temp_dir.into() })
+        let mut start_grpc = |server: Server| {
+            let (connections, incoming) = mpsc::channel(16);
+            let serving =
+                server.serve_with_incoming_shutdown(router.clone(), ReceiverStream::new(incoming), servers.stopped());
+            servers.spawn("serve its clients", serving);
+            connections
+        };
+        let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        Ok(Self {
+            admin_grpc: start_grpc(server()),
+            limited_grpc: start_grpc(
+                server().max_concurrent_streams(LIMITED_STREAMS).initial_connection_window_size(LIMITED_WINDOW),
+            ),
+            quota: Quota::new(descriptors.unwrap_or(u64::MAX)),
+            router,
+            routes: Arc::new(rest_routes()),
+            temp_dir: temp_dir.into(),
+        })
     }
 
     /// Serves the daemon's main socket, whose clients are admins.
@@ -83,18 +104,25 @@ impl ApiServer {
     pub async fn serve_tls(self, client: api::listener::Client, principal: Principal) {
         // Do not wait for the first bytes of a gRPC client, because the CLI waits for those of the server.
         if client.speaks_grpc() {
-            let _ = self.grpc.send(Ok(ClientStream::http2(Box::new(client), principal))).await;
+            let Some(admitted) = self.quota.admit(principal) else { return };
+            self.serve_grpc(ClientStream::http2(Box::new(client), admitted)).await;
         } else if let Ok(hangup) = Hangup::tcp(client.as_fd()) {
             self.serve_connection(principal, Box::new(client), hangup).await;
         }
     }
 
+    async fn serve_grpc(&self, stream: ClientStream) {
+        let Some(stream) = stream.for_grpc() else { return };
+        let server = if stream.connect_info().role == Role::Admin { &self.admin_grpc } else { &self.limited_grpc };
+        // Sending fails only during shutdown.
+        let _ = server.send(Ok(stream)).await;
+    }
+
     async fn serve_connection(self, principal: Principal, stream: RawStream, hangup: Hangup) {
-        let Ok(stream) = ClientStream::detect(stream, principal.clone()).await else { return };
+        let Some(admitted) = self.quota.admit(principal.clone()) else { return };
+        let Ok(stream) = ClientStream::detect(stream, admitted).await else { return };
         if stream.is_http2() {
-            // Sending fails only during shutdown.
-            let _ = self.grpc.send(Ok(stream)).await;
-            return;
+            return self.serve_grpc(stream).await;
         }
         let caller = RestCaller { principal: Arc::new(principal), router: self.router, temp_dir: self.temp_dir };
         let link = Link {

@@ -14,6 +14,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tonic::transport::server::Connected;
 
+use super::quota::Admitted;
+
 /// The start of the HTTP/2 connection preface (RFC 9113, section 3.4).
 const PREFACE: [u8; 3] = *b"PRI";
 /// How long a new connection may stay silent.
@@ -26,20 +28,25 @@ pub struct ClientStream {
     first: [u8; 3],
     replayed: usize,
     stream: RawStream,
-    principal: Principal,
+    client: Admitted,
 }
 
 impl ClientStream {
     /// Waits for the client's first bytes.
-    pub async fn detect(mut stream: RawStream, principal: Principal) -> io::Result<Self> {
+    pub async fn detect(mut stream: RawStream, client: Admitted) -> io::Result<Self> {
         let mut first = [0; 3];
         tokio::time::timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut first)).await??;
-        Ok(Self { first, replayed: 0, stream, principal })
+        Ok(Self { first, replayed: 0, stream, client })
     }
 
     /// Wraps a connection that has negotiated HTTP/2 through ALPN.
-    pub fn http2(stream: RawStream, principal: Principal) -> Self {
-        Self { first: PREFACE, replayed: PREFACE.len(), stream, principal }
+    pub fn http2(stream: RawStream, client: Admitted) -> Self {
+        Self { first: PREFACE, replayed: PREFACE.len(), stream, client }
+    }
+
+    /// See [`Admitted::for_grpc`].
+    pub fn for_grpc(self) -> Option<Self> {
+        Some(Self { client: self.client.for_grpc()?, ..self })
     }
 
     pub fn is_http2(&self) -> bool {
@@ -52,7 +59,7 @@ impl Connected for ClientStream {
     type ConnectInfo = Principal;
 
     fn connect_info(&self) -> Principal {
-        self.principal.clone()
+        self.client.principal.clone()
     }
 }
 
@@ -121,7 +128,9 @@ pub struct Hangup {
 impl Hangup {
     pub fn unix(socket: BorrowedFd<'_>) -> io::Result<Self> {
         // The kernel reports a hangup for any interest. This one causes no other wakeups.
-        let socket = AsyncFd::with_interest(socket.try_clone_to_owned()?, Interest::PRIORITY)?;
+        let socket = socket.try_clone_to_owned()?;
+        // SAFETY: the `OwnedFd` stays open and is never replaced while it is registered.
+        let socket = unsafe { AsyncFd::register_with_interest(socket, Interest::PRIORITY) }?;
         Ok(Self { socket: Arc::new(socket), is_prompt: true })
     }
 

@@ -8,13 +8,11 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::sync::mpsc;
 
 use super::error::{ApiError, Result};
 
@@ -96,29 +94,4 @@ pub fn json_lines<T: Serialize>(items: impl Stream<Item = T> + Send + 'static) -
 /// The stream is dropped if the client disconnects.
 pub fn streaming(content_type: &'static str, chunks: impl Stream<Item = Result<Bytes>> + Send + 'static) -> Response {
     ([(CONTENT_TYPE, content_type)], Body::from_stream(chunks)).into_response()
-}
-
-/// Passes a request body to a client-streaming RPC, as a stream of chunks.
-///
-/// # Errors
-/// Returns the error of `call`. If the body is truncated, aborts the call instead of ending the stream.
-pub async fn upload<T, E, F>(body: Body, call: impl FnOnce(BoxStream<'static, Bytes>) -> F) -> Result<T>
-where
-    F: Future<Output = Result<T, E>>,
-    ApiError: From<E>,
-{
-    let (failed, mut failure) = mpsc::channel(1);
-    let chunks = body.into_data_stream().then(move |chunk| {
-        let chunk = chunk.map_err(|error| drop(failed.try_send(error)));
-        async {
-            match chunk {
-                Ok(chunk) => chunk,
-                Err(()) => std::future::pending().await,
-            }
-        }
-    });
-    tokio::select! {
-        result = call(chunks.boxed()) => Ok(result?),
-        Some(error) = failure.recv() => Err(unreadable(error)),
-    }
 }

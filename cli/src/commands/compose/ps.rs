@@ -15,7 +15,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::commands::container::ps::row;
 use crate::docker_config::listing_format;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
 use crate::output::reporter;
 

@@ -1,0 +1,87 @@
+//! Limits the connections of viewers and deployers, so that they cannot exhaust the daemon's descriptors or memory.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::access::{Principal, Role};
+use parking_lot::Mutex;
+
+/// The maximum number of connections of one user or container. A log viewer opens two for each container.
+const PER_CLIENT_MAX: usize = 512;
+/// How many connections a gRPC connection counts as, because it carries many requests at once.
+const GRPC_WEIGHT: usize = 32;
+
+/// The open connections by client name. Clones share them.
+#[derive(Clone)]
+pub struct Quota {
+    used: Arc<Mutex<BTreeMap<String, usize>>>,
+    total_max: usize,
+}
+
+impl Quota {
+    /// Creates a quota for a process that may open `descriptors` files. A connection needs up to four.
+    pub fn new(descriptors: u64) -> Self {
+        Self { used: Arc::default(), total_max: (descriptors / 8).min(4096) as usize }
+    }
+
+    /// Admits a connection. Returns `None` if the client, or all limited clients together, have too many.
+    pub fn admit(&self, principal: Principal) -> Option<Admitted> {
+        Admitted { principal, weight: 0, quota: self.clone() }.grow_to(1)
+    }
+}
+
+/// One connection's share of the quota, which is released on drop.
+pub struct Admitted {
+    pub principal: Principal,
+    weight: usize,
+    quota: Quota,
+}
+
+impl Admitted {
+    /// Counts the connection as a gRPC connection. Returns `None` if that exceeds the quota.
+    pub fn for_grpc(self) -> Option<Self> {
+        self.grow_to(GRPC_WEIGHT)
+    }
+
+    fn grow_to(mut self, weight: usize) -> Option<Self> {
+        if self.principal.role != Role::Admin {
+            let (added, total_max) = (weight - self.weight, self.quota.total_max);
+            let mut used = self.quota.used.lock();
+            let own = used.get(&self.principal.name).unwrap_or(&0) + added;
+            if own > PER_CLIENT_MAX.min(total_max / 2) || used.values().sum::<usize>() + added > total_max {
+                tracing::warn!(client = self.principal.name, "refusing an API client that has too many connections");
+                return None;
+            }
+            used.insert(self.principal.name.clone(), own);
+            self.weight = weight;
+        }
+        Some(self)
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let mut used = self.quota.used.lock();
+        if let Some((name, own)) = used.remove_entry(&self.principal.name).filter(|(_, own)| *own > self.weight) {
+            used.insert(name, own - self.weight);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn viewers_are_limited_separately_and_together_but_admins_are_not() {
+        let quota = Quota::new(1024);
+        let admit = |name: &str, role| quota.admit(Principal::new(name, role));
+        let rest: Vec<_> = (0..1000).filter_map(|_| admit("ann", Role::Viewer)).collect();
+        let grpc: Vec<_> = (0..1000).filter_map(|_| admit("bob", Role::Deployer)?.for_grpc()).collect();
+        assert_eq!((rest.len(), grpc.len()), (64, 2));
+        assert!(admit("eve", Role::Viewer).is_none());
+        assert!(admit("root", Role::Admin).and_then(Admitted::for_grpc).is_some());
+        drop((rest, grpc));
+        assert!(quota.used.lock().is_empty());
+    }
+}
