@@ -17,9 +17,14 @@ pub fn as_user(mut orca: Command, bundle: &Path, args: &[&str]) -> Command {
 }
 
 pub fn curl(node: &Node, bundle: &Path, path: &str, args: &[&str]) -> Command {
-    let mut curl = node.host_command("curl");
-    curl.current_dir(bundle).args(["-sSN", "--noproxy", "*", "--fail-with-body"]);
-    curl.args(["--cacert", "ca.pem", "--cert", "cert.pem", "--key", "key.pem"]);
+    curl_as_user(node.host_command("curl"), bundle, path, args)
+}
+
+fn curl_as_user(mut curl: Command, bundle: &Path, path: &str, args: &[&str]) -> Command {
+    curl.args(["-sSN", "--noproxy", "*", "--fail-with-body"]);
+    for (flag, file) in [("--cacert", "ca.pem"), ("--cert", "cert.pem"), ("--key", "key.pem")] {
+        curl.arg(flag).arg(bundle.join(file));
+    }
     curl.args(args).arg(format!("https://localhost:2376{path}"));
     curl
 }
@@ -136,10 +141,12 @@ fn only_managers_in_contact_with_the_leader_accept_users() {
     let ann = dir.path().join("ann");
     let orca = |host, args: &[&str]| as_user(cluster.host(host).command(ORCA), &ann, args);
     first.ok(&["user", "create", "ann", "--role=admin", "-o", ann.to_str().unwrap()]);
-    let [mut connected, mut isolated] = [2, 3].map(|host| {
+    for host in [2, 3] {
         cluster.wait_for("the manager accepts ann", || run(orca(host, &["volume", "create", "data"])).is_ok());
-        Stream::open(orca(host, &["events", "--since=1", "--filter=type=volume"]))
-    });
+    }
+    let mut connected = Stream::open(orca(2, &["events", "--since=1", "--filter=type=volume"]));
+    // `orca events` would wait for the end of the partition.
+    let mut isolated = Stream::open(curl_as_user(cluster.host(3).command("curl"), &ann, "/events?since=1", &[]));
     assert_fails(orca(4, &["ps"]), "only connect to an unlocked manager");
     cluster.host(4).ok(&["volume", "create", "data"]);
     cluster.wait_for("the audit log includes all nodes", || {
