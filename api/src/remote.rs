@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
@@ -218,8 +218,11 @@ impl AsyncRead for PeekedStream {
             buffer.put_slice(&[first]);
             return Poll::Ready(Ok(()));
         }
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
-        Poll::Ready(Ok(()))
+        // Replace the message of rustls, which refers to its manual.
+        Pin::new(&mut self.stream).poll_read(cx, buffer).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => io::Error::new(error.kind(), "the daemon closed the connection"),
+            _ => error,
+        })
     }
 }
 

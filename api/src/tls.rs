@@ -266,7 +266,7 @@ pub(crate) fn explain(error: &io::Error) -> String {
                 "the server is not a manager of the cluster that issued the join token: check the address, and that the token is from the same cluster"
                     .into()
             }
-            CertificateError::UnknownIssuer => {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 "the daemon's certificate was not issued by the trusted CA: check that this client uses the daemon's CA".into()
             }
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {

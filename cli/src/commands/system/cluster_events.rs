@@ -67,6 +67,18 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
     Ok(Some(items))
 }
 
+/// Waits until the daemon refuses this client, as after a revocation. [`follow`] would reconnect forever.
+pub async fn access_denied(mut client: Client) -> Error {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Err(status) = client.swarm.get_swarm(GetSwarmRequest {}).await
+            && status.code() == tonic::Code::PermissionDenied
+        {
+            return status.into();
+        }
+    }
+}
+
 /// Returns the nodes that `wanted` selects and that are not in `known` yet, and adds their IDs to `known`. Returns
 /// `None` if this node cannot query the cluster.
 async fn discover_nodes(

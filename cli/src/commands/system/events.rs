@@ -57,7 +57,10 @@ pub async fn events(host: &DaemonTarget, args: EventsArgs) -> Result<()> {
             (Some(_), _) => BACKLOG_WINDOW,
             (None, _) => Duration::ZERO,
         };
-        return print_cluster_events(items, &format, sort_window).await;
+        return tokio::select! {
+            printed = print_cluster_events(items, &format, sort_window) => printed,
+            error = cluster_events::access_denied(client) => Err(error),
+        };
     }
     let mut node = client.node.clone();
     let mut events = node.events(request).await?.into_inner();
