@@ -55,11 +55,15 @@ fn execute(
             json_line(output, &stat)?;
             Ok(ArchiveResponse::Packed(fs_archive::pack(rootfs.root()?, path, name, &rootfs.ids, output)?))
         }
-        (FileOperation::Extract { path, keep_owners, replace, keep_directories, remove }, _) => {
+        (FileOperation::Extract { path, keep_owners, owner, replace, keep_directories, remove }, _) => {
             for removed in remove {
                 fs_archive::remove(rootfs.root()?, &[path.as_slice(), b"/", removed].concat())?;
             }
-            let owner = if *keep_owners { Owner::Preserve(rootfs.ids.clone()) } else { rootfs.superuser() };
+            let owner = match owner {
+                Some(ids) => rootfs.user(*ids)?,
+                None if *keep_owners => Owner::Preserve(rootfs.ids.clone()),
+                None => rootfs.superuser(),
+            };
             let on_conflict = if *replace { OnConflict::Replace } else { OnConflict::Fail };
             let keep_directories = *keep_directories;
             let options = ExtractOptions {

@@ -92,6 +92,8 @@ pub enum FileOperation {
         /// Whether to preserve the archive's owners and setuid bits. Otherwise files are owned by root and have no
         /// setuid bits.
         keep_owners: bool,
+        /// The UID and GID in the container that own all files. Overrides `keep_owners`.
+        owner: Option<(u32, u32)>,
         /// Whether a directory may replace a file, and a file may replace a directory.
         replace: bool,
         /// Whether existing directories keep their owner, mode and modification time.

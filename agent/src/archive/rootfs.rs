@@ -54,6 +54,13 @@ impl Rootfs {
         Ok(())
     }
 
+    /// Returns the owner that has this UID and GID in the container. Fails if its user namespace does not map them.
+    pub fn user(&self, ids: (u32, u32)) -> Result<Owner, HelperError> {
+        let message = format!("user {} or group {} is not mapped in the container's user namespace", ids.0, ids.1);
+        let (uid, gid) = self.ids.to_host(ids).ok_or(HelperError { not_found: false, invalid: true, message })?;
+        Ok(Owner::Fixed(uid, gid))
+    }
+
     /// Returns the container's root user, which owns extracted files by default.
     pub fn superuser(&self) -> Owner {
         Owner::Fixed(self.root_ids.0, self.root_ids.1)

@@ -95,6 +95,14 @@ impl ContainerManager {
         }
     }
 
+    /// Returns the UID and GID of a container's user, or `None` if neither the container nor its image sets one.
+    ///
+    /// # Errors
+    /// Fails if the container or the user does not exist.
+    pub async fn configured_user(&self, id: ContainerId) -> Result<Option<(u32, u32)>> {
+        self.shared.executor.clone().configured_user(self.record(id)?).await
+    }
+
     /// Returns a container's record, for example to commit it as an image.
     ///
     /// # Errors

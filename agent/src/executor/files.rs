@@ -156,4 +156,19 @@ impl Executor {
         })
         .await
     }
+
+    /// Returns the UID and GID of a container's user, or `None` if neither the container nor its image sets one.
+    pub async fn configured_user(self: Arc<Self>, record: ContainerRecord) -> Result<Option<(u32, u32)>> {
+        blocking("resolving a container's user", move || {
+            let image = self.images.get(&record.image_id)?;
+            let name = record.spec.user.as_deref().unwrap_or(&image.config.config.user);
+            if name.is_empty() {
+                return Ok(None);
+            }
+            let layers = std::iter::once(self.paths.upper(record.id)).chain(self.container_layers(&record, &image)?);
+            let user = crate::mounts::user_database(&MergedRoot::new(layers.collect()))?.resolve(name)?;
+            Ok(Some((user.uid, user.gid)))
+        })
+        .await
+    }
 }

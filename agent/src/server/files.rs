@@ -80,14 +80,17 @@ impl Files for NodeService {
             ));
         };
         let id = self.resolve(&header.container)?;
-        let wire::CopyToHeader { container: _, path, keep_owners, replace, remove, keep_directories } = header;
+        let wire::CopyToHeader { container: _, path, keep_owners, replace, remove, keep_directories, chown_to_user } =
+            header;
+        let owner = if chown_to_user { self.containers().configured_user(id).await? } else { None };
         if remove.iter().map(Vec::len).sum::<usize>() > MAX_REMOVE_BYTES {
             return Err(Status::invalid_argument(format!(
                 "the paths to remove in one copy must not exceed {MAX_REMOVE_BYTES} bytes"
             )));
         }
         let remove = remove.iter().map(|path| clean(path)).collect();
-        let extract = FileOperation::Extract { path: clean(&path), keep_owners, replace, keep_directories, remove };
+        let extract =
+            FileOperation::Extract { path: clean(&path), keep_owners, owner, replace, keep_directories, remove };
         let FileTask { mut process, output: _output, start_lock: _alone, mount_guard: _hold } =
             self.containers().files(id, FileScope::Write, extract).await?;
         send(&mut process, &mut stream).await?;

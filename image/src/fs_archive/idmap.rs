@@ -35,7 +35,7 @@ impl IdMap {
     }
 
     /// Maps a container UID and GID to the host's. Returns `None` if either is unmapped.
-    pub(super) fn to_host(&self, (uid, gid): (u32, u32)) -> Option<(u32, u32)> {
+    pub fn to_host(&self, (uid, gid): (u32, u32)) -> Option<(u32, u32)> {
         Some((translate(&self.uids, uid, false)?, translate(&self.gids, gid, false)?))
     }
 }

@@ -62,17 +62,17 @@ fn files_are_copied_and_committed_before_the_start() {
     let node = Node::start().with_busybox();
     let api = Api::of(&node);
     node.ok(&["run", "--name", "source", "busybox", "sh", "-c", "echo hello > /note"]);
-    create(&api, "target", json!({}));
+    create(&api, "target", json!({"User": "5:6"}));
     assert_eq!(api.call("HEAD /containers/target/archive?path=/note").status, 404);
     let archive = api.call("GET /containers/source/archive?path=/note");
     let stat = archive.headers["X-Docker-Container-Path-Stat"].clone();
     assert_eq!(api.call("HEAD /containers/source/archive?path=/note").headers["X-Docker-Container-Path-Stat"], stat);
-    api.send("PUT /containers/target/archive?path=/", &[], &archive.bytes()).json(200);
+    api.send("PUT /containers/target/archive?path=/&copyUIDGID=1", &[], &archive.bytes()).json(200);
     let changes = api.call("GET /containers/target/changes").json(200);
     assert!(changes.as_array().unwrap().contains(&json!({"Path": "/note", "Kind": 1})), "{changes}");
-    let config = json!({"Cmd": ["sh", "-c", "cat $FILE"]});
+    let config = json!({"Cmd": ["sh", "-c", "cat $FILE; stat -c %u:%g $FILE"]});
     api.call_json("POST /commit?container=target&repo=copy&tag=1&changes=ENV+FILE%3D/note", &config).json(201);
-    assert_eq!(node.ok(&["run", "--rm", "copy:1"]).trim(), "hello");
+    assert_eq!(node.ok(&["run", "--rm", "copy:1"]).trim(), "hello\n5:6");
 }
 
 #[test]

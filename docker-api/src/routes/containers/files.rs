@@ -94,6 +94,7 @@ pub async fn extract(engine: Engine, Name(name): Name, query: Query, body: Body)
         container: container.id,
         path: path.into(),
         keep_owners: true,
+        chown_to_user: query.flag("copyUIDGID"),
         replace: !query.flag("noOverwriteDirNonDir"),
         ..CopyToHeader::default()
     });

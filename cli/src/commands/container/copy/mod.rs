@@ -234,6 +234,7 @@ pub async fn sync(
         replace: true,
         remove: remove.to_vec(),
         keep_directories: true,
+        chown_to_user: false,
     };
     let mut rest = remove;
     loop {
