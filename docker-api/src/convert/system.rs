@@ -139,11 +139,11 @@ pub fn swarm_info(swarm: &GetSwarmResponse) -> SwarmInfo {
 }
 
 /// Adds the cluster's settings, its node and manager counts, and the IDs of the managers.
-pub fn add_cluster(info: &mut SwarmInfo, GetClusterResponse { cluster, nodes, .. }: GetClusterResponse) {
+pub fn add_cluster(info: &mut SwarmInfo, GetClusterResponse { cluster, nodes, autolock, .. }: GetClusterResponse) {
     let specs = nodes.iter().filter_map(|node| node.spec.as_ref());
     info.nodes = Some(nodes.len());
     info.managers = Some(specs.filter(|spec| spec.role == i32::from(NodeRole::Manager)).count());
-    info.cluster = cluster.and_then(|it| model::Cluster::try_from(it).ok()).map(|it| cluster_info(&it, false));
+    info.cluster = cluster.and_then(|it| model::Cluster::try_from(it).ok()).map(|it| cluster_info(&it, autolock));
     for peer in info.remote_managers.iter_mut().flatten() {
         let node = nodes.iter().find(|node| node.manager.as_ref().is_some_and(|it| it.address == peer.addr));
         peer.node_id = node.map(|node| node.id.clone()).unwrap_or_default();

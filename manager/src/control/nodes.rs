@@ -49,6 +49,7 @@ pub fn cluster(api: &ControlApi) -> GetClusterResponse {
         leader: leader.unwrap_or_default(),
         unreachable: api.store.unreachable().into_iter().map(|node| node.to_string()).collect(),
         waiting: reschedule_delay_message(api, &state),
+        autolock: state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref()?.unlock_key()).is_some(),
     }
 }
 

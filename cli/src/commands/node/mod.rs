@@ -101,7 +101,7 @@ pub async fn connect_to(client: &mut Client, name: &str) -> Result<(Client, Node
 impl ClusterNodes {
     async fn fetch(client: &mut Client) -> Result<Self> {
         let reply = client.control.get_cluster(GetClusterRequest {}).await?.into_inner();
-        let GetClusterResponse { cluster, nodes, leader, unreachable, waiting: reschedule_notice, version: _ } = reply;
+        let GetClusterResponse { cluster, nodes, leader, unreachable, waiting: reschedule_notice, .. } = reply;
         if cluster.is_none_or(|cluster| cluster.identity.is_none()) {
             return Err(Error::NotConverged(
                 "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),

@@ -3,20 +3,19 @@
 use api::control::{JoinTokenRequest, RotateCaRequest, UnlockKeyChange, UnlockKeyRequest, UpdateClusterRequest};
 use api::types::NodeRole;
 
-use super::state::{self, rejected};
+use super::state::{self, Members, rejected};
 use crate::convert;
 use crate::http::{Engine, Json, Query, Result};
 use crate::parse::swarm::{cluster_spec, external_ca};
 use crate::types::{JoinTokens, Swarm, SwarmSpec, SwarmUnlockKey};
 
 pub async fn inspect(mut engine: Engine) -> Result<Json<Swarm>> {
-    let cluster = state::members(&mut engine).await?.cluster;
-    let (mut join_tokens, mut autolock) = (JoinTokens::default(), false);
+    let Members { cluster, autolock, .. } = state::members(&mut engine).await?;
+    let mut join_tokens = JoinTokens::default();
     // For other roles these requests would be denied, and each denial would be audited.
     if engine.caller().role == model::access::Role::Admin {
         join_tokens.worker = token(&mut engine, NodeRole::Worker, false).await?;
         join_tokens.manager = token(&mut engine, NodeRole::Manager, false).await?;
-        autolock = !change_key(&mut engine, UnlockKeyChange::Keep).await?.is_empty();
     }
     Ok(Json(Swarm { cluster: convert::cluster_info(&cluster, autolock), join_tokens }))
 }

@@ -77,13 +77,20 @@ pub struct Members {
     pub leader: String,
     /// The IDs of the managers that the leader cannot reach.
     pub unreachable: Vec<String>,
+    pub autolock: bool,
 }
 
 pub async fn members(engine: &mut Engine) -> Result<Members> {
     require_manager(engine).await?;
     let reply = engine.control.get_cluster(GetClusterRequest {}).await?.into_inner();
     let cluster = reply.cluster.ok_or_else(|| ApiError::unavailable(NO_SWARM))?.try_into()?;
-    Ok(Members { cluster, nodes: decode(reply.nodes)?, leader: reply.leader, unreachable: reply.unreachable })
+    Ok(Members {
+        cluster,
+        nodes: decode(reply.nodes)?,
+        leader: reply.leader,
+        unreachable: reply.unreachable,
+        autolock: reply.autolock,
+    })
 }
 
 pub async fn networks(engine: &mut Engine) -> Result<Vec<Network>> {
