@@ -54,7 +54,10 @@ async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Result<J
 
 async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<Json<Network>> {
     let mut network = find(&mut engine, &name).await?;
-    if let Some(scope) = query.get("scope").filter(|scope| *scope != convert::network_scope(&network)) {
+    // Services can use the predefined networks, which Docker's CLI looks up in the swarm scope.
+    let is_predefined = networks::PREDEFINED.contains(&networks::name(&network));
+    let is_in = |scope: &str| scope == convert::network_scope(&network) || is_predefined && scope == "swarm";
+    if let Some(scope) = query.get("scope").filter(|scope| !is_in(scope)) {
         // A local network may hide a cluster network of the same name.
         let mut all = networks::list(&mut engine, warn).await?.into_iter();
         let other = all.find(|other| networks::name(other) == name && convert::network_scope(other) == scope);
