@@ -4,8 +4,8 @@ import os
 import sys
 
 from pg8000.native import Connection
+from testcontainers.community.postgres import PostgresContainer
 from testcontainers.core.network import Network
-from testcontainers.postgres import PostgresContainer
 
 with Network() as network, PostgresContainer("postgres:15").with_network(network) as postgres:
     host, port = postgres.get_container_host_ip(), postgres.get_exposed_port(5432)

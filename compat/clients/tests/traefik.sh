@@ -8,7 +8,10 @@ services:
     image: busybox
     user: nobody
     x-orca-api-role: viewer
-    volumes: ["$TOOLS/conda/bin/traefik:/bin/traefik:ro", "/var/run/docker.sock:/var/run/docker.sock:ro"]
+    volumes:
+      - /var/run/docker.sock:/var/run/docker.sock:ro
+      - $TOOLS/conda/bin/traefik:/bin/traefik:ro
+      - /lib64/ld-linux-x86-64.so.2:/lib64/ld-linux-x86-64.so.2:ro
     command: >-
       traefik --entrypoints.web.address=:8000 --global.checknewversion=false --providers.docker.exposedbydefault=false
       --providers.swarm.exposedbydefault=false --providers.swarm.refreshseconds=1
