@@ -41,7 +41,10 @@ pub async fn until(mut progress: watch::Receiver<Progress>, condition: WaitCondi
             }
     };
     let last = wait_for_state(&mut progress, fulfilled).await;
-    let failed = removal_failed(&last) || last.exit.is_some_and(|exit| !exit.started_at.is_set());
+    let failed = match condition {
+        WaitCondition::Removed => removal_failed(&last),
+        _ => last.exit.is_some_and(|exit| !exit.started_at.is_set()),
+    };
     WaitResult {
         exit_code: last.exit.map_or(0, |exit| exit.code),
         error: last.failure.filter(|_| failed).map(|(_, reason)| reason),

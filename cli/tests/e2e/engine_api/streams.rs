@@ -62,6 +62,11 @@ fn attach_and_wait_before_start_miss_nothing_of_an_auto_removed_container() {
         assert!(waits.into_iter().all(|wait| wait.json(200)["StatusCode"] == 3));
         api.call("POST /containers/box/wait").error(404);
     }
+    create(&node, &["--rm", "--entrypoint=missing"], "");
+    let waits = ["next-exit", "removed"].map(|it| api.call(&format!("POST /containers/box/wait?condition={it}")));
+    node.fails(1, &["start", "box"]);
+    assert!(waits.into_iter().all(|wait| wait.json(200) == json!({"StatusCode": 127})));
+
     create(&node, &[], "true");
     let attached = api.send("POST /containers/box/attach?stream=1&stdout=1", UPGRADE, b"");
     node.ok(&["rm", "box"]);

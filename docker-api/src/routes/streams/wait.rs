@@ -24,11 +24,13 @@ pub async fn wait(mut engine: Engine, Name(name): Name, version: ApiVersion, que
         }
         local => local?,
     };
-    Ok(json_lines(subscription.into_inner().take(1).map(response)))
+    Ok(json_lines(subscription.into_inner().take(1).map(move |result| response(result, condition))))
 }
 
-fn response(result: Result<WaitContainerResponse, Status>) -> ContainerWaitResponse {
+fn response(result: Result<WaitContainerResponse, Status>, condition: WaitCondition) -> ContainerWaitResponse {
     let (status_code, error) = match result {
+        // The start request reports its own failure. `docker run` would print it twice.
+        Ok(waited) if condition == WaitCondition::NextExit => (waited.exit_code, None),
         Ok(waited) => (waited.exit_code, waited.error),
         Err(status) => (-1, Some(api::client::status_message(&status))),
     };
