@@ -7,6 +7,7 @@ use api::swarm::GetSwarmRequest;
 use axum::response::Response;
 use bytes::Bytes;
 use compose::{ProjectState, StateWatch};
+use model::access::Role;
 use model::{ServiceId, TaskId};
 
 use super::logs;
@@ -111,8 +112,12 @@ impl Reader {
                 parts.extend([line.time(), b" "]);
             }
             if let Some(details) = self.details.get(*index).filter(|_| self.request.details) {
-                // The text begins with the container's own attributes, if it has any, and a space.
-                let separator = if line.text().starts_with(b" ") { "" } else { "," };
+                // Only for an admin, the text begins with the container's own attributes, if it has any, and a space.
+                let separator = match self.engine.caller().role {
+                    Role::Admin if line.text().starts_with(b" ") => "",
+                    Role::Admin => ",",
+                    Role::Viewer | Role::Deployer => " ",
+                };
                 parts.extend([details.as_bytes(), separator.as_bytes()]);
             }
             parts.push(line.text());
