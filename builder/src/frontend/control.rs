@@ -7,18 +7,18 @@ use docker_api::convert::build_cache_kind;
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::options::HOST_GATEWAY;
 use super::proto::control_server::Control;
 use super::proto::{
-    Attrs, Empty, InfoResponse, Platform, PruneRequest, SolveRequest, SolveResponse, StatusRequest, StatusUpdate, Time,
-    Usage, UsageRecord, UsageRequest, Version, Worker, Workers,
+    Attrs, Empty, InfoResponse, Platform, PruneRequest, SessionData, SolveRequest, SolveResponse, StatusRequest,
+    StatusUpdate, Time, Usage, UsageRecord, UsageRequest, Version, Worker, Workers,
 };
 use super::state::{Frontend, Solve};
 use super::status::Progress;
 use super::table::RENDEZVOUS_TIMEOUT;
-use super::{gateway, llb, prune};
+use super::{gateway, llb, prune, upgrade};
 use crate::cache::Filter;
 
 /// The release of BuildKit in Docker 27, whose API version Orca has.
@@ -29,6 +29,7 @@ const ARCHITECTURES: [&str; 7] = ["amd64", "arm64", "arm", "386", "ppc64le", "ri
 #[tonic::async_trait]
 impl Control for Frontend {
     type StatusStream = BoxStream<'static, Result<StatusUpdate, Status>>;
+    type SessionStream = BoxStream<'static, Result<SessionData, Status>>;
     type PruneStream = BoxStream<'static, Result<UsageRecord, Status>>;
 
     async fn info(&self, _: Request<Empty>) -> Result<Response<InfoResponse>, Status> {
@@ -59,6 +60,10 @@ impl Control for Frontend {
         let events = self.state.events.wait(self.engine.caller(), &id).await?.lock().take();
         let events = events.ok_or_else(|| Status::already_exists(format!("build {id} already has a status stream")))?;
         Ok(Response::new(events.into_updates(id).map(Ok).boxed()))
+    }
+
+    async fn session(&self, request: Request<Streaming<SessionData>>) -> Result<Response<Self::SessionStream>, Status> {
+        upgrade::tunnel_session(self, request).await.map(Response::new)
     }
 
     async fn disk_usage(&self, request: Request<UsageRequest>) -> Result<Response<Usage>, Status> {

@@ -111,6 +111,7 @@ async fn solve_dockerfile(frontend: &Frontend, solve: &Solve, request: gateway::
 pub async fn build(frontend: &Frontend, solve: &Solve, request: &SolveRequest) -> Result<(Job, Attrs), Status> {
     let built = Box::pin(async {
         let (start, outputs) = (options::settings(request)?, Outputs::parse(request)?);
+        reject_policy(frontend, request, &solve.fetcher).await?;
         let client = frontend.client(&request.session, &solve.fetcher).await?;
         let _permit = frontend.state.running.acquire().await;
         let load = Box::pin(inputs::load(frontend, request, client, start, None));
@@ -127,6 +128,18 @@ pub async fn build(frontend: &Frontend, solve: &Solve, request: &SolveRequest) -
         let (excerpt, reason) = split_failure(&message);
         Status::unknown(format!("{reason}\n{excerpt}").trim_end())
     })
+}
+
+/// Fails if the client restricts the sources of the build, because Orca would not enforce that.
+async fn reject_policy(frontend: &Frontend, request: &SolveRequest, fetcher: &Fetcher) -> Result<()> {
+    let is_unrestricted = match request.source_policy_session.as_str() {
+        "" => true,
+        session => frontend.client(session, fetcher).await?.has_empty_policy().await,
+    };
+    if is_unrestricted && request.source_policy.is_empty() && !request.proxy_network {
+        return Ok(());
+    }
+    Err(options::unsupported("a source policy", "remove it, or use a builder from `docker buildx create`"))
 }
 
 /// Returns the result of `--check`. Source: `frontend/subrequests/lint` in BuildKit.

@@ -4,7 +4,7 @@ use image::Digest;
 use prost::Message;
 
 use super::options::{text, unsupported};
-use super::proto::{Attrs, Definition, Operation, OperationInput, Source};
+use super::proto::{Attrs, Definition, Empty, Operation, OperationInput, Source};
 use crate::client::{Error, Result};
 
 /// The scheme of a source that is the result of another build. Clients pass it on without reading it.
@@ -30,8 +30,9 @@ pub fn not_supported() -> Error {
 pub fn build_result(id: &str) -> Definition {
     let source = Some(Source { identifier: format!("{BUILD_SCHEME}{id}"), attrs: Attrs::new() });
     let source = Operation { source, ..Operation::default() }.encode_to_vec();
-    let inputs = vec![OperationInput { digest: Digest::sha256(&source).to_string() }];
-    Definition { operations: vec![source, Operation { inputs, ..Operation::default() }.encode_to_vec()] }
+    let digest = Digest::sha256(&source).to_string();
+    let (inputs, metadata) = (vec![OperationInput { digest: digest.clone() }], [(digest, Empty {})].into());
+    Definition { operations: vec![source, Operation { inputs, ..Operation::default() }.encode_to_vec()], metadata }
 }
 
 /// Recognizes a source, or a download followed by the file operation with which buildx unpacks it.

@@ -92,9 +92,6 @@ fn check_supported(request: &SolveRequest) -> Result<()> {
     if frontend != "dockerfile.v0" && !frontend.contains("docker/dockerfile") {
         return Err(unsupported(format!("the frontend {frontend:?}"), "use a Dockerfile"));
     }
-    if !request.source_policy.is_empty() || !request.source_policy_session.is_empty() || request.proxy_network {
-        return Err(unsupported("a source policy", "remove it, or use a builder from `docker buildx create`"));
-    }
     if let Some(call) = text(attrs, "requestid").filter(|call| *call != "frontend.lint") {
         return Err(unsupported(format!("the request {call}"), "use --call=build or --call=check"));
     }

@@ -9,13 +9,17 @@ use axum::http::header::{CONNECTION, UPGRADE};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use docker_api::http::{ApiError, Engine, Hijack, RawStream, Result};
+use futures::stream::{self, BoxStream, StreamExt};
 use hyper_util::rt::TokioIo;
-use tokio::io::{BufReader, DuplexStream};
-use tonic::transport::{Endpoint, Server};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
+use tonic::transport::{Channel, Endpoint, Server};
+use tonic::{Request, Status, Streaming};
 
+use super::proto::SessionData;
 use super::proto::control_server::ControlServer;
 use super::proto::gateway::llb_bridge_server::LlbBridgeServer;
 use super::state::{Frontend, State};
+use super::table::Registration;
 
 /// The size of each buffer between a client's connection and tonic, in bytes.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -47,6 +51,40 @@ pub async fn session(
     headers: HeaderMap,
 ) -> Result<Response> {
     require_h2c(&hijack)?;
+    let (pipe, registration) = open_session(&Frontend { engine, state }, &headers).await?;
+    Ok(relay(pipe, registration))
+}
+
+/// Registers a session that is tunnelled through `Control.Session`, as bake does for shared directories. The session
+/// lasts as long as the returned stream.
+pub async fn tunnel_session(
+    frontend: &Frontend,
+    request: Request<Streaming<SessionData>>,
+) -> Result<BoxStream<'static, Result<SessionData, Status>>, Status> {
+    let (metadata, _, mut incoming) = request.into_parts();
+    let (pipe, registration) = open_session(frontend, &metadata.into_headers()).await?;
+    let (from_pipe, mut to_pipe) = tokio::io::split(pipe);
+    let receive = async move {
+        let _registration = registration;
+        while let Ok(Some(message)) = incoming.message().await {
+            if to_pipe.write_all(&message.data).await.is_err() {
+                break;
+            }
+        }
+    };
+    let outgoing = stream::unfold(from_pipe, |mut pipe| async move {
+        let mut data = Vec::with_capacity(BUFFER_BYTES);
+        let count = pipe.read_buf(&mut data).await.ok()?;
+        (count > 0).then_some((Ok(SessionData { data }), pipe))
+    });
+    Ok(outgoing.take_until(receive).boxed())
+}
+
+/// Registers the session that `headers` name. Returns the pipe to connect to the client.
+async fn open_session(
+    frontend: &Frontend,
+    headers: &HeaderMap,
+) -> Result<(DuplexStream, Registration<Channel>), Status> {
     let id = headers.get("x-docker-expose-session-uuid").and_then(|id| id.to_str().ok()).unwrap_or_default();
     let (inner, outer) = tokio::io::duplex(BUFFER_BYTES);
     let mut inner = Some(TokioIo::new(inner));
@@ -56,8 +94,9 @@ pub async fn session(
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_INTERVAL)
         .keep_alive_while_idle(true);
-    let channel = endpoint.connect_with_connector(tower::service_fn(connect)).await.map_err(ApiError::internal)?;
-    Ok(relay(outer, state.sessions.register(engine.caller(), id, channel)?))
+    let channel = endpoint.connect_with_connector(tower::service_fn(connect)).await;
+    let channel = channel.map_err(|error| Status::internal(format!("cannot open session {id}: {error}")))?;
+    Ok((outer, frontend.state.sessions.register(frontend.engine.caller(), id, channel)?))
 }
 
 fn require_h2c(hijack: &Hijack) -> Result<()> {

@@ -21,7 +21,7 @@ use tonic::{Code, Request, Status, Streaming};
 
 pub use self::content::{ArchiveImage, ClientImage};
 pub use self::directory::Directory;
-use super::proto::session::{Chunk, Key, Login};
+use super::proto::session::{Chunk, Key, Login, PolicyResponse};
 use super::transfer::{Chunks, chunks};
 use crate::client::{Error, Fetcher, Keyring, Result};
 
@@ -72,6 +72,16 @@ impl Client {
             Err(Error::Request(status)) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => Ok(None),
             response => response,
         }
+    }
+
+    /// Returns whether the client's policy verifier has no policy. buildx offers a verifier with every remote context,
+    /// and it allows a request without a source only if there is nothing to evaluate.
+    pub async fn has_empty_policy(&self) -> bool {
+        let method = "/moby.buildkit.v1.sourcepolicy.policysession.PolicyVerifier/CheckPolicy";
+        let call = self.call::<(), PolicyResponse>(method, Vec::new(), stream::iter([()]).boxed());
+        let Ok(mut responses) = call.await else { return false };
+        let response = responses.message().await.ok().flatten();
+        response.and_then(|response| response.decision).is_some_and(|decision| decision.action == 0)
     }
 
     /// Reads the upload `id`, which is a context on the client's standard input.
