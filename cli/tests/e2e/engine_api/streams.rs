@@ -134,7 +134,7 @@ fn exec_keeps_its_id_and_exit_code() {
     node.wait_for("the exec without a client has exited", || exit_code(&abandoned) == 7);
     let missing = create_exec(&api, "box", json!({"Cmd": ["missing"], "AttachStdout": true}));
     assert!(output(start(&missing))[0].contains("not found"));
-    assert_eq!(exit_code(&missing), 127);
+    assert_eq!(exit_code(&missing), 126);
     let terminal = create_exec(
         &api,
         "box",

@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use api::client::{EXIT_CODE_KEY, status_message};
+use api::client::status_message;
 use api::node::stream_output::Output;
 use api::node::{ExecInput, ExecStart, StreamOutput, TerminalSize, exec_input};
 use futures::stream::{self, AbortHandle, Abortable, Stream, StreamExt};
@@ -17,8 +17,6 @@ use crate::http::{ApiError, Engine, Result};
 
 /// The exit code of an exec that could not start, or whose node was lost.
 const FAILED: i32 = 126;
-/// The exit code of an exec whose command does not exist.
-const NOT_FOUND: i32 = 127;
 /// The exit code of an exec that was killed together with its container.
 const KILLED: i32 = 137;
 
@@ -103,13 +101,7 @@ impl Process {
         let sizes = WatchStream::new(self.exec.size.subscribe()).filter_map(ready).map(exec_input::Input::Resize);
         let start = stream::iter([exec_input::Input::Start(std::mem::take(&mut self.request))]);
         let requests = start.chain(stream::select(inputs, sizes)).map(|input| ExecInput { input: Some(input) });
-        let launched = self.engine.node.exec(requests).await;
-        if let Err(status) = &launched
-            && status.metadata().get(EXIT_CODE_KEY).is_some_and(|code| *code == NOT_FOUND.to_string())
-        {
-            self.exit_code = NOT_FOUND;
-        }
-        Ok(launched?.into_inner())
+        Ok(self.engine.node.exec(requests).await?.into_inner())
     }
 
     async fn supervise(mut self, mut messages: Streaming<StreamOutput>, client: Option<&mpsc::Sender<Chunk>>) {
