@@ -25,6 +25,7 @@ mod grpc;
 mod metrics;
 mod node;
 mod policy;
+mod quota;
 mod reexec;
 mod router;
 mod sd_notify;

@@ -7,8 +7,9 @@ use std::task::{Context, Poll};
 
 use api::client::NOT_A_MANAGER;
 use http::{Request, Response};
+use http_body_util::BodyExt;
 use manager::middleware::{self, Actor, AuthProxyLayer};
-use model::access::Principal;
+use model::access::{Principal, Role};
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -17,11 +18,14 @@ use tower_service::Service;
 
 use crate::audit::Recorder;
 use crate::policy;
+use crate::quota::Quota;
 
 /// The error for a request that another manager forwarded because it still considers this node the leader. On this
 /// error, the forwarding manager looks for the new leader.
 const MANAGER_UNAVAILABLE: &str =
     "the node is not running a manager: its daemon is stopping or starting, or it was demoted";
+
+const TOO_MANY_CALLS: &str = "too many requests are in progress: close some streams, such as logs, and try again";
 
 /// Returns whether a gRPC path belongs to a manager service.
 fn is_manager_path(path: &str) -> bool {
@@ -41,12 +45,13 @@ pub struct Router {
     locked: watch::Receiver<bool>,
     node_services: Option<Routes>,
     audit: Recorder,
+    calls: Quota,
 }
 
 impl Router {
     /// Creates a router that serves only the manager's API, for agents and other managers.
     pub fn manager_only(manager: watch::Receiver<Option<AuthProxyLayer>>, locked: watch::Receiver<bool>) -> Self {
-        Self { manager, locked, node_services: None, audit: Recorder::default() }
+        Self { manager, locked, node_services: None, audit: Recorder::default(), calls: Quota::for_calls() }
     }
 
     /// Creates a router that serves the manager's API and `services`, for CLI clients.
@@ -56,12 +61,29 @@ impl Router {
         services: Routes,
         audit: Recorder,
     ) -> Self {
-        Self { manager, locked, node_services: Some(services), audit }
+        Self { manager, locked, node_services: Some(services), audit, calls: Quota::for_calls() }
     }
 
     /// Checks that a client may use an Engine API route for the object `name`.
     pub fn authorize_route(&self, principal: &Principal, route: &str, name: &str) -> Result<(), Status> {
         policy::authorize_route(&self.audit, principal, route, name)
+    }
+
+    async fn serve_client(self, principal: Principal, request: Request<Body>) -> Response<Body> {
+        let call = match (principal.role != Role::Admin).then(|| self.calls.admit(principal.clone())) {
+            Some(None) => return Status::resource_exhausted(TOO_MANY_CALLS).into_http(),
+            call => call.flatten(),
+        };
+        let audit = self.audit.clone();
+        let response = policy::enforce(&audit, principal, request, |request| self.route(request)).await;
+        let Some(call) = call else { return response };
+        // A stream counts until its body is dropped.
+        response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                let _held = &call;
+                frame
+            }))
+        })
     }
 
     async fn route(self, request: Request<Body>) -> Response<Body> {
@@ -107,8 +129,32 @@ impl Service<Request<Body>> for Router {
                 return Ok(Status::unauthenticated("the connection has no authenticated client").into_http());
             };
             request.extensions_mut().insert(Actor(principal.name.clone()));
-            let audit = router.audit.clone();
-            Ok(policy::enforce(&audit, principal, request, |request| router.route(request)).await)
+            Ok(router.serve_client(principal, request).await)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn open_streams_of_a_viewer_are_limited() {
+        let services = Routes::from(axum::Router::new().fallback(|| async { "unread" }));
+        let router =
+            Router::with_services(watch::channel(None).1, watch::channel(false).1, services, Recorder::default());
+        let call = async |role| {
+            let request = Request::post("/orca.node.v1.Node/Stats").body(Body::empty()).unwrap();
+            let response = router.clone().serve_client(Principal::new("ann", role), request).await;
+            Status::from_header_map(response.headers()).is_none().then_some(response)
+        };
+        let mut open = Vec::new();
+        for _ in 0..600 {
+            open.extend(call(Role::Viewer).await);
+        }
+        assert_eq!(open.len(), 512);
+        assert!(call(Role::Admin).await.is_some());
+        open.pop();
+        assert!(call(Role::Viewer).await.is_some());
     }
 }

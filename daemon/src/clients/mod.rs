@@ -1,7 +1,6 @@
 //! Serves API clients. A connection carries either gRPC or the Docker Engine API, and its first bytes tell which.
 
 mod containers;
-mod quota;
 mod rest;
 mod stream;
 
@@ -20,12 +19,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
-use self::quota::Quota;
 use self::rest::RestCaller;
 use self::stream::{ClientStream, Hangup};
 use crate::caller::UserNameCache;
 use crate::error::{Error, Result};
 use crate::grpc::{Servers, server};
+use crate::quota::Quota;
 use crate::router::Router;
 
 /// The directory in the data directory for the temporary files of requests.

@@ -9,6 +9,7 @@ use tonic::Status;
 use tower::ServiceExt;
 use tower::util::BoxCloneSyncService;
 
+use crate::policy::InProcess;
 use crate::router::Router;
 
 /// A client of the Engine API.
@@ -27,6 +28,7 @@ impl docker_api::http::Caller for RestCaller {
         let principal = self.principal.clone();
         let identify = move |mut request: http::Request<tonic::body::Body>| {
             request.extensions_mut().insert(Principal::clone(&principal));
+            request.extensions_mut().insert(InProcess);
             request
         };
         Transport::InProcess(BoxCloneSyncService::new(self.router.clone().map_request(identify)))

@@ -14,7 +14,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tonic::transport::server::Connected;
 
-use super::quota::Admitted;
+use crate::quota::Admitted;
 
 /// The start of the HTTP/2 connection preface (RFC 9113, section 3.4).
 const PREFACE: [u8; 3] = *b"PRI";

@@ -1,4 +1,4 @@
-//! Applies a [`Filter`] to the messages in a gRPC body.
+//! Applies a [`Limit`] and a [`Filter`] to the messages in a gRPC body.
 //!
 //! Framing: a compression flag, a 32-bit big-endian length and the message (gRPC over HTTP/2).
 
@@ -11,29 +11,29 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::rule::Filter;
+use super::size::Limit;
 
 const HEADER_LEN: usize = 5;
-/// The largest request for a read, in bytes.
-const REQUEST_MAX: usize = 1 << 20;
 
-/// Reads a request of at most [`REQUEST_MAX`] bytes, and filters its messages.
-pub async fn filter_request(body: Body, filter: Option<Filter>, principal: &Principal) -> Result<Body, Status> {
-    let body = Limited::new(body, REQUEST_MAX).collect().await;
-    let mut bytes =
-        body.map_err(|error| Status::invalid_argument(format!("cannot read the request: {error}")))?.to_bytes();
-    if let Some(filter) = filter {
-        bytes = drain(&mut BytesMut::from(&bytes[..]), filter, principal)?;
-    }
-    Ok(Body::new(Full::new(bytes)))
+/// Reads a whole request, and filters its messages.
+pub async fn filter_request(
+    body: Body,
+    limit: Limit,
+    filter: Option<Filter>,
+    principal: &Principal,
+) -> Result<Body, Status> {
+    let body = Limited::new(body, limit.bytes).collect().await;
+    let body = body.map_err(|error| Status::invalid_argument(format!("cannot read the request: {error}")))?;
+    Ok(Body::new(Full::new(drain(&mut body.to_bytes().into(), limit, filter, principal)?)))
 }
 
 /// Filters each message of a response as soon as it is complete. No byte is passed on unfiltered.
-pub fn filter_response(body: Body, filter: Filter, principal: Principal) -> Body {
+pub fn filter_response(body: Body, limit: Limit, filter: Option<Filter>, principal: Principal) -> Body {
     let mut buffer = BytesMut::new();
     let frames = BodyStream::new(body).map(move |frame| match frame?.into_data() {
         Ok(data) => {
             buffer.extend_from_slice(&data);
-            drain(&mut buffer, filter, &principal).map(Frame::data)
+            drain(&mut buffer, limit, filter, &principal).map(Frame::data)
         }
         Err(trailers) => Ok(trailers),
     });
@@ -42,17 +42,21 @@ pub fn filter_response(body: Body, filter: Filter, principal: Principal) -> Body
 }
 
 /// Removes the complete messages from `buffer`, and returns them filtered.
-fn drain(buffer: &mut BytesMut, filter: Filter, principal: &Principal) -> Result<Bytes, Status> {
+fn drain(buffer: &mut BytesMut, limit: Limit, filter: Option<Filter>, principal: &Principal) -> Result<Bytes, Status> {
     let mut output = BytesMut::new();
     while let Some(&[compression, length @ ..]) = buffer.first_chunk::<HEADER_LEN>() {
         let length = u32::from_be_bytes(length) as usize;
-        if compression != 0 || length > api::client::MESSAGE_MAX {
+        if compression != 0 || length > limit.bytes {
             return Err(Status::out_of_range("cannot check a compressed or oversized gRPC message"));
         }
         if buffer.len() < HEADER_LEN + length {
             break;
         }
-        let message = filter(buffer.split_to(HEADER_LEN + length).freeze().slice(HEADER_LEN..), principal)?;
+        let mut message = buffer.split_to(HEADER_LEN + length).freeze().slice(HEADER_LEN..);
+        limit.check_fields(&message)?;
+        if let Some(filter) = filter {
+            message = filter(message, principal)?.into();
+        }
         output.put_u8(0);
         output.put_u32(u32::try_from(message.len()).map_err(|_| Status::out_of_range("the message is too large"))?);
         output.put_slice(&message);

@@ -8,6 +8,7 @@ mod messages;
 mod redact;
 mod restrict;
 mod rule;
+mod size;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,12 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use self::rule::Rule;
+use self::size::Limit;
 use crate::audit::Recorder;
+
+/// The extension of a request whose response this daemon decodes, because an Engine API handler made it.
+#[derive(Clone, Copy)]
+pub struct InProcess;
 
 /// Returns the rule for `operation`, a gRPC path or a route, if the client may use it.
 fn decide(principal: &Principal, operation: &str) -> Result<Rule, Status> {
@@ -49,6 +55,9 @@ pub async fn enforce<F: Future<Output = Response<Body>>>(
     serve: impl FnOnce(Request<Body>) -> F,
 ) -> Response<Body> {
     let uri = request.uri().clone();
+    let is_admin = principal.role == Role::Admin;
+    let is_proxied = request.headers().contains_key(api::tunnel::NODE_HEADER);
+    let decodes_proxied = is_proxied && request.extensions().get::<InProcess>().is_some();
     let record = |status: &Status| audit.denial(&principal.name, uri.path(), status.message());
     let (rule, request) = match admit(&principal, request).await.inspect_err(record) {
         Ok(admitted) => admitted,
@@ -60,21 +69,23 @@ pub async fn enforce<F: Future<Output = Response<Body>>>(
     } else {
         serve(request).await
     };
-    if principal.role == Role::Admin {
+    if is_admin && !decodes_proxied {
         return response;
     }
     if let Some(status) = Status::from_header_map(response.headers()) {
-        if status.code() == Code::PermissionDenied {
+        if status.code() == Code::PermissionDenied && !is_admin {
             record(&status);
         }
         if status.code() != Code::Ok {
             return response;
         }
     }
-    match rule.response {
-        Some(filter) => response.map(|body| messages::filter_response(body, filter, principal)),
-        None => response,
+    let filter = rule.response.filter(|_| !is_admin);
+    if filter.is_none() && !decodes_proxied {
+        return response;
     }
+    let limit = if is_proxied { Limit::of_node(uri.path()) } else { Limit::TRUSTED };
+    response.map(|body| messages::filter_response(body, limit, filter, principal))
 }
 
 /// Returns the request as it may be served, with its rule.
@@ -86,10 +97,9 @@ async fn admit(principal: &Principal, mut request: Request<Body>) -> Result<(Rul
     if rule.role == Role::Deployer {
         request.extensions_mut().insert(Scope(principal.stacks.clone()));
     }
-    if rule.role == Role::Viewer || rule.request.is_some() {
-        request.headers_mut().remove(http::header::CONTENT_LENGTH);
-        let body = std::mem::take(request.body_mut());
-        *request.body_mut() = messages::filter_request(body, rule.request, principal).await?;
-    }
+    let limit = if rule.role == Role::Viewer { Limit::READ } else { Limit::CHANGE };
+    request.headers_mut().remove(http::header::CONTENT_LENGTH);
+    let body = std::mem::take(request.body_mut());
+    *request.body_mut() = messages::filter_request(body, limit, rule.request, principal).await?;
     Ok((rule, request))
 }

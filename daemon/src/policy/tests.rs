@@ -147,3 +147,47 @@ fn deployer_cannot_move_a_tag_by_pulling() {
     request.restrict().unwrap();
     assert!(request.reference.ends_with(&format!("app@{digest}")), "{}", request.reference);
 }
+
+fn body_of(message: &[u8]) -> Body {
+    let framed = [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat();
+    Body::new(http_body_util::Full::new(Bytes::from(framed)))
+}
+
+/// Encodes `content` as the field `number`.
+fn field(number: u32, content: Vec<u8>) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    prost::encoding::bytes::encode(number, &content, &mut encoded);
+    encoded
+}
+
+#[tokio::test]
+async fn request_with_huge_decoded_size_is_rejected() {
+    let is_admitted = async |message: Vec<u8>| {
+        let request = Request::post("/orca.control.v1.Control/ApplyStack").body(body_of(&message)).unwrap();
+        admit(&deployer("shop"), request).await.is_ok()
+    };
+    let services = field(2, Vec::new()).repeat(200_000);
+    assert!(!is_admitted(field(1, services.clone())).await);
+    // The outer field claims a length of one byte.
+    assert!(!is_admitted([vec![0x0a, 1], field(1, services)].concat()).await);
+
+    let env = (0..50).map(|index| (format!("VARIABLE_{index}"), format!("redis://cache-{index}:6379/jobs"))).collect();
+    let service = message!(types::ServiceSpec { container: Some(message!(types::ContainerSpec { env })) });
+    let config = message!(types::ConfigSpec { data: include_bytes!("table.rs").repeat(50) });
+    let stack = message!(types::Stack { services: vec![service; 200], configs: vec![config; 4] });
+    assert!(is_admitted(field(1, stack.encode_to_vec())).await);
+}
+
+#[tokio::test]
+async fn node_response_with_huge_decoded_size_is_rejected() {
+    for (role, count, is_accepted) in
+        [(Role::Admin, 100, true), (Role::Admin, 30_000, false), (Role::Viewer, 30_000, false)]
+    {
+        let request = Request::post("/orca.node.v1.Node/ListContainers").header(api::tunnel::NODE_HEADER, "worker");
+        let request = if role == Role::Admin { request.extension(InProcess) } else { request };
+        let serve = |_| std::future::ready(Response::new(body_of(&field(1, Vec::new()).repeat(count))));
+        let request = request.body(Body::empty()).unwrap();
+        let response = enforce(&Recorder::default(), Principal::new("ann", role), request, serve).await;
+        assert_eq!(response.into_body().collect().await.is_ok(), is_accepted, "{role} {count}");
+    }
+}

@@ -1,4 +1,5 @@
-//! Limits the connections of viewers and deployers, so that they cannot exhaust the daemon's descriptors or memory.
+//! Limits the connections of viewers and deployers, which use the daemon's descriptors and memory. A second quota
+//! limits their gRPC calls, because one connection can make many.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +23,11 @@ impl Quota {
     /// Creates a quota for a process that may open `descriptors` files. A connection needs up to four.
     pub fn new(descriptors: u64) -> Self {
         Self { used: Arc::default(), total_max: (descriptors / 8).min(4096) as usize }
+    }
+
+    /// Creates a quota that counts gRPC calls in progress.
+    pub fn for_calls() -> Self {
+        Self::new(u64::MAX)
     }
 
     /// Admits a connection. Returns `None` if the client, or all limited clients together, have too many.
@@ -49,7 +55,7 @@ impl Admitted {
             let mut used = self.quota.used.lock();
             let own = used.get(&self.principal.name).unwrap_or(&0) + added;
             if own > PER_CLIENT_MAX.min(total_max / 2) || used.values().sum::<usize>() + added > total_max {
-                tracing::warn!(client = self.principal.name, "refusing an API client that has too many connections");
+                tracing::warn!(client = self.principal.name, "refusing an API client that has reached its quota");
                 return None;
             }
             used.insert(self.principal.name.clone(), own);
