@@ -15,6 +15,10 @@ use crate::clock::Now;
 pub const LOG_LEN: usize = 5;
 /// The maximum number of bytes of a probe's output that are retained.
 pub const OUTPUT_MAX: usize = 4096;
+/// The text that precedes a probe's output in an error. The daemon looks for it to hide the output from viewers.
+pub const FAILURE_PREFIX: &str = "its health check fails";
+/// The text that precedes a hook's exit status and output in an error, for the same purpose.
+pub const HOOK_EXIT: &str = "exited with status";
 /// The maximum number of characters of a probe's output that are reported to managers.
 const MAX_REPORTED_CHARS: usize = 200;
 
@@ -133,7 +137,7 @@ impl Monitor {
     pub fn failure_message(&self) -> String {
         let last_line = self.log.back().and_then(|probe| probe.output.trim().lines().last()).unwrap_or_default();
         let colon = if last_line.is_empty() { "" } else { ": " };
-        format!("its health check fails{colon}{}", last_line.chars().take(MAX_REPORTED_CHARS).collect::<String>())
+        format!("{FAILURE_PREFIX}{colon}{}", last_line.chars().take(MAX_REPORTED_CHARS).collect::<String>())
     }
 
     /// Returns the time at which [`begin`](Self::begin) should next be called.

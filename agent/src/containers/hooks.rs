@@ -8,7 +8,7 @@ use model::shim::ExecRequest;
 use model::{ContainerId, ContainerSpec, Hook};
 
 use super::ContainerManagerInner;
-use crate::health::truncate_output;
+use crate::health::{HOOK_EXIT, truncate_output};
 use crate::shim_client::{self, ShimClientError};
 use crate::task::{Event, HookPhase, HookResult};
 use crate::{Error, Result, random};
@@ -50,7 +50,7 @@ impl ContainerManagerInner {
                 let output = truncate_output(&output);
                 let detail = output.trim_end();
                 let colon = if detail.is_empty() { "" } else { ": " };
-                HookResult::Failed(format!("{what} exited with status {code}{colon}{detail}"))
+                HookResult::Failed(format!("{what} {HOOK_EXIT} {code}{colon}{detail}"))
             }
             Err(Error::ShimClient(error @ (ShimClientError::NotRunning { .. } | ShimClientError::Lost { .. }))) => {
                 HookResult::Killed(format!("{what} was interrupted: {error}"))

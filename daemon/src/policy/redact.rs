@@ -2,8 +2,9 @@
 //!
 //! A deployer sees its own stacks unchanged, because clients update a service by sending back the spec that they read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use agent::health::{FAILURE_PREFIX, HOOK_EXIT};
 use api::{control, image, node, types};
 use model::STACK_LABEL;
 use model::access::{Principal, Role};
@@ -40,20 +41,20 @@ redact_fields! {
     control::GetClusterResponse: cluster;
     control::ListConfigsResponse: configs;
     control::ListServicesResponse: services;
-    control::ListTasksResponse: tasks;
-    control::StackState: services, tasks;
     node::ListContainersResponse: containers;
     node::ListImagesResponse: images;
     node::ListVolumesResponse: volumes;
     types::Cluster: identity;
     types::Config: spec;
     types::PreviousSpec: spec;
-    types::Service: spec, previous;
-    types::Task: spec;
 }
 
 fn owns(reader: &Principal, stack: Option<&String>) -> bool {
     reader.role == Role::Deployer && stack.is_some_and(|stack| reader.stacks.contains(stack))
+}
+
+fn owns_service(reader: &Principal, spec: &types::ServiceSpec) -> bool {
+    owns(reader, spec.stack.as_ref().map(|member| &member.stack).or(spec.labels.get(STACK_LABEL)))
 }
 
 fn hide(value: &mut String) {
@@ -70,6 +71,14 @@ fn hide_userinfo(url: &mut String) {
     let start = url.find("://").map_or(0, |scheme| scheme + "://".len());
     if let Some(end) = url.rfind('@').filter(|end| *end >= start) {
         url.replace_range(start..=end, "");
+    }
+}
+
+/// Removes the output of a health check or hook from an error. Other messages quote such errors at their end.
+fn hide_output(error: &mut String) {
+    let start = [FAILURE_PREFIX, HOOK_EXIT].into_iter().filter_map(|marker| error.find(marker)).min();
+    if let Some(colon) = start.and_then(|start| Some(start + error[start..].find(':')?)) {
+        error.replace_range(colon.., &format!(": {REDACTED}"));
     }
 }
 
@@ -90,17 +99,56 @@ fn hide_container_values(spec: &mut types::ContainerSpec) {
 
 impl Redact for types::ServiceSpec {
     fn redact(&mut self, reader: &Principal) {
-        if !owns(reader, self.stack.as_ref().map(|member| &member.stack).or(self.labels.get(STACK_LABEL))) {
+        if !owns_service(reader, self) {
             self.container.iter_mut().for_each(hide_container_values);
             self.verbatim.clear();
         }
     }
 }
 
-impl Redact for types::TaskSpec {
+impl Redact for types::Service {
     fn redact(&mut self, reader: &Principal) {
-        let others = self.container.iter_mut().filter(|spec| !owns(reader, spec.labels.get(STACK_LABEL)));
-        others.for_each(hide_container_values);
+        if !self.spec.as_ref().is_some_and(|spec| owns_service(reader, spec)) {
+            self.update.iter_mut().for_each(|update| hide_output(&mut update.message));
+        }
+        self.spec.iter_mut().for_each(|spec| spec.redact(reader));
+        self.previous.iter_mut().for_each(|previous| previous.redact(reader));
+    }
+}
+
+/// Redacts tasks, and the reasons why they wait, which are keyed by task ID.
+fn redact_tasks(tasks: &mut [types::Task], waiting: &mut BTreeMap<String, String>, reader: &Principal) {
+    let mut own = BTreeSet::new();
+    for task in tasks {
+        let container = task.spec.as_mut().and_then(|spec| spec.container.as_mut());
+        if owns(reader, container.as_ref().and_then(|spec| spec.labels.get(STACK_LABEL))) {
+            own.insert(task.id.as_str());
+            continue;
+        }
+        container.into_iter().for_each(hide_container_values);
+        if let Some(status) = &mut task.status {
+            status.error.iter_mut().chain([&mut status.message]).for_each(hide_output);
+        }
+    }
+    waiting.iter_mut().filter(|(task, _)| !own.contains(task.as_str())).for_each(|(_, reason)| hide_output(reason));
+}
+
+impl Redact for control::ListTasksResponse {
+    fn redact(&mut self, reader: &Principal) {
+        redact_tasks(&mut self.tasks, &mut self.waiting, reader);
+    }
+}
+
+impl Redact for control::StackState {
+    fn redact(&mut self, reader: &Principal) {
+        self.services.iter_mut().for_each(|service| service.redact(reader));
+        redact_tasks(&mut self.tasks, &mut self.waiting, reader);
+    }
+}
+
+impl Redact for node::WaitContainerResponse {
+    fn redact(&mut self, _: &Principal) {
+        self.error.iter_mut().for_each(hide_output);
     }
 }
 
@@ -130,6 +178,7 @@ impl Redact for node::Container {
         self.spec.iter_mut().for_each(hide_container_values);
         self.attach_config.iter_mut().for_each(|config| config.verbatim.clear());
         self.health_log.iter_mut().for_each(|result| hide(&mut result.output));
+        self.error.iter_mut().for_each(hide_output);
         hide_config_hash(&mut self.labels);
     }
 }

@@ -1,8 +1,9 @@
 //! Limits the requests of viewers and deployers. Pure.
 
 use api::image::PullRequest;
-use api::node::{EventsRequest, LogsRequest, TopContainerRequest};
+use api::node::{EventsRequest, ListContainersRequest, ListVolumesRequest, LogsRequest, TopContainerRequest};
 use image::reference::Reference;
+use model::compose_label::CONFIG_HASH;
 use tonic::Status;
 
 use super::redact::redact_action;
@@ -30,9 +31,27 @@ impl Restrict for TopContainerRequest {
 }
 
 impl Restrict for EventsRequest {
-    /// A filter for a complete action would confirm a guess of a redacted command.
+    /// A filter for a complete action or a hash would confirm a guess of a redacted value.
     fn restrict(&mut self) -> Result<(), Status> {
         self.filters.get_mut("event").into_iter().flat_map(|list| &mut list.values).for_each(redact_action);
+        let labels = self.filters.get_mut("label").into_iter().flat_map(|list| &mut list.values);
+        labels.filter(|label| label.starts_with(CONFIG_HASH)).for_each(|label| label.truncate(CONFIG_HASH.len()));
+        Ok(())
+    }
+}
+
+impl Restrict for ListContainersRequest {
+    /// A filter for a hash would confirm a guess of the values that it covers. An empty value matches any.
+    fn restrict(&mut self) -> Result<(), Status> {
+        self.labels.get_mut(CONFIG_HASH).into_iter().for_each(String::clear);
+        Ok(())
+    }
+}
+
+impl Restrict for ListVolumesRequest {
+    /// A filter for a hash would confirm a guess of the values that it covers. An empty value matches any.
+    fn restrict(&mut self) -> Result<(), Status> {
+        self.labels.get_mut(CONFIG_HASH).into_iter().for_each(String::clear);
         Ok(())
     }
 }

@@ -95,16 +95,22 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let stack = Some(message!(types::StackMember { stack: "shop".into() }));
     let spec = Some(message!(types::ServiceSpec { stack, container: container.clone(), verbatim: CANARY.into() }));
     let previous = Some(message!(types::PreviousSpec { spec: spec.clone() }));
-    let services = vec![message!(types::Service { spec, previous })];
-    let tasks = vec![message!(types::Task { spec: Some(message!(types::TaskSpec { container: container.clone() })) })];
+    let probe = format!("db: {}: {CANARY}", agent::health::FAILURE_PREFIX);
+    let error = Some(format!("post_start hook 1 (a:b) {} 1: {CANARY}", agent::health::HOOK_EXIT));
+    let update = Some(message!(types::UpdateStatus { message: probe.clone() }));
+    let services = vec![message!(types::Service { spec, previous, update })];
+    let status = Some(message!(types::TaskStatus { message: probe.clone(), error: error.clone() }));
+    let spec = Some(message!(types::TaskSpec { container: container.clone() }));
+    let (tasks, waiting) = (vec![message!(types::Task { spec, status })], [(String::new(), probe)].into());
     let health_log = vec![message!(node::HealthcheckResult { output: CANARY.into() })];
-    let container = message!(node::Container { spec: container, task: Some(Default::default()), labels, health_log });
+    let container =
+        message!(node::Container { spec: container, task: Some(Default::default()), labels, health_log, error });
     let spec = Some(message!(types::ConfigSpec { stack: Some("shop".into()), data: CANARY.into() }));
     let configs = vec![message!(types::Config { spec })];
     for (method, message) in [
         ("/ListServices", message!(control::ListServicesResponse { services: services.clone() }).encode_to_vec()),
         ("/ListTasks", message!(control::ListTasksResponse { tasks: tasks.clone() }).encode_to_vec()),
-        ("/WatchStack", message!(control::StackState { services, tasks }).encode_to_vec()),
+        ("/WatchStack", message!(control::StackState { services, tasks, waiting }).encode_to_vec()),
         ("/ListConfigs", message!(control::ListConfigsResponse { configs }).encode_to_vec()),
         ("/InspectContainer", container.encode_to_vec()),
         ("/ListContainers", message!(node::ListContainersResponse { containers: vec![container] }).encode_to_vec()),
@@ -189,5 +195,21 @@ async fn node_response_with_huge_decoded_size_is_rejected() {
         let request = request.body(Body::empty()).unwrap();
         let response = enforce(&Recorder::default(), Principal::new("ann", role), request, serve).await;
         assert_eq!(response.into_body().collect().await.is_ok(), is_accepted, "{role} {count}");
+    }
+}
+
+#[test]
+fn filters_cannot_confirm_a_guess_of_the_config_hash() {
+    use model::compose_label::CONFIG_HASH;
+    let values = vec![format!("{CONFIG_HASH}={CANARY}")];
+    let filters = [("label".to_owned(), types::StringList { values })].into();
+    for (method, request) in [
+        ("ListContainers", message!(node::ListContainersRequest { labels: canary(CONFIG_HASH) }).encode_to_vec()),
+        ("ListVolumes", message!(node::ListVolumesRequest { labels: canary(CONFIG_HASH) }).encode_to_vec()),
+        ("Events", message!(node::EventsRequest { filters }).encode_to_vec()),
+    ] {
+        let restrict = table::find(&format!("/orca.node.v1.Node/{method}")).unwrap().request.unwrap();
+        let request = restrict(request.into(), &deployer("shop")).unwrap();
+        assert!(!String::from_utf8_lossy(&request).contains(CANARY), "{method}");
     }
 }
