@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::cgroup::Cgroup;
 
@@ -50,8 +51,10 @@ pub struct HostSample {
     pub memory: u64,
 }
 
-/// Limits the files that one reader keeps open to `RLIMIT_NOFILE` divided by this number.
-const FD_LIMIT_DIVISOR: u64 = 16;
+/// Limits the files that all readers together keep open to `RLIMIT_NOFILE` divided by this number.
+const FD_LIMIT_DIVISOR: u64 = 8;
+/// The number of those files. Any viewer can start hundreds of readers.
+static OPEN_FILES: AtomicU64 = AtomicU64::new(0);
 /// Initial buffer size in bytes, enough for most counter files.
 const BUFFER_BYTES: usize = 8 << 10;
 
@@ -70,6 +73,12 @@ struct CachedFile {
     file: File,
     /// The round in which the file was last read.
     round: u64,
+}
+
+impl Drop for CachedFile {
+    fn drop(&mut self) {
+        OPEN_FILES.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Reader {
@@ -92,7 +101,8 @@ impl Reader {
         }
         let Ok(file) = File::open(path) else { return 0 };
         let length = fill(&file, &mut self.buffer).unwrap_or(0);
-        if (self.open.len() as u64) < max_open_files() {
+        if OPEN_FILES.load(Ordering::Relaxed) < max_open_files() {
+            OPEN_FILES.fetch_add(1, Ordering::Relaxed);
             self.open.insert(path.to_owned(), CachedFile { file, round: self.round });
         }
         length

@@ -1,6 +1,6 @@
 //! The `Stats` RPC, which reports container resource usage once per second.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::node as wire;
@@ -73,7 +73,9 @@ fn selected_containers(containers: &ContainerManager, request: &wire::StatsReque
     if request.containers.is_empty() {
         return containers.ids(request.all);
     }
-    request.containers.iter().filter_map(|name| containers.resolve(name).ok()).collect()
+    // A client must not multiply the work by repeating a name.
+    let mut seen = BTreeSet::new();
+    request.containers.iter().filter_map(|name| containers.resolve(name).ok()).filter(|id| seen.insert(*id)).collect()
 }
 
 fn read(
