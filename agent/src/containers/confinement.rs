@@ -1,5 +1,7 @@
 //! Keeps the containers of a deployer's service from mounting host paths and the data of other stacks through volumes
-//! that already exist on this node (ADR 65).
+//! that already exist on this node, and from posing as other containers (ADR 65).
+
+use std::collections::BTreeMap;
 
 use model::STACK_LABEL;
 use model::confinement::CONFINED_LABEL;
@@ -27,4 +29,29 @@ pub fn confine_volume(stack: &str, wanted: &mut VolumeRecord, existing: Option<V
          remove the service's label {CONFINED_LABEL}"
     );
     Err(Error::Volume { name: wanted.name.clone(), reason })
+}
+
+/// Returns the labels that a container with the labels `own` inherits from its image. The managers cannot check those,
+/// so a confined container inherits none that would make it part of another stack or project.
+pub fn inherited_labels(own: &BTreeMap<String, String>, image: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    const RESERVED: [&str; 4] = ["com.docker.compose.", "com.docker.stack.", "com.docker.swarm.", "io.orca."];
+    let mut labels = image.clone();
+    if own.contains_key(CONFINED_LABEL) {
+        labels.retain(|key, _| !RESERVED.iter().any(|prefix| key.starts_with(prefix)));
+    }
+    labels
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn image_cannot_put_a_confined_container_into_another_project() {
+        let image =
+            [STACK_LABEL, model::compose_label::PROJECT, "vendor"].map(|key| (key.into(), "bank".into())).into();
+        let confined = [(CONFINED_LABEL.into(), "shop".into())].into();
+        assert_eq!(Vec::from_iter(inherited_labels(&confined, &image).into_keys()), ["vendor"]);
+        assert_eq!(inherited_labels(&BTreeMap::new(), &image), image);
+    }
 }

@@ -246,7 +246,7 @@ fn apply_image_config(record: &mut ContainerRecord, image: &Image) -> Result<Pol
     let run = &image.config.config;
     record.image_id = image.id.to_string();
     record.args = bundle::args(&record.spec, run)?;
-    record.labels = run.labels.clone();
+    record.labels = super::confinement::inherited_labels(&record.spec.labels, &run.labels);
     record.labels.remove(BUILD_LABEL);
     record.labels.extend(record.own_labels());
     policy(record, Some(run))
