@@ -126,6 +126,9 @@ fn check_logging(LogConfig { driver, options }: &LogConfig) -> Verdict {
     if !matches!(driver, LogDriver::Default | LogDriver::JsonFile | LogDriver::Local | LogDriver::None) {
         return Err(format!("the logging driver {}", driver.name()));
     }
+    // The daemon compiles these, and a few bytes of a pattern can take milliseconds.
+    let is_long_pattern = |(option, value): (&String, &String)| option.ends_with("-regex") && value.len() > 255;
+    forbid([(options.iter().any(is_long_pattern), "a logging pattern of more than 255 bytes")])?;
     let other = options.keys().find(|option| !OPTIONS.contains(&option.as_str()));
     other.map_or(Ok(()), |option| Err(format!("the logging option {option}")))
 }
@@ -140,11 +143,13 @@ fn check_mount(Mount { source, target: _, read_only: _ }: &Mount, stack: &str) -
             let is_unsafe = |it: &&String| !model::is_tmpfs_option(it) || *it == "dev" || it.ends_with("shared");
             options.iter().find(is_unsafe).map_or(Ok(()), |option| Err(format!("the tmpfs option {option}")))
         }
-        MountSource::Volume { name, spec: VolumeSpec { labels, driver_opts, external: _ }, no_copy: _, subpath: _ } => {
-            forbid([
-                (!driver_opts.is_empty(), "volume driver options (driver_opts), which can mount host paths"),
-                (name.as_ref().is_some_and(|it| it.contains(".Service.Labels")), "service labels in a volume name"),
-            ])?;
+        MountSource::Volume {
+            name: _,
+            spec: VolumeSpec { labels, driver_opts, external: _ },
+            no_copy: _,
+            subpath: _,
+        } => {
+            forbid([(!driver_opts.is_empty(), "volume driver options (driver_opts), which can mount host paths")])?;
             check_labels(labels, stack)
         }
     }

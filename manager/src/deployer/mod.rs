@@ -7,6 +7,7 @@ mod container;
 mod network;
 mod ownership;
 mod service;
+mod template;
 #[cfg(test)]
 mod tests;
 

@@ -4,7 +4,7 @@ use model::confinement::CONFINED_LABEL;
 use model::{MountSource, STACK_LABEL, ServiceSpec, VolumeSpec};
 
 use super::ownership::{Object, check_labels, check_name};
-use super::{Refusal, Verdict, container, forbid, network};
+use super::{Refusal, Verdict, container, forbid, network, template};
 use crate::state::{BRIDGE, State};
 
 /// Checks the settings of a service of `stack` that do not depend on other objects.
@@ -20,6 +20,7 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
     } = spec;
     container::check(container, stack)?;
     network::check_mode(network)?;
+    template::check(spec)?;
     check_labels(labels, stack)?;
     forbid([(update.is_none() || placement.node.is_some(), "a Compose project (`orca up`) in place of a stack")])
 }

@@ -243,3 +243,25 @@ fn replacing_a_config_cannot_bypass_the_volume_check_of_nodes() {
     deploy(&mut world, with_script("new", vec![spec])).unwrap();
     run(&mut world, Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) }).unwrap();
 }
+
+#[test]
+fn expensive_templates_and_patterns_are_denied() {
+    const LOOKUP: &str = r#"{{ index .Service.Labels "tier" }}"#;
+    let cases: &[Case<ServiceSpec>] = &[
+        ("labels in a hostname", |it| it.container.hostname = Some(LOOKUP.into())),
+        ("255 bytes", |it| it.container.hostname = Some("{{.Task.Name}}".repeat(20))),
+        ("functions", |it| it.container.env = pair("A", r#"{{{printf "%999999v" .Service.Labels}}"#)),
+        ("functions", |it| it.container.env = pair("A", r#"{{.Service.Labels | printf "%999999v"}}"#)),
+        ("1,000 templates", |it| it.container.env = pair("A", &"{".repeat(2_000))),
+        ("KiB of labels", |it| {
+            (it.labels, it.container.env) = (pair("tier", &"x".repeat(9_000)), pair("A", &LOOKUP.repeat(99)));
+        }),
+        ("logging pattern", |it| it.container.log.options = pair("env-regex", &r"\w".repeat(200))),
+    ];
+    let mut world = cluster();
+    for (expected, change) in cases {
+        assert_denied(deploy(&mut world, stack([web(change)])), expected);
+    }
+    let env = pair("A", &[LOOKUP, "{{.Service.Labels.tier}}", "{{.Task.Slot}}", "{{ own | upper }}"].concat());
+    deploy(&mut world, stack([web(|it| it.container.env = env)])).unwrap();
+}
