@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use regex::Regex;
+use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
 
 /// A filter with an unknown key or an invalid value.
@@ -110,11 +110,9 @@ impl Filters {
     /// Returns whether `text` equals or matches any pattern given for `key`, or `true` if the key was not given.
     pub fn matches(&self, key: &str, text: &str) -> bool {
         let is_match = |(value, regex): &Condition| {
-            let compile =
-                || regex::RegexBuilder::new(value).size_limit(PATTERN_MAX).dfa_size_limit(PATTERN_MAX).build();
             // If the value is not a valid regular expression, match it as literal text.
-            match regex.get_or_init(|| compile().ok()) {
-                Some(regex) => value == text || regex.is_match(text),
+            match regex.get_or_init(|| compile(value)) {
+                Some(regex) => value == text || regex.is_match(text.as_bytes()),
                 None => text.contains(value),
             }
         };
@@ -151,6 +149,16 @@ impl Filters {
     }
 }
 
+/// Compiles a pattern with ASCII classes. Unicode classes are expanded before the size limit applies, which takes
+/// kilobytes and milliseconds for each. The flag `u` would enable them, and `x` could hide it. Go has neither flag.
+fn compile(pattern: &str) -> Option<Regex> {
+    let mut flags = pattern.split("(?").skip(1).flat_map(|rest| rest.chars().take_while(char::is_ascii_alphabetic));
+    if flags.any(|flag| matches!(flag, 'u' | 'x')) {
+        return None;
+    }
+    RegexBuilder::new(pattern).unicode(false).size_limit(PATTERN_MAX).dfa_size_limit(PATTERN_MAX).build().ok()
+}
+
 fn check_key(key: &str, keys: &[&str]) -> std::result::Result<(), String> {
     if keys.contains(&key) {
         Ok(())
@@ -176,6 +184,14 @@ mod tests {
         let labels = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         assert!(filters.matches_labels(&labels(&[("a", ""), ("b", "2")])));
         assert!(!filters.matches_labels(&labels(&[("a", ""), ("b", "3")])));
+    }
+
+    #[test]
+    fn patterns_cannot_use_unicode_classes() {
+        assert!(filters(&[r"name=(?i)^(?:ux|WEB).\w{1,64}$"]).matches("name", "web-1"));
+        for pattern in [r"(?i)\p{Any}", r"(?iu)\p{Any}", r"(?x)( ?u:\pL)"] {
+            assert!(compile(pattern).is_none(), "{pattern}");
+        }
     }
 
     #[test]
