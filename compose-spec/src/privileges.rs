@@ -84,6 +84,15 @@ impl PrivilegeCollector<'_> {
         self.found.push(Privilege { owner: self.owner.clone(), description: description.to_owned(), read_path });
     }
 
+    /// The node expands templates, and recognizes the API socket without resolving the symlinks before a `..`. Such a
+    /// source is a privilege even if it names a fetched file here.
+    fn read_only_bind(&mut self, source: &str) {
+        match source.contains("{{") || source.split('/').any(|part| part == "..") {
+            true => self.add(format!("bind mount: {source}")),
+            false => self.read("read-only bind mount", source),
+        }
+    }
+
     fn isolation(&mut self, service: Service) {
         for key in ["privileged", "use_api_socket", "gpus"].into_iter().filter(|key| is_enabled(service.node, key)) {
             self.add(key);
@@ -133,7 +142,7 @@ impl PrivilegeCollector<'_> {
             // A writable bind mount is a privilege even inside the project directory, because a container can create a
             // symlink there that a later mount follows.
             match mount.get("read_only").and_then(Node::as_bool) == Some(true) {
-                true => self.read("read-only bind mount", source),
+                true => self.read_only_bind(source),
                 false => self.add(format!("bind mount: {source}")),
             }
         }
@@ -214,6 +223,6 @@ impl PrivilegeCollector<'_> {
             .filter_map(|range| text(range, "subnet"))
             .for_each(|subnet| self.add(format!("subnet: {subnet}")));
         // Under `up` this is a bind mount, which also gives access to a directory or a socket.
-        text(resource, "file").into_iter().for_each(|file| self.read("read-only bind mount", file));
+        text(resource, "file").into_iter().for_each(|file| self.read_only_bind(file));
     }
 }

@@ -127,6 +127,8 @@ fn each_privilege_of_a_service_is_listed() {
         ("security_opt: [seccomp=unconfined]", "security_opt: seccomp=unconfined"),
         ("volumes: ['~/.ssh:/keys']", "bind mount: /home/ann/.ssh"),
         ("volumes: ['/etc:/host:ro']", "read-only bind mount < /etc"),
+        ("volumes: ['/app/{{.Service.Labels.up}}:/s:ro']", "bind mount: /app/{{.Service.Labels.up}}"),
+        ("volumes: ['/link/../run/docker.sock:/s:ro']", "bind mount: /link/../run/docker.sock"),
         ("volumes_from: ['container:db']", "volumes_from: container:db"),
         ("post_start: [{command: id, privileged: true}]", "privileged post_start command"),
         ("provider: {type: sh}", "provider: runs sh on this machine"),
