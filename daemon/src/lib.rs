@@ -3,7 +3,7 @@
 //! - `serve`: startup, wiring and shutdown
 //! - `node`: cluster membership, role changes and certificates
 //! - `clients`: serves gRPC and the Docker Engine API on the same listeners
-//! - `policy`: authorizes each request by the role of its client
+//! - `policy`, `quota`: authorize and limit each request by the role of its client
 //! - `router`, `caller`: route each request to the local manager or to the node's services
 //! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
 //! - `audit`: records local changes and denied requests

@@ -3,11 +3,10 @@
 //! An empty service or container takes two bytes on the wire and kilobytes in memory, so a limit on bytes is not
 //! enough.
 
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use tonic::Status;
+use std::ops::Range;
 
-/// More levels of nesting than any message of the API has.
-const DEPTH_MAX: usize = 16;
+use prost::encoding::{WireType, decode_key, decode_varint};
+use tonic::Status;
 
 /// The maximum size of one message.
 #[derive(Clone, Copy)]
@@ -40,41 +39,50 @@ impl Limit {
 
     /// Checks the number of fields in an encoded message.
     pub fn check_fields(self, message: &[u8]) -> Result<(), Status> {
-        for (depth, max) in [(1, self.top_fields), (DEPTH_MAX, self.fields)] {
-            // A field takes at least two bytes, so the chunks of a stream need no scan.
-            if message.len() / 2 > max && exceeds(message, depth, max) {
-                return Err(Status::out_of_range(format!("the gRPC message has more than {max} fields")));
-            }
+        // A field takes at least two bytes, so the chunks of a stream need no scan.
+        if message.len() / 2 > self.top_fields && self.is_exceeded_by(message) {
+            return Err(Status::out_of_range("the gRPC message has too many fields"));
         }
         Ok(())
     }
-}
 
-/// Returns whether `message` has more than `max` length-delimited fields in its first `depth` levels.
-fn exceeds(mut message: &[u8], depth: usize, mut max: usize) -> bool {
-    // Strings that look like messages may overlap, so the work needs its own bound.
-    let mut bytes_left = message.len().saturating_mul(DEPTH_MAX);
-    scan(&mut message, 0, depth, &mut max, &mut bytes_left).is_none()
-}
-
-/// Reads fields until at most `end` bytes remain or the data is malformed. Returns `None` if a budget runs out.
-///
-/// Without the schema, every string is tried as a message, so the count is an upper bound. A field may extend past the
-/// end of its parent, because prost notices that only after it has decoded the field.
-fn scan(bytes: &mut &[u8], end: usize, depth: usize, fields_left: &mut usize, bytes_left: &mut usize) -> Option<()> {
-    while depth > 0 && bytes.len() > end {
-        let Ok((number, kind)) = decode_key(bytes) else { break };
-        let mut content = *bytes;
-        let is_valid = skip_field(kind, number, bytes, DecodeContext::default()).is_ok();
-        if is_valid && kind == WireType::LengthDelimited && decode_varint(&mut content).is_ok() {
-            *fields_left = fields_left.checked_sub(1)?;
-            scan(&mut content, bytes.len(), depth - 1, fields_left, bytes_left)?;
-        } else {
-            *bytes_left = bytes_left.checked_sub(content.len() - bytes.len())?;
+    /// Without the schema, every string is tried as a message, so the count is an upper bound. A field may extend past
+    /// the end of its parent, because prost notices that only after it has decoded the field.
+    fn is_exceeded_by(self, message: &[u8]) -> bool {
+        let (mut pending, mut is_counted) = (Vec::new(), vec![false; message.len()]);
+        pending.push(0..message.len());
+        let (mut fields, mut max, mut steps) = (0, self.top_fields, 0);
+        while let Some(Range { start: mut at, end }) = pending.pop() {
+            while at < end
+                && let Some((kind, value)) = field_at(message, at)
+            {
+                if kind == WireType::LengthDelimited && !std::mem::replace(&mut is_counted[at], true) {
+                    fields += 1;
+                    pending.push(value.clone());
+                }
+                (at, steps) = (value.end, steps + 1);
+                // Ranges may overlap, so the work needs its own bound.
+                if fields > max || steps > 4 * message.len() {
+                    return true;
+                }
+            }
+            max = self.fields;
         }
-        if !is_valid {
-            break;
-        }
+        false
     }
-    Some(())
+}
+
+/// Returns the type of the field at an offset and the range of its value, or `None` if it is malformed.
+fn field_at(message: &[u8], at: usize) -> Option<(WireType, Range<usize>)> {
+    let mut rest = message.get(at..)?;
+    let (_, kind) = decode_key(&mut rest).ok()?;
+    let length = match kind {
+        WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
+        WireType::Varint => rest.iter().take(10).position(|byte| *byte < 0x80)? + 1,
+        WireType::SixtyFourBit => 8,
+        WireType::ThirtyTwoBit => 4,
+        WireType::StartGroup | WireType::EndGroup => 0,
+    };
+    let start = message.len() - rest.len();
+    (length <= rest.len()).then(|| (kind, start..start + length))
 }

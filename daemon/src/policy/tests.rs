@@ -179,7 +179,7 @@ async fn request_with_huge_decoded_size_is_rejected() {
 
     let env = (0..50).map(|index| (format!("VARIABLE_{index}"), format!("redis://cache-{index}:6379/jobs"))).collect();
     let service = message!(types::ServiceSpec { container: Some(message!(types::ContainerSpec { env })) });
-    let config = message!(types::ConfigSpec { data: include_bytes!("table.rs").repeat(50) });
+    let config = message!(types::ConfigSpec { data: b"location /api { proxy_pass http://backend; }\n".repeat(20_000) });
     let stack = message!(types::Stack { services: vec![service; 200], configs: vec![config; 4] });
     assert!(is_admitted(field(1, stack.encode_to_vec())).await);
 }
