@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 use std::time::Duration;
 
-use model::{AttachmentSpec, EndpointOptions, HealthTest, Healthcheck};
+use model::{AttachmentSpec, EndpointOptions, HealthTest, Healthcheck, MacAddress};
 
 use super::value_error::{ValueError, invalid};
 use super::values::parse_links;
@@ -89,6 +89,7 @@ pub fn endpoint(
             warnings.push(format!("driver option {key} of network {network} has no effect"));
         }
     }
+    let mac_address = requested_mac(&settings)?;
     let ipam = settings.ipam_config.unwrap_or_default();
     let link_local = |text: &String| {
         let address = text.parse::<IpAddr>().map_err(invalid("LinkLocalIPs"))?;
@@ -103,11 +104,21 @@ pub fn endpoint(
         links: links.into_iter().flatten().collect(),
         ipv4_address: optional::<Ipv4Addr>("IPv4 address", &ipam.ipv4_address.unwrap_or_default())?.map(IpAddr::V4),
         ipv6_address: optional::<Ipv6Addr>("IPv6 address", &ipam.ipv6_address.unwrap_or_default())?.map(IpAddr::V6),
-        mac_address: optional("MAC address", &settings.mac_address)?,
+        mac_address,
         interface_name: options.interface_name,
         sysctls: options.sysctls,
         link_local: ipam.link_local_ips.iter().map(link_local).collect::<Result<_, _>>()?,
         gateway_priority: settings.gw_priority,
         local: false,
     })
+}
+
+/// Returns the MAC address of an endpoint, unless it was generated from the endpoint's IP address.
+///
+/// Tools that recreate a container send its inspected endpoints back. If the copy kept a generated MAC address but got
+/// another IP address, the next container with the old IP address would have the same MAC address.
+fn requested_mac(settings: &EndpointSettings) -> Result<Option<MacAddress>, ValueError> {
+    let address = settings.ip_address.parse::<IpAddr>().or_else(|_| settings.global_ipv6_address.parse());
+    let generated = address.ok().map(MacAddress::from_ip);
+    Ok(optional::<MacAddress>("MAC address", &settings.mac_address)?.filter(|mac| Some(*mac) != generated))
 }

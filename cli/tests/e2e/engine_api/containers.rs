@@ -104,3 +104,18 @@ fn each_tool_replaces_and_removes_the_replicas_of_the_other() {
     compose(&["down"]);
     assert_eq!(names(&api, "all=1").len(), 0);
 }
+
+#[test]
+fn copy_of_an_inspected_container_keeps_only_a_chosen_mac_address() {
+    let node = Node::start().with_busybox();
+    let api = Api::of(&node);
+    let run = |name: &str, endpoint: &Value| {
+        create(&api, name, json!({"NetworkingConfig": {"EndpointsConfig": {"bridge": endpoint}}}));
+        api.call(&format!("POST /containers/{name}/start")).json(204);
+        api.call(&format!("GET /containers/{name}/json")).json(200)["NetworkSettings"]["Networks"]["bridge"].take()
+    };
+    let mut original = run("original", &json!({}));
+    assert_ne!(run("copy", &original)["MacAddress"], original["MacAddress"]);
+    original["MacAddress"] = "02:00:00:00:00:01".into();
+    assert_eq!(run("chosen", &original)["MacAddress"], original["MacAddress"]);
+}
