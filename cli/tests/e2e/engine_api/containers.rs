@@ -119,3 +119,25 @@ fn copy_of_an_inspected_container_keeps_only_a_chosen_mac_address() {
     original["MacAddress"] = "02:00:00:00:00:01".into();
     assert_eq!(run("chosen", &original)["MacAddress"], original["MacAddress"]);
 }
+
+#[test]
+fn stopped_container_can_be_reconnected_to_its_own_network() {
+    let node = Node::start().with_busybox();
+    let api = Api::of(&node);
+    let change = |action: &str, network: &str, container: &str| {
+        api.call_json(&format!("POST /networks/{network}/{action}"), &json!({"Container": container}))
+    };
+    for network in ["bridge", "host", "none"] {
+        let id = create(&api, &format!("on-{network}"), json!({"HostConfig": {"NetworkMode": network}}));
+        for action in ["connect", "disconnect", "connect"] {
+            assert_eq!(change(action, network, &id).status, 200, "{action} {network}");
+        }
+        api.call(&format!("POST /containers/{id}/start")).json(204);
+    }
+    assert!(change("connect", "bridge", "on-bridge").error(403).contains("already exists in network bridge"));
+    change("connect", "host", "on-bridge").error(400);
+    change("disconnect", "none", "on-bridge").error(403);
+    change("disconnect", "host", "on-host").error(400);
+    change("disconnect", "none", "on-none").json(200);
+    change("connect", "bridge", "on-none").json(200);
+}

@@ -1,16 +1,16 @@
 //! The routes for local and cluster networks.
 
 mod create;
+mod endpoints;
 
-use api::network::{ConnectRequest, DisconnectRequest};
 use axum::http::StatusCode;
 use tonic::{Code, Status};
 
 use super::prune_filters;
+use crate::convert;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result, Routes};
 use crate::objects::networks::{self, NetworkFilter, PREDEFINED};
-use crate::types::{Network, NetworkConnectRequest, NetworkDisconnectRequest, NetworkPruneResponse};
-use crate::{convert, parse};
+use crate::types::{Network, NetworkPruneResponse};
 
 pub fn routes(routes: Routes) -> Routes {
     routes
@@ -18,8 +18,8 @@ pub fn routes(routes: Routes) -> Routes {
         .route("GET /networks/{name}", inspect)
         .route("DELETE /networks/{name}", remove)
         .route("POST /networks/create", create::create)
-        .route("POST /networks/{name}/connect", connect)
-        .route("POST /networks/{name}/disconnect", disconnect)
+        .route("POST /networks/{name}/connect", endpoints::connect)
+        .route("POST /networks/{name}/disconnect", endpoints::disconnect)
         .route("POST /networks/prune", prune)
 }
 
@@ -79,24 +79,6 @@ async fn remove(mut engine: Engine, Name(name): Name) -> Result<StatusCode> {
     }
     networks::remove(&mut engine, &network).await.map_err(change_error)?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-async fn connect(mut engine: Engine, Name(network): Name, Json(body): Json<NetworkConnectRequest>) -> Result<()> {
-    let NetworkConnectRequest { container, endpoint_config } = body;
-    // The response has no place for warnings. They concern driver options that Docker ignores too.
-    let attachment = parse::endpoint(&network, endpoint_config, &mut Vec::new()).map_err(ApiError::bad_request)?;
-    let request = ConnectRequest { container, attachment: Some(attachment.into()) };
-    engine.networks.connect_network(request).await.map(drop).map_err(change_error)
-}
-
-/// Ignores `Force`, with which Docker removes the endpoint of a missing container. An endpoint never outlives its
-/// container in Orca.
-async fn disconnect(mut engine: Engine, Name(network): Name, Json(body): Json<NetworkDisconnectRequest>) -> Result<()> {
-    let request = DisconnectRequest { network: network.clone(), container: body.container, force: false };
-    let Err(status) = engine.networks.disconnect_network(request).await else { return Ok(()) };
-    // The network is looked up only now, because a stopped container can be disconnected from a deleted network.
-    find(&mut engine, &network).await?;
-    Err(change_error(status))
 }
 
 async fn prune(mut engine: Engine, query: Query) -> Result<Json<NetworkPruneResponse>> {
