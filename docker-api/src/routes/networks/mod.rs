@@ -3,6 +3,9 @@
 mod create;
 mod endpoints;
 
+use std::time::Duration;
+
+use api::network::ListRequest;
 use axum::http::StatusCode;
 use tonic::{Code, Status};
 
@@ -11,6 +14,9 @@ use crate::convert;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result, Routes};
 use crate::objects::networks::{self, NetworkFilter, PREDEFINED};
 use crate::types::{Network, NetworkPruneResponse};
+
+/// How long a list waits for the cluster's networks. Local projects must stay usable while the cluster has no leader.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub fn routes(routes: Routes) -> Routes {
     routes
@@ -44,7 +50,10 @@ async fn find(engine: &mut Engine, name: &str) -> Result<api::network::Network> 
 
 async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Result<Json<Vec<Network>>> {
     let filter = NetworkFilter::new(query.filters(NetworkFilter::KEYS)?)?;
-    let mut found = networks::list(&mut engine, warn).await?;
+    let mut found = match tokio::time::timeout(CLUSTER_TIMEOUT, networks::list(&mut engine, warn)).await {
+        Ok(all) => all?,
+        Err(_) => engine.networks.list_networks(ListRequest {}).await?.into_inner().networks,
+    };
     found.retain(|network| filter.matches(network));
     if version >= ApiVersion(28) {
         found.iter_mut().for_each(|network| network.endpoints.clear());
