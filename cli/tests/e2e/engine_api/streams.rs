@@ -195,3 +195,19 @@ fn streams_reach_a_task_on_another_node() {
     api.call_json(&format!("POST /exec/{exec}/start"), &json!({"Detach": true})).json(200);
     assert!(attached.stream.lines().next().unwrap().unwrap().ends_with("done"));
 }
+
+#[test]
+fn distant_times_and_unknown_event_filters_are_accepted() {
+    let node = Node::start().with_busybox();
+    let api = Api::of(&node);
+    node.ok(&["run", "--name", "box", "busybox", "echo", "hi"]);
+    let logs = |range: &str| api.call(&format!("GET /containers/box/logs?stdout=1&{range}"));
+    for range in ["since=-62135596800.000000000&until=-62135596800", "since=-62135596801&until=253370764800"] {
+        assert_eq!(output(logs(range)), ["hi\n", ""], "{range}");
+    }
+    assert_eq!(output(logs("since=253370764800")), ["", ""]);
+    logs("since=1.x").error(400);
+    let filters = "%7B%22event%22:[%22die%22],%22status%22:[%22start%22]%7D";
+    let event = api.call(&format!("GET /events?since=1&until=253370764800&filters={filters}")).chunk().unwrap();
+    assert!(String::from_utf8_lossy(&event).contains(r#""Action":"die""#));
+}

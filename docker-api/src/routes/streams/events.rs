@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use model::Timestamp;
 use model::event::{Filters, NodeEvent};
+use serde_json::Value;
 use tonic::Streaming;
 
 use super::event_feed::{EncodedEvent, Feeds, Subscription, read_swarm};
@@ -39,9 +40,13 @@ pub async fn events(mut engine: Engine, Extension(feeds): Extension<Feeds>, quer
     Ok(streaming("application/json", lines))
 }
 
+/// Ignores unknown keys, as Docker does on this route only.
 fn filters(query: &Query) -> Result<Filters> {
+    let mut given: serde_json::Map<String, Value> = query.json("filters")?;
+    given.retain(|key, _| Filters::KEYS.contains(&key.as_str()));
+    let known = crate::filters::Filters::from_json(&Value::Object(given).to_string(), Filters::KEYS)?;
     let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (key, value) in query.filters(Filters::KEYS)?.pairs() {
+    for (key, value) in known.pairs() {
         by_key.entry(key.into()).or_default().push(value.into());
     }
     Filters::new(by_key).map_err(ApiError::bad_request)

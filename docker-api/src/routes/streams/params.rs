@@ -6,10 +6,21 @@ use api::types::ContainerPhase;
 use crate::http::{ApiError, Query, Result};
 use crate::parse::detach_keys::{self, DetachKeys};
 
-/// Parses Unix seconds with an optional fraction, and returns nanoseconds.
+/// Go's zero time, in the year 1, as Unix seconds. Go clients send it for a time that is not set.
+const GO_ZERO_TIME: i64 = -62_135_596_800;
+
+/// Parses Unix seconds with an optional fraction, and returns nanoseconds. A time that does not fit is clamped.
 pub fn time(query: &Query, key: &'static str) -> Result<Option<i64>> {
-    let parsed = query.get(key).map(model::time_spec::parse_unix).transpose();
-    Ok(parsed.map_err(|error| ApiError::bad_request(format!("invalid value for {key}: {error}")))?.map(|at| at.0))
+    let Some(text) = query.get(key) else { return Ok(None) };
+    match text.split('.').next().and_then(|seconds| seconds.parse::<i64>().ok()) {
+        Some(GO_ZERO_TIME) => Ok(None),
+        Some(seconds) if seconds.checked_mul(1_000_000_000).is_none() => {
+            Ok(Some(if seconds < 0 { -1 } else { i64::MAX }))
+        }
+        _ => model::time_spec::parse_unix(text)
+            .map(|at| Some(at.0))
+            .map_err(|error| ApiError::bad_request(format!("invalid value for {key}: {error}"))),
+    }
 }
 
 /// Parses the parameters `h` and `w`.
