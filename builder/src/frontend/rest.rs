@@ -9,7 +9,7 @@ use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use docker_api::http::{ApiError, Engine, Query, Result, json_lines};
+use docker_api::http::{ApiError, Engine, Query, Result, progress_lines};
 use docker_api::registry_auth::RegistryConfig;
 use docker_api::types::JsonMessage;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -63,7 +63,7 @@ pub async fn build(
     };
     let last = last.map(|last| stream::iter(last.unwrap_or_default())).flatten_stream();
     // The response drives the build, so a client that disconnects cancels it.
-    Ok(json_lines(stream::select(work.boxed().flatten_stream(), format.progress(events)).chain(last)))
+    Ok(progress_lines(stream::select(work.boxed().flatten_stream(), format.progress(events)).chain(last)))
 }
 
 /// Cancels one of the caller's builds. As in Docker, an unknown ID is not an error.

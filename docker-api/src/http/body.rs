@@ -75,19 +75,25 @@ fn unreadable(error: impl std::fmt::Display) -> ApiError {
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        json_line(&self.0).map(|line| ([(CONTENT_TYPE, "application/json")], line)).into_response()
+        json_line(&self.0, b"\n").map(|line| ([(CONTENT_TYPE, "application/json")], line)).into_response()
     }
 }
 
-fn json_line(value: &impl Serialize) -> Result<Bytes> {
+fn json_line(value: &impl Serialize, ending: &[u8]) -> Result<Bytes> {
     let mut line = serde_json::to_vec(value).map_err(ApiError::internal)?;
-    line.push(b'\n');
+    line.extend_from_slice(ending);
     Ok(line.into())
 }
 
 /// Responds with one JSON object per line and chunk. The headers are sent before the first item.
 pub fn json_lines<T: Serialize>(items: impl Stream<Item = T> + Send + 'static) -> Response {
-    streaming("application/json", items.map(|item| json_line(&item)))
+    streaming("application/json", items.map(|item| json_line(&item, b"\n")))
+}
+
+/// Like [`json_lines`], for the progress of a build or an image transfer. Docker ends these lines with CRLF, and some
+/// clients split the stream there.
+pub fn progress_lines<T: Serialize>(items: impl Stream<Item = T> + Send + 'static) -> Response {
+    streaming("application/json", items.map(|item| json_line(&item, b"\r\n")))
 }
 
 /// Responds with a chunked body. An error closes the connection, so that the client sees that the body is incomplete.

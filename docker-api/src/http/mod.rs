@@ -9,7 +9,7 @@ mod query;
 mod router;
 mod version;
 
-pub use body::{Json, json_lines, streaming};
+pub use body::{Json, json_lines, progress_lines, streaming};
 pub use connection::{Link, serve};
 pub use engine::{Caller, Engine};
 pub use error::{ApiError, Result};

@@ -22,7 +22,8 @@ fn start(api: &Api, query: &str, files: &[(&str, &str)]) -> Reply {
 /// Reads the remaining messages, each of which must be a chunk of its own.
 fn messages(mut reply: Reply) -> Vec<Value> {
     assert_eq!(reply.status, 200);
-    std::iter::from_fn(|| reply.chunk()).map(|chunk| serde_json::from_slice(&chunk).unwrap()).collect()
+    let chunks = std::iter::from_fn(|| reply.chunk()).inspect(|chunk| assert!(chunk.ends_with(b"\r\n")));
+    chunks.map(|chunk| serde_json::from_slice(&chunk).unwrap()).collect()
 }
 
 fn text(messages: &[Value]) -> String {

@@ -11,7 +11,8 @@ use crate::support::Node;
 /// Reads a progress stream, which must have one message per chunk.
 fn messages(mut reply: Reply) -> Vec<Value> {
     assert_eq!(reply.status, 200);
-    std::iter::from_fn(|| reply.chunk()).map(|chunk| serde_json::from_slice(&chunk).unwrap()).collect()
+    let chunks = std::iter::from_fn(|| reply.chunk()).inspect(|chunk| assert!(chunk.ends_with(b"\r\n")));
+    chunks.map(|chunk| serde_json::from_slice(&chunk).unwrap()).collect()
 }
 
 fn filtered(request: &str, filters: &Value) -> String {

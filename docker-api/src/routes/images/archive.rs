@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tonic::Code;
 
 use super::reference;
-use crate::http::{ApiError, Engine, Name, Query, Result, json_lines, streaming};
+use crate::http::{ApiError, Engine, Name, Query, Result, progress_lines, streaming};
 use crate::types::JsonMessage;
 
 pub async fn save_one(engine: Engine, Name(name): Name, query: Query) -> Result<Response> {
@@ -47,7 +47,7 @@ pub async fn load(mut engine: Engine, query: Query, body: Body) -> Result<Respon
         }
         Err(status) => return Err(status.into()),
     };
-    Ok(json_lines(stream::iter(messages)))
+    Ok(progress_lines(stream::iter(messages)))
 }
 
 /// Imports a root filesystem from the URL `source`, or from the body if `source` is `-`.
@@ -69,7 +69,7 @@ pub async fn import(mut engine: Engine, source: &str, query: &Query, body: Body)
     };
     let requests = requests(Part::Header(header), body, Part::Chunk, |part| ImportImageRequest { part });
     let id = engine.node.import_image(requests).await?.into_inner().id;
-    Ok(json_lines(stream::iter([JsonMessage::status(id)])))
+    Ok(progress_lines(stream::iter([JsonMessage::status(id)])))
 }
 
 /// Returns the messages of an upload. A truncated body becomes a message without a part, which fails the RPC.

@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use tonic::{Code, Status, Streaming};
 
 use super::reference;
-use crate::http::{ApiError, Engine, Name, Query, Result, json_lines};
+use crate::http::{ApiError, Engine, Name, Query, Result, progress_lines};
 use crate::types::JsonMessage;
 use crate::{convert, registry_auth};
 
@@ -82,5 +82,5 @@ async fn respond(mut events: Streaming<Progress>, transfer: Transfer) -> Result<
             None => (transfer.summary(), None),
         })
     });
-    Ok(json_lines(batches.flat_map(stream::iter)))
+    Ok(progress_lines(batches.flat_map(stream::iter)))
 }
