@@ -99,7 +99,8 @@ impl Driver {
                 return Ok(Self::Path(device.into()));
             }
         } else if kind.is_empty() || kind == "none" {
-            return invalid(format!("o={options:?} needs a type, such as tmpfs, nfs or ext4, or the option bind"));
+            // Viewers can read this error, and the options may contain a password.
+            return invalid("o needs a type, such as tmpfs, nfs or ext4, or the option bind".into());
         } else if device.is_empty() && kind != "tmpfs" {
             return invalid(format!("type={kind} needs a device"));
         }
