@@ -157,8 +157,12 @@ impl Supervisor {
 
     /// Reads one chunk of exec output and sends it over the connection.
     fn pump_exec(&mut self, id: u64, stream: Stream) {
-        // The `ExecStarted` reply must be sent before any output.
+        // The `ExecStarted` reply must be sent before any output. If execve(2) fails, the process writes the reason
+        // just before it exits and closes the error pipe.
         self.poll_exec_start(id);
+        if self.exec_mut(id).is_some_and(|exec| exec.error_pipe.is_some()) {
+            return;
+        }
         self.buffer.resize(READ_CHUNK, 0);
         let mut buffer = std::mem::take(&mut self.buffer);
         if let Some(exec) = self.exec_mut(id) {
