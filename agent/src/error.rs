@@ -34,7 +34,7 @@ pub enum Error {
     NameInUse { name: String, holder: String },
     #[error(transparent)]
     Name(#[from] model::NameError),
-    #[error("container {name} is paused: unpause it first")]
+    #[error("cannot start a paused container: {name} is paused, so unpause it instead")]
     Paused { name: String },
     #[error("container {name} is already paused")]
     AlreadyPaused { name: String },

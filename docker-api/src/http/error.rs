@@ -24,7 +24,7 @@ pub struct ApiError {
 impl ApiError {
     /// Creates an error with any status.
     pub fn new(status: StatusCode, message: impl Display) -> Self {
-        Self { status, message: message.to_string() }
+        Self { status, message: with_go_errnos(message.to_string()) }
     }
 
     /// Creates an error with status 400, for an invalid parameter.
@@ -61,6 +61,14 @@ impl ApiError {
     pub fn unavailable(message: impl Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
+}
+
+/// Rewrites `No such file or directory (os error 2)` as Go prints it, in lower case and without the number. The Docker
+/// CLI derives its exit code from that text.
+fn with_go_errnos(message: String) -> String {
+    let code = message.split_once(" (os error ").and_then(|(_, rest)| rest.split_once(')')?.0.parse().ok());
+    let Some(rust) = code.map(|code| std::io::Error::from_raw_os_error(code).to_string()) else { return message };
+    message.replace(&rust, &rust.split(" (").next().unwrap_or_default().to_lowercase())
 }
 
 impl IntoResponse for ApiError {
@@ -118,5 +126,16 @@ impl From<InvalidField> for ApiError {
 impl From<crate::parse::ValueError> for ApiError {
     fn from(error: crate::parse::ValueError) -> Self {
         Self::bad_request(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn system_errors_are_worded_as_in_go() {
+        let error = ApiError::internal(format!("cannot open A: {}; retry", std::io::Error::from_raw_os_error(2)));
+        assert_eq!(error.message, "cannot open A: no such file or directory; retry");
     }
 }

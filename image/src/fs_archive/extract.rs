@@ -288,9 +288,10 @@ impl<'a> Extraction<'a> {
 
     fn check_conflict(&self, entry: &Entry, old: Option<&Stat>) -> Result<()> {
         let Some(old) = old.filter(|_| self.options.on_conflict == OnConflict::Fail) else { return Ok(()) };
+        // `docker compose watch` matches these messages.
         match (FileType::from_raw_mode(old.st_mode) == FileType::Directory, entry.kind == Kind::Directory) {
-            (true, false) => Err(Error::entry(&entry.path, "cannot overwrite a directory with a non-directory")),
-            (false, true) => Err(Error::entry(&entry.path, "cannot overwrite a non-directory with a directory")),
+            (true, false) => Err(Error::entry(&entry.path, "cannot overwrite directory with non-directory")),
+            (false, true) => Err(Error::entry(&entry.path, "cannot overwrite non-directory with directory")),
             _ => Ok(()),
         }
     }
