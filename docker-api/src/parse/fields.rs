@@ -69,7 +69,10 @@ pub fn healthcheck(config: HealthConfig) -> Result<Option<Healthcheck>, ValueErr
 
 /// Converts ulimits to a map by name. The node validates the names and values.
 pub fn ulimits(limits: Vec<Ulimit>) -> BTreeMap<String, model::Ulimit> {
-    limits.into_iter().map(|Ulimit { name, soft, hard }| (name, model::Ulimit { soft, hard })).collect()
+    limits
+        .into_iter()
+        .map(|Ulimit { name, soft, hard }| (name.to_ascii_lowercase(), model::Ulimit { soft, hard }))
+        .collect()
 }
 
 /// Converts the settings of an endpoint on `network`. Adds a warning for each driver option that has no effect.

@@ -15,7 +15,9 @@ use crate::types::{HostConfig, LogConfig};
 /// Returns a spec with the settings of `host`, except for mounts, networks and ports.
 pub fn spec(host: HostConfig, warnings: &mut Vec<String>) -> Result<ContainerSpec, ValueError> {
     check_supported(&host)?;
-    warnings.extend(resources::discarded(&[("Cgroup", !host.cgroup.is_empty())]));
+    // Docker ignores Podman's modes, such as `keep-id`.
+    let userns = optional("user namespace mode", &host.userns_mode);
+    warnings.extend(resources::discarded(&[("Cgroup", !host.cgroup.is_empty()), ("UsernsMode", userns.is_err())]));
     let (security, given) = (security(&host, warnings)?, host.resources);
     let reservations = Reservations { memory: given.memory_reservation, ..Reservations::default() };
     let extra_hosts = host.extra_hosts.iter().flatten().map(|entry| extra_host(entry));
@@ -41,7 +43,7 @@ pub fn spec(host: HostConfig, warnings: &mut Vec<String>) -> Result<ContainerSpe
         pid: optional("PID mode", &host.pid_mode)?.unwrap_or_default(),
         ipc: optional("IPC mode", &host.ipc_mode)?.unwrap_or_default(),
         uts: optional("UTS mode", &host.uts_mode)?.unwrap_or_default(),
-        userns: optional("user namespace mode", &host.userns_mode)?.unwrap_or_default(),
+        userns: userns.ok().flatten().unwrap_or_default(),
         cgroupns: optional("cgroup namespace mode", &host.cgroupns_mode)?.unwrap_or_default(),
         cgroup_parent: non_zero(given.cgroup_parent),
         runtime: non_zero(host.runtime),

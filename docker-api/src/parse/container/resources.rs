@@ -59,8 +59,9 @@ fn block_io(given: &Resources) -> BlockIo {
 }
 
 pub fn device(device: DeviceMapping) -> model::Device {
+    let target = non_zero(device.path_in_container).unwrap_or_else(|| device.path_on_host.clone());
     model::Device {
-        target: non_zero(device.path_in_container).unwrap_or_else(|| device.path_on_host.clone()),
+        target: format!("/{}", target.trim_start_matches('/')),
         source: device.path_on_host,
         permissions: non_zero(device.cgroup_permissions).unwrap_or_else(|| "rwm".into()),
     }
