@@ -48,7 +48,7 @@ pub fn commit_run_config(record: &ContainerRecord, image: &RunConfig) -> RunConf
     config
 }
 
-/// Merges the non-empty settings of `given` into `config`. Source: `merge` in moby's `daemon/commit.go`.
+/// Merges the non-empty settings of `given` into `config`. Source: `merge` in moby's daemon/commit.go.
 pub fn override_run_config(config: &mut RunConfig, given: RunConfig) {
     for (key, value) in given.env.iter().filter_map(|entry| entry.split_once('=')) {
         config.set_env(key, value);

@@ -1,4 +1,4 @@
-//! Limits the requests of viewers and deployers. Pure.
+//! Limits the requests of viewers and deployers.
 
 use api::image::PullRequest;
 use api::node::{EventsRequest, ListContainersRequest, ListVolumesRequest, LogsRequest, TopContainerRequest};

@@ -1,4 +1,4 @@
-//! Limits untrusted protobuf messages before they are decoded. Pure.
+//! Limits untrusted protobuf messages before they are decoded.
 //!
 //! An empty service or container takes two bytes on the wire and kilobytes in memory, so a limit on bytes is not
 //! enough.

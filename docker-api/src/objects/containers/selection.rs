@@ -1,4 +1,4 @@
-//! Filters that select the containers of a list. Pure.
+//! Filters that select the containers of a list.
 
 use std::collections::BTreeSet;
 
