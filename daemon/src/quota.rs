@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 /// The maximum number of connections of one user or container. A log viewer opens two for each container.
 const PER_CLIENT_MAX: usize = 512;
-/// How many connections a gRPC connection counts as, because it carries many requests at once.
+/// How many connections a gRPC connection counts as, because it carries concurrent requests.
 const GRPC_WEIGHT: usize = 32;
 
 /// The open connections by client name. Clones share them.

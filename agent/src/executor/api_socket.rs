@@ -44,7 +44,7 @@ impl Executor {
         })
     }
 
-    /// Has the daemon serve the container's API socket until the future is dropped. Returns at once if there is none.
+    /// Has the daemon serve the container's API socket until the future is dropped. Returns early if there is none.
     pub async fn serve_api_socket(&self, record: &ContainerRecord) {
         let Some(access) = granted_access(&record.spec.mounts, &self.paths.host_socket()) else { return };
         let Some(listener) = self.fetch_api_socket(record).await else {

@@ -17,7 +17,7 @@ use super::table::Table;
 use crate::client::git::Access;
 use crate::client::{BuildContext, Fetcher};
 
-/// The number of builds that run at once. Others wait, because each may occupy threads while its client is slow.
+/// The number of concurrent builds. Others wait, because each may occupy threads while its client is slow.
 const RUNNING_MAX: usize = 64;
 
 /// The builds and sessions of all callers.

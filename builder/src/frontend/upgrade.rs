@@ -109,7 +109,7 @@ fn require_h2c(hijack: &Hijack) -> Result<()> {
 
 /// Switches protocols, relays between the client and `pipe` until either closes, and then drops `guard`.
 ///
-/// tonic runs connections in tasks of its own. Given only a pipe, they cannot outlive the client's connection.
+/// tonic runs connections in separate tasks. Given only a pipe, they cannot outlive the client's connection.
 fn relay(pipe: DuplexStream, guard: impl Send + 'static) -> Response {
     let head = (StatusCode::SWITCHING_PROTOCOLS, [(CONNECTION, "Upgrade"), (UPGRADE, "h2c")]);
     Hijack::respond(head, |client: RawStream| async move {

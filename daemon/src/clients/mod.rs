@@ -1,4 +1,4 @@
-//! Serves API clients. A connection carries either gRPC or the Docker Engine API, and its first bytes tell which.
+//! Serves API clients. A connection carries either gRPC or the Docker Engine API, and its first bytes show which.
 
 mod containers;
 mod rest;

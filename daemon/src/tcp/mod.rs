@@ -2,7 +2,7 @@
 //! operator's own CA, which makes it an admin (ADR 64).
 //!
 //! - `tls`: the listener's certificate and trusted CAs
-//! - `refuse`: tells a client why its certificate grants no access
+//! - `refuse`: reports to a client why its certificate grants no access
 
 mod refuse;
 mod tls;

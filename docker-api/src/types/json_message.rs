@@ -48,7 +48,7 @@ pub struct ErrorDetail {
 }
 
 impl JsonMessage {
-    /// Creates a message that the client prints on a line of its own.
+    /// Creates a message that the client prints on a separate line.
     pub fn status(text: impl Into<String>) -> Self {
         Self { status: text.into(), ..Self::default() }
     }

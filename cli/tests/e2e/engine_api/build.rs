@@ -19,7 +19,7 @@ fn start(api: &Api, query: &str, files: &[(&str, &str)]) -> Reply {
     api.send(&format!("POST /build?{query}"), &[], &archive.into_inner().unwrap().finish().unwrap())
 }
 
-/// Reads the remaining messages, each of which must be a chunk of its own.
+/// Reads the remaining messages, each of which must be a separate chunk.
 fn messages(mut reply: Reply) -> Vec<Value> {
     assert_eq!(reply.status, 200);
     let chunks = std::iter::from_fn(|| reply.chunk()).inspect(|chunk| assert!(chunk.ends_with(b"\r\n")));

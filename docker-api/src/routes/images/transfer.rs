@@ -46,7 +46,7 @@ pub async fn push(mut engine: Engine, Name(name): Name, query: Query, headers: H
 }
 
 enum Transfer {
-    /// `changed` tells whether any tag so far refers to a new image.
+    /// `changed` is true if any tag so far refers to a new image.
     Pull {
         name: String,
         changed: bool,

@@ -1,6 +1,6 @@
 //! Shares the live events among all streams of one user, so that an idle stream costs little more than its connection.
 //!
-//! Each user has a feed of their own, because the gRPC API decides what a user may see.
+//! Each user has a separate feed, because the gRPC API decides what a user may see.
 
 use std::sync::{Arc, Weak};
 

@@ -114,7 +114,7 @@ impl Reader {
                     return Some(Ok(live.line.clone()));
                 }
                 Ok(_) => {}
-                // Breaking the connection tells the client that it must catch up with `since`.
+                // Breaking the connection signals the client to catch up with `since`.
                 Err(error) => return Some(Err(ApiError::internal(format!("events were lost: {error}")))),
             }
         }

@@ -1,4 +1,4 @@
-//! Runs an exec in a task of its own, which records the exit code even if the client has detached or disconnected.
+//! Runs an exec in a separate task, which records the exit code even if the client has detached or disconnected.
 
 use std::future::ready;
 use std::sync::Arc;

@@ -51,7 +51,7 @@ impl Framing {
         if has_terminal { Self::Raw } else { Self::Multiplexed }
     }
 
-    /// Returns the media type. Before version 1.42, it does not tell whether there are frames.
+    /// Returns the media type. Before version 1.42, it does not indicate whether there are frames.
     pub fn content_type(self, version: ApiVersion) -> &'static str {
         match self {
             Self::Multiplexed if version >= ApiVersion(42) => "application/vnd.docker.multiplexed-stream",

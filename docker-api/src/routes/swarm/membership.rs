@@ -54,7 +54,7 @@ pub async fn init(mut engine: Engine, Json(given): Json<SwarmInitRequest>) -> Re
 }
 
 /// Waits until the join tokens are final and the node has reported its new identity. Otherwise the tokens and versions
-/// that a client reads next would be stale at once.
+/// that a client reads next would already be stale.
 async fn settled(engine: &mut Engine, id: &str) {
     let has_reported = |node: &Node| {
         node.id.to_string() == id && !node.description.authority.is_empty() && node.description.mesh.is_some()

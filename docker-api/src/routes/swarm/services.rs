@@ -80,7 +80,7 @@ pub async fn create(
 }
 
 /// Waits until a new service has its VIPs and ports. The allocation changes the service's version, which would fail an
-/// update that follows at once.
+/// update that follows immediately.
 async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
     let is_pending = |model::Service { spec, endpoint, .. }: &model::Service| {
         let needs_vip = spec.endpoint_mode == EndpointMode::Vip && !spec.network.attachments().is_empty();
@@ -98,7 +98,7 @@ async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
     Ok(())
 }
 
-/// Returns all services once none that is being removed holds `name`. Swarm releases a name at once, so clients reuse
+/// Returns all services once none that is being removed holds `name`. Swarm releases names instantly, so clients reuse
 /// it right after a removal.
 async fn wait_for_name(engine: &mut Engine, name: &str) -> Result<Vec<model::Service>> {
     let start = tokio::time::Instant::now();
