@@ -48,13 +48,13 @@ section devices
 ip -o -d link show type wireguard | grep -c mesh
 two ip -o -d link show type tun | grep -c mesh
 # External changes to the WireGuard peer or interface are repaired on the next network update, or periodically.
+# A repair can happen immediately, so only its event proves that the change had taken effect.
 section mended
 device() { ip -o link show type wireguard | sed 's/^[0-9]*: \([^:]*\):.*/\1/'; }
 allowed() { wg show "$(device)" allowed-ips | tr ' \t' '\n\n' | sort; }
 peer=$(wg show "$(device)" peers) before=$(allowed)
 for change in remove 'allowed-ips 203.0.113.0/24'; do
   wg set "$(device)" peer "$peer" $change
-  [ "$(allowed)" = "$before" ] && echo unchanged
   orca run --rm busybox true
   [ "$(allowed)" = "$before" ] && echo back
 done
