@@ -7,6 +7,7 @@
 //! - [`cgroup`]: the cgroup hierarchies of a host
 //! - [`event`]: events and their filters
 //! - [`ipam`]: requests to create a network, and the choice of its subnets
+//! - [`proxy`]: the protocol between the agent and the HTTP proxy
 //! - [`shim`]: the protocol between the agent and a shim
 //! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids
@@ -54,8 +55,10 @@ mod network;
 mod network_driver;
 mod object;
 mod placement;
+pub mod proxy;
 mod resources;
 pub mod rfc3339;
+mod route;
 mod secret;
 mod security;
 mod service;
@@ -103,6 +106,7 @@ pub use network_driver::*;
 pub use object::*;
 pub use placement::*;
 pub use resources::*;
+pub use route::*;
 pub use secret::*;
 pub use security::*;
 pub use service::*;

@@ -1,0 +1,88 @@
+//! Everything that the proxy needs to answer requests.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{RouteSpec, SecretData, ServiceId, TaskId};
+
+/// The complete configuration of one node's proxy. It contains private keys and must not be written to disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProxyConfig {
+    pub ports: ProxyPorts,
+    pub services: Vec<RoutedService>,
+    /// The credentials of each host, keyed by [`RouteSpec::host`].
+    pub hosts: BTreeMap<String, HostCredentials>,
+}
+
+/// The TCP ports on which the proxy listens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyPorts {
+    pub http: u16,
+    pub https: u16,
+}
+
+impl Default for ProxyPorts {
+    fn default() -> Self {
+        Self { http: 80, https: 443 }
+    }
+}
+
+/// A service with routes, and the tasks that may receive its requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoutedService {
+    pub id: ServiceId,
+    pub name: String,
+    pub routes: Vec<RouteSpec>,
+    pub backends: Vec<ProxyBackend>,
+    /// Set while a canary release is being evaluated.
+    pub canary: Option<TrafficSplit>,
+}
+
+/// A task that may receive requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyBackend {
+    pub task: TaskId,
+    pub address: IpAddr,
+    /// Whether the task runs the version under evaluation.
+    pub is_canary: bool,
+}
+
+/// The division of a service's requests between its stable tasks and its canary tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficSplit {
+    /// Identifies the canary release. The proxy restarts its counts when this value changes.
+    pub release: u64,
+    /// The percentage of requests that the canary tasks receive, from 0 to 100.
+    pub weight: u8,
+}
+
+/// The secret material that the proxy needs for one host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostCredentials {
+    /// `None` until a certificate has been issued. TLS handshakes fail in the meantime.
+    pub certificate: Option<KeyedCertificate>,
+    pub challenge: Option<AcmeChallenge>,
+    /// The htpasswd files, keyed by [`RouteSpec::basic_auth`]. A route whose file is missing denies every request.
+    pub htpasswd: BTreeMap<String, SecretData>,
+}
+
+/// A certificate chain, leaf first, and its private key, both in PEM format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedCertificate {
+    pub chain: String,
+    pub key: SecretData,
+}
+
+/// The response to a pending ACME challenge.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum AcmeChallenge {
+    /// The body of `/.well-known/acme-challenge/TOKEN` (RFC 8555, section 8.3).
+    Http { token: String, key_authorization: String },
+    /// The certificate for handshakes that negotiate `acme-tls/1` (RFC 8737).
+    TlsAlpn(KeyedCertificate),
+}

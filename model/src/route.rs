@@ -1,0 +1,65 @@
+//! The HTTP routes of a service (`x-orca-routes`).
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::IpSubnet;
+
+/// A rule that sends the HTTP requests for a host and path prefix to a service.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteSpec {
+    /// A lowercase DNS name without a trailing dot. A leading `*.` matches exactly one label, as in a certificate.
+    pub host: String,
+    /// A prefix of whole path segments, such as `/api`, without a trailing slash. Empty matches every path.
+    pub path: String,
+    /// Whether `path` is removed from the request before it is forwarded.
+    pub strip_path: bool,
+    /// The container port. 0 if the route is a redirect.
+    pub target: u16,
+    pub protocol: BackendProtocol,
+    /// A URL to which the proxy redirects with status 308, after appending the request's path and query.
+    pub redirect: Option<String>,
+    pub tls: RouteTls,
+    /// Whether a route with TLS also serves plain HTTP. Otherwise, plain requests are redirected to HTTPS.
+    pub allow_http: bool,
+    /// The name of a secret that holds an htpasswd file with bcrypt hashes.
+    pub basic_auth: Option<String>,
+    /// The source ranges that may use the route. Empty allows every client.
+    pub allow: Vec<IpSubnet>,
+    /// The name of a cookie that keeps a client on one task.
+    pub sticky_cookie: Option<String>,
+    /// How long a connection to a task may take. `None` uses the proxy's default.
+    pub connect_timeout: Option<Duration>,
+    /// How long a task may take to send the response header. `None` uses the proxy's default, and zero has no limit.
+    pub response_timeout: Option<Duration>,
+    /// The largest request body in bytes. `None` has no limit.
+    pub max_body_size: Option<u64>,
+}
+
+/// The protocol between the proxy and a task.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BackendProtocol {
+    /// HTTP/1.1, except that gRPC requests use HTTP/2.
+    #[default]
+    Http,
+    /// HTTP/2 without TLS for every request.
+    H2c,
+}
+
+/// The source of a route's certificate.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RouteTls {
+    /// ACME, or the local CA for a name that no public CA certifies, such as `shop.localhost`.
+    #[default]
+    Auto,
+    /// The local CA.
+    Local,
+    /// The route serves only plain HTTP.
+    Off,
+    /// The names of the secrets that hold the PEM certificate chain and private key.
+    Secrets { certificate: String, key: String },
+}
