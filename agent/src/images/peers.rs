@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::listener::Caller;
 use http::{Request, StatusCode};
@@ -21,6 +22,10 @@ use super::pull_progress::ActivePulls;
 use crate::managers::ManagerEndpoints;
 use crate::network::NetworkController;
 use crate::{Result, clock};
+
+/// How long a failed pull waits for a new cluster member to learn the addresses of its peers.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+const DISCOVERY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The other nodes in the cluster, as reported by the managers.
 #[derive(Clone)]
@@ -76,6 +81,24 @@ impl ImagePeers {
         rotate_from(&known.peers, own).filter_map(peer).collect()
     }
 
+    /// Returns whether this node has yet to advertise its endpoint, or is a worker that knows no other node. Tasks can
+    /// arrive in that state just after `swarm init` or `swarm join`.
+    fn is_discovering(&self) -> bool {
+        let is_advertised = self.networks.watch_mesh_endpoint().borrow().is_some();
+        let has_peers = self.is_manager() || !self.networks.assignments().peers.is_empty();
+        self.is_in_cluster() && !(is_advertised && has_peers)
+    }
+
+    /// Waits until discovery has finished. Returns `false` on timeout.
+    async fn wait_for_discovery(&self) -> bool {
+        let finished = async {
+            while self.is_discovering() {
+                tokio::time::sleep(DISCOVERY_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(DISCOVERY_TIMEOUT, finished).await.is_ok()
+    }
+
     /// Authorizes a caller and returns its role. The error message is meant for the caller.
     fn authorize(&self, caller: &Caller) -> Result<CallerRole, &'static str> {
         let certificate = caller.certificate.as_ref().ok_or("a cluster node certificate is required")?;
@@ -128,9 +151,15 @@ impl ImageSources {
     /// # Errors
     /// Fails if neither another node nor the registry can provide the image.
     pub async fn fetch(&self, store: &Arc<Store>, unpacker: &Unpacker, reference: Reference) -> Result<()> {
-        let (request, peers) = (request(reference.clone()), self.peers.all());
-        let fetching = self.pulls.track(&reference, |reporter| async move {
-            self.registries.fetch(store, unpacker, request, &peers, &reporter).await
+        let name = &reference;
+        let fetching = self.pulls.track(name, |reporter| async move {
+            let was_discovering = self.peers.is_discovering();
+            let fetched =
+                self.registries.fetch(store, unpacker, request(name.clone()), &self.peers.all(), &reporter).await;
+            if fetched.is_ok() || !was_discovering || !self.peers.wait_for_discovery().await {
+                return fetched;
+            }
+            self.registries.fetch(store, unpacker, request(name.clone()), &self.peers.all(), &reporter).await
         });
         Ok(fetching.await?)
     }
