@@ -88,7 +88,7 @@ mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_
 BUILD_BENCHES := cargo build --release --locked -q -p orca -p orca-benches
 
 bench: build ## Benchmark one node against Docker and crun (needs root): make bench [ARGS="run_rm parallel_50"]
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io nghttp2-client nginx-light wrk
 	$(if $(filter compose_load,$(or $(ARGS),compose_load)),$(BUILD_BENCHES) --bin compose_load)
 	@benches/run engine $(ORCA) $(ARGS)
 

@@ -6,7 +6,7 @@ import statistics
 import time
 from pathlib import Path
 
-from .. import engine_api, engines, plan, project, scaling, shim, streams
+from .. import engine_api, engines, plan, project, proxy, scaling, shim, streams
 from ..measure import MIB, bench_binary, pss_bytes, pss_mib, ratios, rounded, run_json, spread
 from .base import SingleHostSuite
 
@@ -128,6 +128,10 @@ class Suite(SingleHostSuite):
         """Throughput and connection rate through a published port, compared with Docker's NAT."""
         return {**streams.port_rate([self.orca, self.docker]), "target": 0.95}
 
+    def proxy(self):
+        """Request rate of the HTTP proxy against nginx, Traefik and Caddy, and its memory."""
+        return proxy.measure(self.orca, self.sandbox)
+
 
 # `idle_pss` must run before any measurement that uses the daemons.
 MEASUREMENTS = [
@@ -145,4 +149,5 @@ MEASUREMENTS = [
     Suite.exec_rate,
     Suite.watch_cost,
     Suite.port_rate,
+    Suite.proxy,
 ]
