@@ -1,6 +1,6 @@
 //! Registry users, loaded from an htpasswd file with bcrypt password hashes.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, StatusCode, header};
 use image::Digest;
 use image::{Error, Result};
+use model::Htpasswd;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -24,7 +25,7 @@ const CACHE_MAX: usize = 4096;
 
 /// The registry's users and their password hashes.
 pub struct Users {
-    hashes: Arc<BTreeMap<String, String>>,
+    hashes: Arc<Htpasswd>,
     hash_permits: Arc<Semaphore>,
     cache: Mutex<CredentialCache>,
 }
@@ -50,22 +51,7 @@ impl Users {
             return Err(Error::document(&what, "the file is larger than 1 MiB"));
         }
         let text = fs::read_to_string(path).map_err(failed)?;
-        let mut hashes = BTreeMap::new();
-        for (number, line) in (1..).zip(text.lines()) {
-            let line = line.trim();
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let wrong = |reason| Error::document(&what, format!("line {number}: {reason}"));
-            let (user, hash) = line.split_once(':').ok_or_else(|| wrong("expected USER:HASH"))?;
-            if !["$2a$", "$2b$", "$2y$"].iter().any(|kind| hash.starts_with(kind)) || hash.len() != 60 {
-                return Err(wrong("the hash is not a bcrypt hash: generate it with `htpasswd -B`"));
-            }
-            hashes.insert(user.to_owned(), hash.to_owned());
-        }
-        if hashes.is_empty() {
-            return Err(Error::document(&what, "the file contains no users"));
-        }
+        let hashes = Htpasswd::parse(&text).map_err(|error| Error::document(&what, error.to_string()))?;
         let hash_permits = Arc::new(Semaphore::new(CONCURRENT_HASHES));
         Ok(Users { hashes: Arc::new(hashes), hash_permits, cache: Mutex::default() })
     }
@@ -86,14 +72,9 @@ impl Users {
         let verified = tokio::task::spawn_blocking(move || {
             // Hold the permit on this thread, because hashing continues even if the client disconnects.
             let _turn = permit;
-            // Hash the password for an unknown user too, so that timing does not reveal which users exist.
-            let (hash, is_known) = match hashes.get(&name) {
-                Some(hash) => (hash, true),
-                None => (hashes.values().next()?, false),
-            };
-            Some(bcrypt::verify(&password, hash).unwrap_or(false) && is_known)
+            hashes.verify(&name, |hash| bcrypt::verify(&password, hash).unwrap_or(false))
         });
-        let is_valid = matches!(verified.await, Ok(Some(true)));
+        let is_valid = matches!(verified.await, Ok(true));
         let mut cache = self.cache.lock();
         let entries = if is_valid { &mut cache.valid } else { &mut cache.invalid };
         if entries.len() >= CACHE_MAX {
@@ -164,7 +145,7 @@ mod tests {
     #[test]
     fn client_disconnect_does_not_release_hashing_permit() {
         let hash = bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap().to_string();
-        let hashes = Arc::new(BTreeMap::from([("ana".to_owned(), hash)]));
+        let hashes = Arc::new(Htpasswd::parse(&format!("ana:{hash}")).unwrap());
         let users = Users { hashes, hash_permits: Arc::new(Semaphore::new(1)), cache: Mutex::default() };
         let value = format!("Basic {}", STANDARD.encode("ana:guess"));
         let headers = HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())]);
