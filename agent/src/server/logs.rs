@@ -1,7 +1,7 @@
 //! RPCs that stream a container's logs.
 
 use api::node as wire;
-use model::{ContainerId, Timestamp};
+use model::{ContainerId, ContainerPhase, ContainerStatus, Timestamp};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -58,8 +58,9 @@ fn open<C: LogBatcher>(
         stderr: request.stderr,
     };
     let path = containers.log_path(id);
+    let run = request.until_exit.then_some(container.status.started_at);
     Ok(match request.follow {
-        true => logs::follow(path, query, collect, wait_stopped(containers, id)),
+        true => logs::follow(path, query, collect, wait_stopped(containers, id, run)),
         false => logs::read(path, query, collect),
     })
 }
@@ -92,12 +93,20 @@ fn forward<B: Send + 'static, T: Send + 'static>(
     ReceiverStream::new(receiver)
 }
 
-/// Returns a future that resolves when the container is neither running nor about to restart.
-pub fn wait_stopped(containers: &ContainerManager, id: ContainerId) -> impl Future<Output = ()> + Send + 'static {
+/// Returns a future that resolves when the container is neither running nor about to restart, or when the run
+/// that started at `run` has ended.
+fn wait_stopped(
+    containers: &ContainerManager,
+    id: ContainerId,
+    run: Option<Timestamp>,
+) -> impl Future<Output = ()> + Send + 'static {
     let mut events = containers.subscribe();
     let containers = containers.clone();
     async move {
-        while containers.get(id).is_ok_and(|container| container.is_up()) {
+        let is_same_run = |status: &ContainerStatus| {
+            run.is_none_or(|run| status.started_at == run && status.phase != ContainerPhase::Restarting)
+        };
+        while containers.get(id).is_ok_and(|container| container.is_up() && is_same_run(&container.status)) {
             match events.recv().await {
                 // Missed events do not matter, because the loop checks the container's state directly.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}

@@ -387,5 +387,6 @@ fn logs_request(container: ContainerId, since: Timestamp) -> LogsRequest {
         stderr: true,
         timestamps: true,
         details: false,
+        until_exit: false,
     }
 }

@@ -68,6 +68,7 @@ impl LogsFlags {
             stderr: true,
             timestamps: self.timestamps,
             details: false,
+            until_exit: false,
         })
     }
 }

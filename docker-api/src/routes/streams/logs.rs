@@ -16,7 +16,8 @@ pub async fn container_logs(engine: Engine, Name(name): Name, version: ApiVersio
     let request = request(&query)?;
     let (engine, container) = engine.locate(&name).await?;
     let framing = Framing::of(params::has_terminal(&container));
-    let batches = open(engine, LogsRequest { container: container.id, ..request }).await?;
+    // Compose opens a new stream for each run, and would print lines twice if the old stream continued.
+    let batches = open(engine, LogsRequest { container: container.id, until_exit: true, ..request }).await?;
     let chunks = batches.map(move |batch| match batch {
         Ok(batch) => Ok(encode(&batch, framing)),
         Err(status) => Ok(encode_error(api::client::status_message(&status), framing)),
@@ -40,6 +41,7 @@ pub fn request(query: &Query) -> Result<LogsRequest> {
         stderr: query.flag("stderr"),
         timestamps: query.flag("timestamps"),
         details: query.flag("details"),
+        until_exit: false,
     })
 }
 
