@@ -32,8 +32,11 @@ impl AuthConfig {
         self.field("serveraddress").unwrap_or_default()
     }
 
-    /// Returns the identity token or the password, or `None` for anonymous access.
+    /// Returns a token or the password, or `None` for anonymous access.
     pub fn credentials(&self) -> Option<Credentials> {
+        if let Some(token) = self.field("registrytoken") {
+            return Some(Credentials { registry_token: Some(token.into()), ..Credentials::default() });
+        }
         if let Some(token) = self.field("identitytoken") {
             return Some(Credentials { identity_token: Some(token.into()), ..Credentials::default() });
         }
@@ -42,7 +45,7 @@ impl AuthConfig {
             Some(username) => (username, self.field("password").unwrap_or_default()),
             None => combined.as_deref()?.split_once(':')?,
         };
-        Some(Credentials { username: username.into(), password: password.into(), identity_token: None })
+        Some(Credentials { username: username.into(), password: password.into(), ..Credentials::default() })
     }
 }
 
@@ -112,6 +115,8 @@ mod tests {
         assert_eq!(password(STANDARD.encode(json)).unwrap(), "???>>>");
         assert_eq!(password(URL_SAFE_NO_PAD.encode(json)).unwrap(), "???>>>");
         assert_eq!(password(STANDARD.encode(r#"{"auth":"dTpw"}"#)).unwrap(), "p");
+        let token = from_headers(&headers("x-registry-auth", &STANDARD.encode(r#"{"registrytoken":"t"}"#)));
+        assert_eq!(token.unwrap().registry_token.unwrap(), "t");
         for anonymous in ["!".to_owned(), STANDARD.encode("{}"), STANDARD.encode("null")] {
             assert_eq!(password(anonymous), None);
         }

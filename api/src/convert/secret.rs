@@ -120,11 +120,12 @@ impl fmt::Debug for types::AssignmentsDiff {
 
 impl fmt::Debug for crate::image::Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { username, password, identity_token } = self;
+        let Self { username, password, identity_token, registry_token } = self;
         f.debug_struct("Credentials")
             .field("username", username)
             .field("password", &Redacted(password.as_bytes()))
             .field("identity_token", &identity_token.as_ref().map(|token| Redacted(token.as_bytes())))
+            .field("registry_token", &registry_token.as_ref().map(|token| Redacted(token.as_bytes())))
             .finish()
     }
 }

@@ -71,7 +71,10 @@ pub fn credentials(reference: &Reference) -> Result<Option<Credentials>> {
 pub fn to_proto(credentials: registry::Credentials) -> Credentials {
     match credentials {
         registry::Credentials::Password { username, password } => {
-            Credentials { username, password, identity_token: None }
+            Credentials { username, password, ..Credentials::default() }
+        }
+        registry::Credentials::RegistryToken(token) => {
+            Credentials { registry_token: Some(token), ..Credentials::default() }
         }
         registry::Credentials::IdentityToken(token) => {
             Credentials { identity_token: Some(token), ..Credentials::default() }

@@ -94,6 +94,9 @@ impl Auth {
         let challenges: Vec<Challenge> = values.flat_map(challenge::parse).collect();
         let bearer = challenges.iter().find(|challenge| matches!(challenge, Challenge::Bearer { .. }));
         let (authorization, expires_at) = match bearer.or(challenges.first()) {
+            Some(Challenge::Bearer { .. }) if let Some(Credentials::RegistryToken(token)) = &self.credentials => {
+                (Authorization { header: format!("Bearer {token}"), identity_token: None }, None)
+            }
             Some(Challenge::Bearer { realm, service, scope: requested }) => {
                 let scope = if scope.is_empty() { requested.clone().unwrap_or_default() } else { scope.to_owned() };
                 let token = self.token(http, url, realm, service.as_deref(), &scope, offline_token).await?;

@@ -25,6 +25,8 @@ pub enum Credentials {
     },
     /// A token that the registry's token server issued at login.
     IdentityToken(String),
+    /// A bearer token that the registry accepts directly. A login never produces one.
+    RegistryToken(String),
 }
 
 impl fmt::Debug for Credentials {
@@ -34,18 +36,19 @@ impl fmt::Debug for Credentials {
                 f.debug_struct("Password").field("username", username).finish_non_exhaustive()
             }
             Credentials::IdentityToken(_) => f.write_str("IdentityToken(..)"),
+            Credentials::RegistryToken(_) => f.write_str("RegistryToken(..)"),
         }
     }
 }
 
 impl Credentials {
-    /// Returns the `Authorization` header value for Basic authentication, or `None` for an identity token.
+    /// Returns the `Authorization` header value for Basic authentication, or `None` for a token.
     pub fn basic(&self) -> Option<String> {
         match self {
             Credentials::Password { username, password } => {
                 Some(format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))))
             }
-            Credentials::IdentityToken(_) => None,
+            Credentials::IdentityToken(_) | Credentials::RegistryToken(_) => None,
         }
     }
 }
@@ -134,6 +137,7 @@ impl DockerConfig {
                 json!({"auth": STANDARD.encode(format!("{username}:{password}"))})
             }
             Some(Credentials::IdentityToken(token)) => json!({"identitytoken": token}),
+            Some(Credentials::RegistryToken(token)) => json!({"registrytoken": token}),
         };
         let auths = self.document.entry("auths").or_insert_with(|| json!({}));
         if !auths.is_object() {
@@ -168,6 +172,9 @@ fn key_matches(key: &str, domain: &str) -> bool {
 /// Parses one entry of `auths`.
 fn credentials(entry: &Value) -> Option<Credentials> {
     let text = |key: &str| entry.get(key).and_then(Value::as_str).filter(|text| !text.is_empty());
+    if let Some(token) = text("registrytoken") {
+        return Some(Credentials::RegistryToken(token.to_owned()));
+    }
     if let Some(token) = text("identitytoken") {
         return Some(Credentials::IdentityToken(token.to_owned()));
     }
@@ -205,7 +212,7 @@ pub fn parse_helper(output: &[u8]) -> Result<Credentials, HelperOutputError> {
 pub fn helper_input(domain: &str, credentials: &Credentials) -> String {
     let (username, secret) = match credentials {
         Credentials::Password { username, password } => (username.as_str(), password),
-        Credentials::IdentityToken(token) => (TOKEN_USER, token),
+        Credentials::IdentityToken(token) | Credentials::RegistryToken(token) => (TOKEN_USER, token),
     };
     json!({"ServerURL": key(domain), "Username": username, "Secret": secret}).to_string()
 }

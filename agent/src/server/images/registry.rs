@@ -188,7 +188,10 @@ async fn resolve_for_cluster(
 
 /// Converts registry credentials from their protobuf form.
 pub fn credentials(credentials: wire::Credentials) -> Credentials {
-    let wire::Credentials { username, password, identity_token } = credentials;
+    let wire::Credentials { username, password, identity_token, registry_token } = credentials;
+    if let Some(token) = registry_token {
+        return Credentials::RegistryToken(token);
+    }
     match identity_token.filter(|token| !token.is_empty()) {
         Some(token) => Credentials::IdentityToken(token),
         None => Credentials::Password { username, password },

@@ -76,6 +76,9 @@ async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {
     });
     pull(settings(), place(&registry, password())).await.unwrap();
     assert_eq!(tokens.requests()[0].authorization, password().basic());
+    let token_requests = tokens.requests().len();
+    pull(settings(), place(&registry, Credentials::RegistryToken("TOKEN".into()))).await.unwrap();
+    assert_eq!(tokens.requests().len(), token_requests, "a registry token needs no token service");
     assert_anonymous(&storage);
 }
 
