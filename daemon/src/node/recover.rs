@@ -127,7 +127,15 @@ impl ClusterNode {
         self.wait_for_session(NodeRole::Manager).await?;
         let own = advertised.to_string();
         let removed = managers(&backup.state).into_iter().filter(|address| *address != own).collect();
-        Ok(RestoreResponse { node: self.node_id().to_string(), cluster: cluster.to_string(), address: own, removed })
+        let users = backup.state.users.by_name.values().filter(|user| !user.is_expired(agent::clock::wall()));
+        let users = users.map(|user| format!("{} ({})", user.name, user.role)).collect();
+        Ok(RestoreResponse {
+            node: self.node_id().to_string(),
+            cluster: cluster.to_string(),
+            address: own,
+            removed,
+            users,
+        })
     }
 
     /// Returns the membership with a new certificate, which this manager issues to itself using the CA in `state`.

@@ -65,6 +65,13 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
     let sent: Result<()> = sent;
     sent?;
     let reply = reply?.into_inner();
+    if !reply.users.is_empty() {
+        crate::output::options::warn(&format!(
+            "these users have access, even if they were revoked after the backup: {}. To revoke one again, run \
+             `orca user revoke NAME`.",
+            reply.users.join(", ")
+        ));
+    }
     let removed_notice = match reply.removed.as_slice() {
         [] => String::new(),
         removed => format!(
