@@ -7,7 +7,7 @@ use super::lexer::line;
 use super::node::{Branch, Command, Node, Operand, OperandKind, Pipeline};
 use super::quote::quote;
 use super::value::{NilKind, StructValue, Value};
-use super::{DEPTH_MAX, Error, OUTPUT_MAX, STEPS_MAX, VALUES_MAX};
+use super::{BYTES_PER_STEP, COPIES_MAX, DEPTH_MAX, Error, OUTPUT_MAX, STEPS_MAX, VALUES_MAX};
 
 /// The style of error reported for a missing struct field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +37,7 @@ pub fn execute<'a>(
         depth: 0,
         steps: 0,
         result_bytes: 0,
+        copied_bytes: 0,
     };
     evaluator.variables.push(("$".into(), data.clone()));
     evaluator.list(blocks.get("").map_or(&[][..], Vec::as_slice), data)?;
@@ -65,6 +66,8 @@ struct Evaluator<'a> {
     steps: usize,
     /// Total size in bytes of the values that functions have returned.
     result_bytes: usize,
+    /// Total size in bytes of the values of commands and arguments.
+    copied_bytes: usize,
 }
 
 impl<'a> Evaluator<'a> {
@@ -75,12 +78,19 @@ impl<'a> Evaluator<'a> {
         Err(Error(format!(":{}:{column}: executing {name} at <{what}>: {reason}", line(self.text, at))))
     }
 
-    /// Fails if the step limit or output limit is exceeded, or if `bytes` exceeds the limit for values.
+    /// Fails if the step, copy or output limit is exceeded, or if `bytes` exceeds the limit for values.
     fn check_limits(&self, bytes: usize) -> Result<(), Error> {
-        if self.steps > STEPS_MAX || self.out.len() > OUTPUT_MAX || bytes > VALUES_MAX {
+        if self.steps > STEPS_MAX || self.copied_bytes > COPIES_MAX || self.out.len() > OUTPUT_MAX || bytes > VALUES_MAX
+        {
             return Err(Error(format!("{}: exceeded maximum work", quote(self.name))));
         }
         Ok(())
+    }
+
+    /// Counts `value` towards the copy limit, and returns it.
+    fn count_copy(&mut self, value: Value) -> Result<Value, Error> {
+        self.copied_bytes += value.size();
+        self.check_limits(0).map(|()| value)
     }
 
     fn list(&mut self, nodes: &'a [Node], dot: &Value) -> Result<Flow, Error> {
@@ -223,7 +233,8 @@ impl<'a> Evaluator<'a> {
     fn pipe(&mut self, pipe: &Pipeline, dot: &Value) -> Result<Value, Error> {
         let mut value = None;
         for command in &pipe.commands {
-            value = Some(self.command(command, dot, value)?);
+            let result = self.command(command, dot, value)?;
+            value = Some(self.count_copy(result)?);
         }
         let value = value.unwrap_or(Value::None);
         // A `range` binds its variables separately in each iteration.
@@ -308,7 +319,7 @@ impl<'a> Evaluator<'a> {
         }
         let (mut values, mut arg_bytes) = (Vec::new(), 0);
         for (index, arg) in args.iter().enumerate() {
-            let value = self.operand(arg, dot)?;
+            let value = self.operand(arg, dot).and_then(|value| self.count_copy(value))?;
             let constant = match &arg.kind {
                 OperandKind::Constant(_, text) => Some(text.as_str()),
                 OperandKind::Nil => Some("nil"),
@@ -354,7 +365,7 @@ impl<'a> Evaluator<'a> {
     fn and_or(&mut self, stop_on: bool, args: &[Operand], dot: &Value, last: Option<Value>) -> Result<Value, Error> {
         let mut value = Value::None;
         for arg in args {
-            value = self.operand(arg, dot)?;
+            value = self.operand(arg, dot).and_then(|value| self.count_copy(value))?;
             if value.is_true() == stop_on {
                 return Ok(value);
             }
@@ -372,6 +383,7 @@ impl<'a> Evaluator<'a> {
         dot: &Value,
     ) -> Result<Value, Error> {
         let Some((final_name, before)) = names.split_last() else { return Ok(receiver) };
+        self.steps += receiver.size() / BYTES_PER_STEP;
         let mut value = receiver;
         for name in before {
             value = self.field(operand, value, name, false)?;

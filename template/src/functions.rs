@@ -149,8 +149,8 @@ fn call_docker(name: &str, args: &[Value]) -> Result<Value, CallError> {
         ("json", [value]) => Value::Text(value.to_json().to_string()),
         ("split", [Value::Text(whole), Value::Text(separator)]) => {
             let parts: Vec<&str> = match separator.as_str() {
-                "" => whole.split("").filter(|part| !part.is_empty()).collect(),
-                separator => whole.split(separator).collect(),
+                "" => whole.split("").filter(|part| !part.is_empty()).take(SPLIT_PARTS_MAX + 1).collect(),
+                separator => whole.split(separator).take(SPLIT_PARTS_MAX + 1).collect(),
             };
             if parts.len() > SPLIT_PARTS_MAX {
                 return Err(format!("the result has more than {SPLIT_PARTS_MAX} substrings").into());

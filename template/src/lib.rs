@@ -45,6 +45,13 @@ const OUTPUT_MAX: usize = 64 << 20;
 /// Maximum size in bytes of the arguments of one function call, and of all function results in one execution.
 const VALUES_MAX: usize = 16 << 20;
 
+/// Maximum total size in bytes of the values of all commands and arguments in one execution. Variables and blocks hold
+/// copies of these values.
+const COPIES_MAX: usize = 64 << 20;
+
+/// The number of bytes that a field lookup may copy for the cost of one step.
+const BYTES_PER_STEP: usize = 4096;
+
 /// An error in parsing or executing a template, with the same message as in Go.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("template: {0}")]

@@ -154,6 +154,8 @@ fn endless_loops_and_oversized_values_fail_with_limit_errors() {
     for (text, expected) in [
         ("{{range 9223372036854775807}}{{end}}".to_owned(), "maximum work"),
         (deep, "maximum template depth"),
+        (format!("{long}{}", "{{$y := $x}}".repeat(100)), "maximum work"),
+        (format!("{long}{}{}", "{{with $x}}".repeat(80), "{{end}}".repeat(80)), "maximum work"),
         ("{{$x := \"x\"}}{{range 60}}{{$x = print $x $x}}{{end}}".to_owned(), "maximum work"),
         (format!("{long}{{{{len (print{})}}}}", " $x".repeat(1000)), "maximum work"),
         (format!("{long}{{{{len (split $x \"\")}}}}"), "substrings"),

@@ -236,6 +236,7 @@ fn render_template(
     text: &[u8],
     record: &ContainerRecord,
     context: &MountContext<'_>,
+    budget: &mut usize,
 ) -> Result<Vec<u8>> {
     let contents = context.contents;
     let task = record.task.and_then(|task| contents.tasks.get(&task.task));
@@ -249,6 +250,7 @@ fn render_template(
         name,
         text,
         &templated::RenderContext { spec, names: &names, architecture, secret: &secret, config: &config },
+        budget,
     )
 }
 
@@ -274,11 +276,12 @@ pub fn payloads_exist(paths: &Paths, record: &ContainerRecord) -> bool {
 }
 
 fn secrets(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
+    let mut budget = templated::RENDERED_MAX;
     let prepare_one = |(index, file): (usize, &model::SecretFile)| {
         let (dir, name) = secret_location(context.paths, record, index);
         let path = match secret_content(record, index, context.contents) {
             Some(content) if file.template => {
-                let content = render_template("secret", &file.secret, content, record, context)?;
+                let content = render_template("secret", &file.secret, content, record, context, &mut budget)?;
                 write_payload(&dir, &name, &content, &file.file, owner(&file.file, context)?)?
             }
             Some(content) => write_payload(&dir, &name, content, &file.file, owner(&file.file, context)?)?,
@@ -294,11 +297,12 @@ fn secrets(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<M
 }
 
 fn configs(record: &ContainerRecord, context: &MountContext<'_>) -> Result<Vec<MountPoint>> {
+    let mut budget = templated::RENDERED_MAX;
     let prepare_one = |(index, file): (usize, &model::ConfigFile)| {
         let (dir, name) = config_location(context.paths, record, index);
         let path = match config_content(record, index, context.contents) {
             Some(content) if file.template => {
-                let content = render_template("config", &file.config, content, record, context)?;
+                let content = render_template("config", &file.config, content, record, context, &mut budget)?;
                 write_payload(&dir, &name, &content, &file.file, owner(&file.file, context)?)?
             }
             Some(content) => write_payload(&dir, &name, content, &file.file, owner(&file.file, context)?)?,

@@ -10,6 +10,10 @@ use template::{FunctionMode, MissingField, Template, Value};
 
 use crate::{Error, Result};
 
+/// The maximum total size in bytes of a container's rendered secrets, and of its rendered configs. They stay in memory,
+/// outside the container's memory limit.
+pub const RENDERED_MAX: usize = 4 << 20;
+
 /// The data that a container's templates can refer to.
 pub struct RenderContext<'a> {
     pub spec: &'a ContainerSpec,
@@ -24,18 +28,27 @@ pub struct RenderContext<'a> {
 }
 
 /// Renders a template. Secrets and configs that it includes are inserted verbatim, even if they are templates
-/// themselves.
+/// themselves. Subtracts the size of the output from `budget`, which is what remains of [`RENDERED_MAX`].
 ///
 /// # Errors
 /// Returns [`Error::Template`], which names the file and never includes secret data.
-pub fn render(kind: &'static str, name: &str, text: &[u8], context: &RenderContext<'_>) -> Result<Vec<u8>> {
+pub fn render(
+    kind: &'static str,
+    name: &str,
+    text: &[u8],
+    context: &RenderContext<'_>,
+    budget: &mut usize,
+) -> Result<Vec<u8>> {
     let failed = |reason: String| Error::Template { kind, name: name.to_owned(), reason };
     let text = std::str::from_utf8(text).map_err(|_| failed("the template is not text (invalid UTF-8)".into()))?;
     let template = Template::parse_with(text, &["env", "secret", "config"]);
     let template = template.map_err(|error| failed(error.to_string()))?;
     let find = |function: &str, wanted: &str| find(function, wanted, context);
     let rendered = template.execute(&data(context), MissingField::Key, FunctionMode::Lookup(&find));
-    rendered.map(String::into_bytes).map_err(|error| failed(error.to_string()))
+    let rendered = rendered.map_err(|error| failed(error.to_string()))?;
+    let too_large = || failed(format!("the container's templated {kind}s exceed {} MiB", RENDERED_MAX >> 20));
+    *budget = budget.checked_sub(rendered.len()).ok_or_else(too_large)?;
+    Ok(rendered.into_bytes())
 }
 
 fn data(context: &RenderContext<'_>) -> Value {
@@ -108,6 +121,10 @@ mod tests {
     }
 
     fn render_text(text: &str) -> Result<String, String> {
+        render_within(text, &mut 1000)
+    }
+
+    fn render_within(text: &str, budget: &mut usize) -> Result<String, String> {
         let names = TemplateContext {
             node_hostname: "one".into(),
             service_name: "shop_web".into(),
@@ -118,7 +135,8 @@ mod tests {
         let (secret, config) = (|_: usize| Some(&b"hunter2"[..]), |_: usize| Some(&b"{{ raw }}"[..]));
         let context =
             RenderContext { spec: &spec(), names: &names, architecture: "x86_64", secret: &secret, config: &config };
-        let bytes = render("config", "shop_conf", text.as_bytes(), &context).map_err(|error| error.to_string())?;
+        let bytes =
+            render("config", "shop_conf", text.as_bytes(), &context, budget).map_err(|error| error.to_string())?;
         Ok(String::from_utf8(bytes).unwrap())
     }
 
@@ -141,6 +159,13 @@ mod tests {
     }
 
     #[test]
+    fn output_is_limited_across_files() {
+        let (text, mut budget) = ("{{range 6}}x{{end}}", 10);
+        assert_eq!(render_within(text, &mut budget).unwrap(), "xxxxxx");
+        assert!(render_within(text, &mut budget).unwrap_err().contains("templated configs exceed"));
+    }
+
+    #[test]
     fn template_errors_do_not_leak_secrets() {
         for (text, reason) in [
             (r#"{{secret "other"}}"#, "secret target other not found"),
@@ -155,6 +180,6 @@ mod tests {
         let context = TemplateContext::default();
         let none = |_: usize| None;
         let context = RenderContext { spec: &spec(), names: &context, architecture: "", secret: &none, config: &none };
-        assert!(render("config", "c", &[0xff], &context).unwrap_err().to_string().contains("not text"));
+        assert!(render("config", "c", &[0xff], &context, &mut 1).unwrap_err().to_string().contains("not text"));
     }
 }
