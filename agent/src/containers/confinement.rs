@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use model::STACK_LABEL;
 use model::confinement::CONFINED_LABEL;
+use model::{STACK_LABEL, compose_label};
 
 use crate::mounts::VolumeRecord;
 use crate::{Error, Result};
@@ -21,12 +21,40 @@ pub fn confine_volume(stack: &str, wanted: &mut VolumeRecord, existing: Option<V
         }
         _ => {
             wanted.spec.labels.insert(STACK_LABEL.into(), stack.into());
+            wanted.spec.labels.insert(CONFINED_LABEL.into(), stack.into());
             return Ok(());
         }
     };
     let reason = format!(
         "a deployer's service cannot mount this volume, because it {problem}; use another name, or ask an admin to \
          remove the service's label {CONFINED_LABEL}"
+    );
+    Err(Error::Volume { name: wanted.name.clone(), reason })
+}
+
+/// Checks that an admin's container with the given `labels` does not mistake a deployer's volume for its own. The name
+/// `a_b_c` fits the stacks `a` and `a_b`, so the deployer of `a` can fill that volume before `a_b` exists.
+///
+/// # Errors
+/// Returns [`Error::Volume`] if a deployer's service created `existing`, and another stack or project declares `wanted`
+/// or is a longer prefix of its name.
+pub fn check_creator(
+    labels: &BTreeMap<String, String>,
+    wanted: &VolumeRecord,
+    existing: Option<VolumeRecord>,
+) -> Result<()> {
+    fn owner(labels: &BTreeMap<String, String>) -> Option<&String> {
+        labels.get(STACK_LABEL).or(labels.get(compose_label::PROJECT))
+    }
+    let Some(creator) = existing.and_then(|mut volume| volume.spec.labels.remove(CONFINED_LABEL)) else {
+        return Ok(());
+    };
+    let by_name = owner(labels).filter(|own| own.len() > creator.len() && wanted.name.starts_with(&format!("{own}_")));
+    let declared = owner(&wanted.spec.labels).filter(|_| !wanted.spec.external);
+    let Some(own) = declared.or(by_name).filter(|own| **own != creator) else { return Ok(()) };
+    let reason = format!(
+        "a deployer of stack {creator} created this volume, so {own} cannot use it as its own; remove the volume, or \
+         use another name"
     );
     Err(Error::Volume { name: wanted.name.clone(), reason })
 }
@@ -47,9 +75,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn volume_of_a_deployer_is_not_adopted_by_another_stack() {
+        let of = |stack: &str| BTreeMap::from([(STACK_LABEL.to_owned(), stack.to_owned())]);
+        let volume = |labels| VolumeRecord {
+            name: "a_b_c".into(),
+            spec: model::VolumeSpec { labels, ..Default::default() },
+            created_at: Default::default(),
+            anonymous: false,
+            owner: None,
+        };
+        let mut planted = volume(BTreeMap::new());
+        confine_volume("a", &mut planted, None).unwrap();
+        let may_mount = |stack, declared| check_creator(&of(stack), &volume(declared), Some(planted.clone())).is_ok();
+        assert!(!may_mount("a_b", of("a_b")) && !may_mount("a_b", BTreeMap::new()) && !may_mount("x", of("x")));
+        assert!(may_mount("a", of("a")) && may_mount("backup", BTreeMap::new()));
+        check_creator(&of("a_b"), &volume(of("a_b")), Some(volume(of("a")))).expect("an admin created the volume");
+    }
+
+    #[test]
     fn image_cannot_put_a_confined_container_into_another_project() {
-        let image =
-            [STACK_LABEL, model::compose_label::PROJECT, "vendor"].map(|key| (key.into(), "bank".into())).into();
+        let image = [STACK_LABEL, compose_label::PROJECT, "vendor"].map(|key| (key.into(), "bank".into())).into();
         let confined = [(CONFINED_LABEL.into(), "shop".into())].into();
         assert_eq!(Vec::from_iter(inherited_labels(&confined, &image).into_keys()), ["vendor"]);
         assert_eq!(inherited_labels(&BTreeMap::new(), &image), image);

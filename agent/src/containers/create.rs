@@ -292,10 +292,11 @@ fn required_volumes(
         let volume = anonymous(&target, &VolumeSpec::default())?;
         wanted.push((target, volume));
     }
-    if let Some(stack) = record.spec.labels.get(model::confinement::CONFINED_LABEL) {
-        for (_, volume) in &mut wanted {
-            let existing = volumes.get(&volume.name);
-            super::confinement::confine_volume(stack, volume, existing)?;
+    for (_, volume) in &mut wanted {
+        let existing = volumes.get(&volume.name);
+        match record.spec.labels.get(model::confinement::CONFINED_LABEL) {
+            Some(stack) => super::confinement::confine_volume(stack, volume, existing)?,
+            None => super::confinement::check_creator(&record.spec.labels, volume, existing)?,
         }
     }
     Ok(wanted)

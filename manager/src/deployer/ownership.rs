@@ -90,7 +90,7 @@ impl Scope {
 }
 
 /// Checks that `stack` may take a new name. The name `a_b_c` fits the stacks `a` and `a_b`, and belongs to `a_b` if
-/// that stack has any object.
+/// that stack has any object or a deployer.
 pub fn check_name(state: &State, kind: &str, name: &str, stack: &str) -> Result<(), Refusal> {
     let fits = |stack: &str| name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'));
     let object = format!("{kind} {name}");
@@ -101,7 +101,8 @@ pub fn check_name(state: &State, kind: &str, name: &str, stack: &str) -> Result<
         .chain(state.networks.values().map(|it| it.spec.owning_stack()))
         .chain(state.secrets.values().map(|it| it.spec.owning_stack()))
         .chain(state.configs.values().map(|it| it.spec.owning_stack()));
-    match owners.flatten().find(|other| other.len() > stack.len() && fits(other)) {
+    let granted = state.users.by_name.values().flat_map(|user| &user.stacks).map(String::as_str);
+    match owners.flatten().chain(granted).find(|other| other.len() > stack.len() && fits(other)) {
         Some(other) => Err(Refusal::ReservedName { object, other: other.to_owned() }),
         None => Ok(()),
     }

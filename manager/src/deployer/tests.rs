@@ -173,6 +173,37 @@ fn objects_names_and_labels_of_other_stacks_are_denied() {
 }
 
 #[test]
+fn later_stack_does_not_adopt_the_objects_of_a_deployer() {
+    let cases: &[Case<Stack>] = &[
+        ("shop_eu_net", |it| it.networks.push(network("shop_eu_net", &[]))),
+        ("shop_eu_key", |it| it.secrets.push(secret("shop_eu_key", "x"))),
+        ("shop_eu_conf", |it| it.configs.push(config("shop_eu_conf", "x"))),
+    ];
+    for (planted, change) in cases {
+        let (mut world, mut shop) = (TestCluster::new(1), stack([web(|_| ())]));
+        change(&mut shop);
+        deploy(&mut world, shop).unwrap();
+        let error = world.up(other_stack()).unwrap_err();
+        assert!(matches!(&error, ApplyError::NameConflict { name, .. } if name == planted), "{error}");
+    }
+}
+
+#[test]
+fn names_are_reserved_for_a_stack_that_only_has_a_deployer() {
+    let mut world = TestCluster::new(1);
+    let user = model::ApiUser {
+        name: "eu".into(),
+        role: model::access::Role::Deployer,
+        stacks: ["shop_eu".into()].into(),
+        certificate: String::new(),
+        created_at: world.now,
+        expires_at: world.now,
+    };
+    world.state.users.by_name.insert(user.name.clone(), user.into());
+    assert_denied(deploy(&mut world, stack([web(|it| it.name = "shop_eu_web".into())])), "reserved for stack shop_eu");
+}
+
+#[test]
 fn networks_cannot_use_host_interfaces_or_capture_addresses() {
     let cases: &[Case<NetworkSpec>] = &[
         ("driver macvlan", |it| (it.driver, it.options) = ("macvlan".into(), pair("parent", "eth0"))),
