@@ -155,7 +155,8 @@ impl<'a> Change<'a> {
             service::check_settings(spec, stack)
                 .map_err(|setting| Refusal::AdminService { object: spec.describe(), setting })?;
         }
-        service::check_references(self.before, self.after, &after.spec, stack)
+        service::check_references(self.before, self.after, &after.spec, stack)?;
+        after.previous_spec().map_or(Ok(()), |spec| service::check_rollback_target(self.before, spec, stack))
     }
 
     fn check_task(&self, id: TaskId) -> Result<(), Refusal> {

@@ -27,24 +27,46 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
 
 /// Checks the secrets, configs, networks, volumes and ports of `spec`, a service of `stack` in the state `after`.
 pub fn check_references(before: &State, after: &State, spec: &ServiceSpec, stack: &str) -> Result<(), Refusal> {
-    // Tasks use the ID, and a later update resolves the name again, so both must be allowed.
-    for file in &spec.container.secrets {
-        let found = [file.id.and_then(|id| after.secret(id)), after.secret_named(&file.secret)];
-        found.into_iter().flatten().try_for_each(|secret| secret.spec.check_usable_by(stack))?;
-    }
-    for file in &spec.container.configs {
-        let found = [file.id.and_then(|id| after.config(id)), after.config_named(&file.config)];
-        found.into_iter().flatten().try_for_each(|config| config.spec.check_usable_by(stack))?;
-    }
-    let attachments = spec.network.attachments().iter().filter(|on| on.network != BRIDGE);
-    for found in attachments.filter_map(|on| after.network_of(on)).filter(|it| !it.spec.is_shared_with(stack)) {
-        found.spec.check_usable_by(stack)?;
-        network::check_driver(&found.spec).map_err(|setting| spec.forbids(setting))?;
-    }
+    check_objects(after, spec, stack)?;
     named_volumes(spec).try_for_each(|(name, _)| check_volume(before, name, stack))?;
     check_unconfined(before, spec)?;
     spec.container_name.iter().try_for_each(|name| check_name(before, "container", name, stack))?;
     network::check_ports(before, &spec.ports).map_err(|setting| spec.forbids(setting))
+}
+
+/// Checks the spec that a failed update would restore. While that spec is not current, a deployer can replace the
+/// configs that it names, and so run its own code next to the objects of another stack.
+pub fn check_rollback_target(before: &State, spec: &ServiceSpec, stack: &str) -> Result<(), Refusal> {
+    // Nodes check the volumes of a confined spec.
+    let mut volumes = named_volumes(spec).filter(|_| !spec.labels.contains_key(CONFINED_LABEL));
+    let setting = match (
+        check_objects(before, spec, stack),
+        volumes.find(|(name, _)| check_volume(before, name, stack).is_err()),
+    ) {
+        (Err(Refusal::NotShared { object, .. }), _) => object,
+        (_, Some((name, _))) => format!("volume {name}"),
+        (result, None) => return result,
+    };
+    Err(Refusal::AdminService { object: spec.describe(), setting: format!("{setting} from outside stack {stack}") })
+}
+
+/// Checks that `stack` may use the secrets, configs and networks of `spec`.
+fn check_objects(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), Refusal> {
+    // Tasks use the ID, and a later update resolves the name again, so both must be allowed.
+    for file in &spec.container.secrets {
+        let found = [file.id.and_then(|id| state.secret(id)), state.secret_named(&file.secret)];
+        found.into_iter().flatten().try_for_each(|secret| secret.spec.check_usable_by(stack))?;
+    }
+    for file in &spec.container.configs {
+        let found = [file.id.and_then(|id| state.config(id)), state.config_named(&file.config)];
+        found.into_iter().flatten().try_for_each(|config| config.spec.check_usable_by(stack))?;
+    }
+    let attachments = spec.network.attachments().iter().filter(|on| on.network != BRIDGE);
+    for found in attachments.filter_map(|on| state.network_of(on)).filter(|it| !it.spec.is_shared_with(stack)) {
+        found.spec.check_usable_by(stack)?;
+        network::check_driver(&found.spec).map_err(|setting| spec.forbids(setting))?;
+    }
+    Ok(())
 }
 
 /// Nodes do not check the volumes of a spec that an admin wrote. A deployer may restore such a spec, but may not put

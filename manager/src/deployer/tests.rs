@@ -261,6 +261,20 @@ fn privileged_spec_of_an_admin_cannot_be_kept_restored_or_reconfigured() {
 }
 
 #[test]
+fn spec_with_foreign_objects_cannot_become_the_rollback_target() {
+    let cases: &[Case<ServiceSpec>] = &[
+        ("roll back to secret shop_eu_key", |it| it.container.secrets = vec![secret_file("shop_eu_key")]),
+        ("roll back to network shop_eu_net", |it| it.network = NetworkMode::Networks(vec![on("shop_eu_net")])),
+        ("roll back to volume shop_orders", |it| it.container.mounts = vec![volume("shop_orders", Default::default())]),
+    ];
+    for (expected, change) in cases {
+        let mut world = cluster();
+        world.up(stack([web(change)])).unwrap();
+        assert_denied(deploy(&mut world, stack([web(|_| ())])), expected);
+    }
+}
+
+#[test]
 fn replacing_a_config_cannot_bypass_the_volume_check_of_nodes() {
     let with_script =
         |text, services: Vec<ServiceSpec>| Stack { configs: vec![config("shop_sh", text)], ..stack(services) };
