@@ -94,7 +94,8 @@ async fn admit(principal: &Principal, mut request: Request<Body>) -> Result<(Rul
     if principal.role == Role::Admin {
         return Ok((rule, request));
     }
-    if rule.role == Role::Deployer {
+    // The scope also keeps a request to another node from using the tunnels that are reserved for admins.
+    if rule.role == Role::Deployer || request.headers().contains_key(api::tunnel::NODE_HEADER) {
         request.extensions_mut().insert(Scope(principal.stacks.clone()));
     }
     let limit = if rule.role == Role::Viewer { Limit::READ } else { Limit::CHANGE };

@@ -213,3 +213,12 @@ fn filters_cannot_confirm_a_guess_of_the_config_hash() {
         assert!(!String::from_utf8_lossy(&request).contains(CANARY), "{method}");
     }
 }
+
+#[tokio::test]
+async fn request_of_a_viewer_to_another_node_is_marked_as_restricted() {
+    for (role, is_restricted) in [(Role::Viewer, true), (Role::Admin, false)] {
+        let request = Request::post("/orca.node.v1.Node/Stats").header(api::tunnel::NODE_HEADER, "node");
+        let (_, request) = admit(&Principal::new("ann", role), request.body(Body::empty()).unwrap()).await.unwrap();
+        assert_eq!(request.extensions().get::<Scope>().is_some(), is_restricted);
+    }
+}

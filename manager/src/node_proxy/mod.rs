@@ -2,6 +2,7 @@
 //! leader requests one over its session.
 
 mod body;
+mod permits;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,13 +21,15 @@ use model::{NodeId, NodeState};
 use parking_lot::Mutex;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::io::DuplexStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use tower_service::Service;
 
+use self::permits::{Permit, Permits, TunnelKey};
+use crate::deployer::Scope;
 use crate::store::Store;
 
 pub use body::until;
@@ -34,10 +37,6 @@ pub use body::until;
 /// The header that identifies the target node of a proxied call.
 pub const NODE_HEADER: HeaderName = HeaderName::from_static(tunnel::NODE_HEADER);
 
-/// Maximum number of concurrent tunnels to all nodes. Each tunnel buffers at most a few MiB.
-const MAX_TUNNELS: usize = 256;
-/// Maximum number of concurrent tunnels to one node.
-const MAX_TUNNELS_PER_NODE: usize = 64;
 /// The log-streaming RPCs, which share tunnels. Following a service's logs makes one call per task, and a node may have
 /// hundreds of tasks.
 const LOG_RPC_PATHS: [&str; 2] = ["/orca.node.v1.Node/Logs", "/orca.node.v1.Node/LogsBatched"];
@@ -62,16 +61,15 @@ pub struct NodeProxy {
     /// tunnels.
     sessions: watch::Sender<BTreeMap<NodeId, (u64, Option<Session>)>>,
     pending: Mutex<BTreeMap<Ticket, PendingDial>>,
-    permits: Arc<Semaphore>,
-    node_permits: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
-    /// The tunnels that log-streaming RPCs share, by node.
-    shared_tunnels: Mutex<BTreeMap<NodeId, Vec<Weak<Tunnel>>>>,
+    permits: Mutex<Permits>,
+    /// The tunnels that log-streaming RPCs share.
+    shared_tunnels: Mutex<BTreeMap<TunnelKey, Vec<Weak<Tunnel>>>>,
 }
 
 /// A reverse tunnel to a node, opened lazily by the first call.
 struct Tunnel {
     opened: Shared<BoxFuture<'static, Result<OpenTunnel, Status>>>,
-    _permits: [OwnedSemaphorePermit; 2],
+    _permit: Permit,
 }
 
 #[derive(Clone)]
@@ -131,8 +129,7 @@ impl NodeProxy {
             next_registration: AtomicU64::default(),
             sessions: watch::Sender::new(BTreeMap::new()),
             pending: Mutex::default(),
-            permits: Arc::new(Semaphore::new(MAX_TUNNELS)),
-            node_permits: Mutex::default(),
+            permits: Mutex::default(),
             shared_tunnels: Mutex::default(),
         }
     }
@@ -152,7 +149,8 @@ impl NodeProxy {
     pub async fn call(self: &Arc<Self>, node: NodeId, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let name = self.name_of(node)?;
         request.headers_mut().remove(NODE_HEADER);
-        let tunnel = self.get_or_create_tunnel(node, &name, LOG_RPC_PATHS.contains(&request.uri().path()))?;
+        let key = TunnelKey { node, is_restricted: request.extensions().get::<Scope>().is_some() };
+        let tunnel = self.get_or_create_tunnel(key, &name, LOG_RPC_PATHS.contains(&request.uri().path()))?;
         let broken = |reason: String| Status::aborted(format!("lost connection to node {name}: {reason}"));
         let mut channel = tunnel.opened.clone().await?.channel;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| broken(error.to_string()))?;
@@ -179,39 +177,26 @@ impl NodeProxy {
         }
     }
 
-    fn acquire_permits(&self, node: NodeId, name: &str) -> Result<[OwnedSemaphorePermit; 2], Status> {
-        let full = |_| {
-            Status::resource_exhausted(format!(
-                "too many concurrent requests to node {name} (limits: {MAX_TUNNELS_PER_NODE} connections per node, {MAX_TUNNELS} in total): try again later"
-            ))
-        };
-        let own = {
-            let mut semaphores = self.node_permits.lock();
-            semaphores.retain(|_, semaphores| {
-                Arc::strong_count(semaphores) > 1 || semaphores.available_permits() < MAX_TUNNELS_PER_NODE
-            });
-            semaphores.entry(node).or_insert_with(|| Arc::new(Semaphore::new(MAX_TUNNELS_PER_NODE))).clone()
-        };
-        let own = own.try_acquire_owned().map_err(full)?;
-        Ok([own, self.permits.clone().try_acquire_owned().map_err(full)?])
-    }
-
-    fn get_or_create_tunnel(self: &Arc<Self>, node: NodeId, name: &str, shares: bool) -> Result<Arc<Tunnel>, Status> {
+    fn get_or_create_tunnel(self: &Arc<Self>, key: TunnelKey, name: &str, shares: bool) -> Result<Arc<Tunnel>, Status> {
         let mut tunnels = self.shared_tunnels.lock();
         tunnels.retain(|_, tunnels| {
             tunnels.retain(|tunnel| tunnel.strong_count() > 0);
             !tunnels.is_empty()
         });
-        let shared = tunnels.entry(node).or_default();
+        let shared = tunnels.entry(key).or_default();
         if shares && let Some(tunnel) = shared.iter().filter_map(Weak::upgrade).find(Tunnel::has_capacity) {
             return Ok(tunnel);
         }
-        let permits = self.acquire_permits(node, name)?;
+        let permit = self.permits.lock().acquire(key).map_err(|limits| {
+            Status::resource_exhausted(format!(
+                "too many concurrent requests to node {name} ({limits}): try again later"
+            ))
+        })?;
         let (proxy, name) = (self.clone(), name.to_owned());
         let windows =
             if shares { (SHARED_STREAM_WINDOW, SHARED_STREAM_WINDOW * MAX_CALLS_PER_TUNNEL) } else { (WINDOW, WINDOW) };
-        let opened = async move { proxy.open(node, &name, windows).await }.boxed().shared();
-        let tunnel = Arc::new(Tunnel { opened, _permits: permits });
+        let opened = async move { proxy.open(key.node, &name, windows).await }.boxed().shared();
+        let tunnel = Arc::new(Tunnel { opened, _permit: permit });
         if shares {
             shared.push(Arc::downgrade(&tunnel));
         }
