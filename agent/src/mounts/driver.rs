@@ -64,7 +64,8 @@ impl Driver {
     /// Determines a volume's backing storage from its driver options.
     ///
     /// # Errors
-    /// Returns [`Error::Volume`], which names the invalid or unsupported option.
+    /// Returns [`Error::Volume`], which names the invalid or unsupported option. Viewers can read the error, so it
+    /// never quotes `o` or `device`, which may contain a password.
     pub fn from_spec(name: &str, spec: &VolumeSpec) -> Result<Self> {
         let invalid = |reason: String| Err(Error::Volume { name: name.into(), reason });
         for key in spec.driver_opts.keys() {
@@ -90,16 +91,15 @@ impl Driver {
         let (flags, data) = split(options);
         if flags.contains(MsFlags::MS_BIND) {
             if !device.starts_with('/') {
-                return invalid(format!("device {device:?} must be an absolute path"));
+                return invalid("the device of a bind mount must be an absolute path".into());
             }
             if !data.is_empty() {
-                return invalid(format!("option {data:?} is not valid for a bind mount"));
+                return invalid("with bind, o accepts only mount flags, such as ro and noexec".into());
             }
             if (flags - MsFlags::MS_REC) == MsFlags::MS_BIND {
                 return Ok(Self::Path(device.into()));
             }
         } else if kind.is_empty() || kind == "none" {
-            // Viewers can read this error, and the options may contain a password.
             return invalid("o needs a type, such as tmpfs, nfs or ext4, or the option bind".into());
         } else if device.is_empty() && kind != "tmpfs" {
             return invalid(format!("type={kind} needs a device"));
@@ -186,13 +186,14 @@ mod tests {
             &[("type", "nfs"), ("o", "addr=,rw"), ("device", ":/x")],
             &[("type", "nfs"), ("o", "addr=a/b"), ("device", ":/x")],
             &[("size", "1")],
-            &[("o", "bind"), ("device", "x")],
-            &[("o", "bind,size=1"), ("device", "/x")],
+            &[("o", "bind"), ("device", "u:hunter2@x")],
+            &[("o", "bind,password=hunter2"), ("device", "/x")],
             &[("type", "ext4")],
             &[("o", "size=1")],
             &[("color", "red")],
         ] {
-            assert!(of(invalid).unwrap_err().to_string().contains("data"), "{invalid:?}");
+            let error = of(invalid).unwrap_err().to_string();
+            assert!(error.contains("data") && !error.contains("hunter2"), "{invalid:?}: {error}");
         }
     }
 }
