@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::map::string_or_list;
 use super::{Mount, OrderedMap, PortMap, is_default};
@@ -23,6 +23,7 @@ pub struct HostConfig {
     pub volume_driver: String,
     pub volumes_from: Option<Vec<String>>,
     /// The terminal size, as rows and columns.
+    #[serde(deserialize_with = "console_size")]
     pub console_size: [u32; 2],
     #[serde(skip_serializing_if = "is_default")]
     pub annotations: BTreeMap<String, String>,
@@ -31,6 +32,7 @@ pub struct HostConfig {
     #[serde(deserialize_with = "string_or_list")]
     pub cap_drop: Option<Vec<String>>,
     pub cgroupns_mode: String,
+    #[serde(deserialize_with = "name_servers")]
     pub dns: Option<Vec<model::NameServer>>,
     pub dns_options: Option<Vec<String>>,
     pub dns_search: Option<Vec<String>>,
@@ -178,4 +180,17 @@ pub struct Ulimit {
     pub name: String,
     pub hard: i64,
     pub soft: i64,
+}
+
+/// Reads an array as Go does: missing elements are zero, and extra ones are ignored.
+fn console_size<'de, D: Deserializer<'de>>(deserializer: D) -> Result<[u32; 2], D::Error> {
+    let given = Vec::<u32>::deserialize(deserializer)?;
+    Ok([0, 1].map(|index| given.get(index).copied().unwrap_or(0)))
+}
+
+/// Skips empty strings, which clients send for a variable that is not set.
+fn name_servers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<model::NameServer>>, D::Error> {
+    let Some(given) = Option::<Vec<String>>::deserialize(deserializer)? else { return Ok(None) };
+    let servers = given.iter().filter(|text| !text.is_empty()).map(|text| text.parse::<model::NameServer>());
+    servers.collect::<Result<_, _>>().map(Some).map_err(serde::de::Error::custom)
 }

@@ -45,6 +45,7 @@ fn zero_values_mean_not_set() {
     let host = json!({"MemorySwappiness": -1, "PidsLimit": 0, "ShmSize": 0, "LogConfig": {"Type": ""}, "Init": null});
     let body = json!({"Cmd": [], "User": "", "Healthcheck": {"Interval": 0}, "HostConfig": host});
     assert_eq!(spec_of(body), ContainerSpec { image: "app".into(), ..ContainerSpec::default() });
+    assert_eq!(spec_of(json!({"HostConfig": {"ConsoleSize": [], "Dns": [""]}})), spec_of(json!({})));
 }
 
 #[test]
