@@ -8,7 +8,7 @@ use model::Timestamp;
 use serde_json::Value as Json;
 
 use super::fields::{STORAGE_DRIVER, non_empty, optional_time};
-use crate::types::{DriverData, HistoryResponseItem, ImageInspect, ImageMetadata, ImageSummary, RootFs};
+use crate::types::{DriverData, HistoryResponseItem, ImageInspect, ImageMetadata, ImageSummary, OverlayDirs, RootFs};
 
 /// Builds the output of `image inspect`. If the image config is not valid JSON, the fields that come from the config
 /// are empty.
@@ -32,11 +32,17 @@ pub fn image_inspect(image: &Image) -> ImageInspect {
         variant: text("variant").into(),
         os: image.os.clone(),
         size: image.size,
-        graph_driver: DriverData { data: None, name: STORAGE_DRIVER.into() },
+        graph_driver: DriverData { data: Some(overlay_dirs(image)), name: STORAGE_DRIVER.into() },
         root_fs: RootFs { kind: "layers".into(), layers: image.layers.clone() },
         metadata: ImageMetadata { last_tag_time: optional_time(image.tagged_at) },
         ..ImageInspect::default()
     }
+}
+
+/// Reports the top layer as the upper directory, as Docker does. An image has no mount point or work directory.
+fn overlay_dirs(image: &Image) -> OverlayDirs {
+    let Some((top, below)) = image.layer_dirs.split_first() else { return OverlayDirs::default() };
+    OverlayDirs { lower_dir: below.join(":"), upper_dir: top.clone(), ..OverlayDirs::default() }
 }
 
 /// Builds an entry of the image list. `shared_size` is in bytes.
@@ -79,6 +85,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn graph_driver_lists_the_layers() {
+        let image = Image { layer_dirs: ["/c", "/b", "/a"].map(String::from).into(), ..Default::default() };
+        let dirs = image_inspect(&image).graph_driver.data.unwrap();
+        assert_eq!([dirs.upper_dir, dirs.lower_dir], ["/c", "/b:/a"]);
+    }
 
     #[test]
     fn image_inspect_keys_and_their_order_match_docker() {
