@@ -72,11 +72,15 @@ pub fn external_ca(given: &CaConfig) -> Result<Option<RotateCaRequest>, ValueErr
     }
 }
 
-/// Converts `DefaultAddrPool` and `SubnetSize`, with Docker's defaults.
+/// Converts `DefaultAddrPool` and `SubnetSize`, with Docker's defaults. An empty result selects Orca's default pool.
 ///
 /// # Errors
 /// Fails if a pool is not a subnet, and as [`address_pool`] does.
 pub fn address_pools(pools: &[String], subnet_size: u8) -> Result<Vec<AddressPool>, ValueError> {
+    // `docker swarm init` sends this without any flags, and a /24 would limit each network to 24 nodes.
+    if pools.is_empty() && subnet_size == DEFAULT_POOL.1 {
+        return Ok(Vec::new());
+    }
     let prefix = non_zero(subnet_size).unwrap_or(DEFAULT_POOL.1);
     let pools = pools.iter().map(String::as_str).chain(pools.is_empty().then_some(DEFAULT_POOL.0));
     pools.map(|text| address_pool(text.parse().map_err(invalid("DefaultAddrPool"))?, prefix)).collect()
@@ -141,4 +145,16 @@ pub fn config_spec(given: SecretRequest) -> Result<model::ConfigSpec, ValueError
 pub fn secret_spec(given: SecretRequest) -> Result<model::SecretSpec, ValueError> {
     let model::ConfigSpec { name, labels, stack, data, template } = config_spec(given)?;
     Ok(model::SecretSpec { name, labels, stack, data: SecretData::new(data), template })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flag_defaults_of_the_docker_cli_select_the_default_pool() {
+        assert!(address_pools(&[], 24).unwrap().is_empty());
+        assert_eq!(address_pools(&[], 26).unwrap()[0].prefix, 26);
+        assert_eq!(address_pools(&["10.0.0.0/8".into()], 24).unwrap()[0].prefix, 24);
+    }
 }
