@@ -4,6 +4,9 @@
 //! functions `env`, `secret` and `config` return the container's environment variables and the contents of its other
 //! secrets and configs.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
 use model::{ContainerSpec, FileTarget, TemplateContext};
 use serde_json::json;
 use template::{FunctionMode, MissingField, Template, Value};
@@ -43,12 +46,26 @@ pub fn render(
     let text = std::str::from_utf8(text).map_err(|_| failed("the template is not text (invalid UTF-8)".into()))?;
     let template = Template::parse_with(text, &["env", "secret", "config"]);
     let template = template.map_err(|error| failed(error.to_string()))?;
-    let find = |function: &str, wanted: &str| find(function, wanted, context);
+    let values = RefCell::new(BTreeSet::new());
+    let find = |function: &str, wanted: &str| {
+        find(function, wanted, context).inspect(|value| {
+            values.borrow_mut().insert(value.clone());
+        })
+    };
     let rendered = template.execute(&data(context), MissingField::Key, FunctionMode::Lookup(&find));
-    let rendered = rendered.map_err(|error| failed(error.to_string()))?;
+    let rendered = rendered.map_err(|error| failed(cut_at_values(error.to_string(), &values.borrow())))?;
     let too_large = || failed(format!("the container's templated {kind}s exceed {} MiB", RENDERED_MAX >> 20));
     *budget = budget.checked_sub(rendered.len()).ok_or_else(too_large)?;
     Ok(rendered.into_bytes())
+}
+
+/// Cuts an error off where it quotes one of `values`, because viewers can read it. Very short values are ignored,
+/// because they occur in any message.
+fn cut_at_values(mut error: String, values: &BTreeSet<String>) -> String {
+    if let Some(start) = values.iter().filter(|value| value.len() > 3).filter_map(|value| error.find(value)).min() {
+        error.replace_range(start.., "<redacted>");
+    }
+    error
 }
 
 fn data(context: &RenderContext<'_>) -> Value {
@@ -171,6 +188,7 @@ mod tests {
             (r#"{{secret "other"}}"#, "secret target other not found"),
             ("{{.Service.Nme}}", "Nme"),
             ("{{", "template"),
+            (r#"{{range secret "key"}}{{end}}"#, "can't iterate over <redacted>"),
             (r#"{{secret "key" | len | secret}}"#, "expected string"),
         ] {
             let error = render_text(text).unwrap_err();
