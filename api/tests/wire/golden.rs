@@ -85,6 +85,36 @@ fn assignments_diffs_match_golden_files() {
     assert_golden::<model::AssignmentsDiff, types::AssignmentsDiff>("assignments_diff", versions);
 }
 
+#[test]
+fn attach_config_has_a_stable_encoding() {
+    let config = model::AttachConfig {
+        stdin_once: Some(false),
+        verbatim: "{}".into(),
+        rows: 24,
+        columns: 80,
+        ..Default::default()
+    };
+    let bytes = from_hex("2800 32027b7d 3818 4050");
+    assert_eq!(types::AttachConfig::from(config.clone()).encode_to_vec(), bytes);
+    assert_eq!(model::AttachConfig::from(types::AttachConfig::decode(bytes.as_slice()).unwrap()), config);
+}
+
+/// Covers the fields of requests and responses that have no model type.
+#[test]
+fn rpc_fields_have_stable_encodings() {
+    macro_rules! assert_field {
+        ($module:ident::$message:ident, $field:ident: $value:expr, $hex:literal) => {
+            let message = api::$module::$message { $field: $value, ..Default::default() };
+            assert_eq!(to_hex(&message.encode_to_vec()), $hex, stringify!($field));
+        };
+    }
+    assert_field!(files::CommitRequest, config_json: Some("{}".into()), "3a027b7d");
+    assert_field!(files::CopyToHeader, chown_to_user: true, "3801");
+    assert_field!(node::LogsRequest, until_exit: true, "5001");
+    assert_field!(image::Credentials, registry_token: Some("t".into()), "220174");
+    assert_field!(swarm::RestoreResponse, users: vec!["a".into()], "2a0161");
+}
+
 /// Pins the enum numbers, because the samples cannot cover every variant. Names are listed in numeric order from 0.
 #[test]
 fn enum_numbers_are_stable() {

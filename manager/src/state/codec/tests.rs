@@ -31,6 +31,13 @@ fn base_samples_cover_command_field_numbers_1_to_19() {
     assert_eq!(numbers, (1..=19).collect::<Vec<_>>());
 }
 
+#[test]
+fn secret_and_config_updates_round_trip_with_stable_numbers() {
+    let entry = Entry::new(Timestamp(7), samples::label_commands());
+    assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
+    assert_eq!(Vec::from_iter(samples::label_commands().into_iter().map(number_of)), [76, 77]);
+}
+
 /// Returns a command's field number in `log.proto`.
 fn number_of(command: crate::state::Command) -> u32 {
     let bytes = wire::Command::from(command).encode_to_vec();

@@ -459,6 +459,13 @@ pub fn secret_commands() -> Vec<Command> {
     ]
 }
 
+pub fn label_commands() -> Vec<Command> {
+    vec![
+        Command::UpdateSecret { secret: SECRET, spec: Box::new(secret_spec()), expected_version: 27 },
+        Command::UpdateConfig { config: CONFIG, spec: Box::new(config_spec()), expected_version: 28 },
+    ]
+}
+
 /// Returns a state with superseded and templated secrets and configs.
 pub fn secret_state() -> State {
     let mut state = state();
