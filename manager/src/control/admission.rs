@@ -43,3 +43,51 @@ impl ControlApi {
         proposal.await.unwrap_or_else(|_| Err(Status::unavailable("this manager has stopped")))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use api::control::ApplyStackRequest;
+    use api::control::control_client::ControlClient;
+    use model::{Mount, MountSource, NetworkMode, STACK_LABEL, Stack, StackMember, VolumeSpec};
+    use tonic::{Code, Request};
+
+    use crate::deployer::Scope;
+    use crate::raft::PeerConfig;
+    use crate::test_fixture::{node, rolling};
+    use crate::{Manager, ManagerConfig};
+
+    /// Returns the request with which the deployer of `stack` declares `volume` as its own.
+    fn claim(stack: &str, volume: &str) -> Request<ApplyStackRequest> {
+        let spec = VolumeSpec { labels: [(STACK_LABEL.into(), stack.into())].into(), ..VolumeSpec::default() };
+        let source = MountSource::Volume { name: Some(volume.into()), no_copy: false, subpath: None, spec };
+        let mut service = rolling("web", |_| ());
+        (service.name, service.network) = (format!("{stack}_web"), NetworkMode::None);
+        service.stack = Some(StackMember { stack: stack.into(), key: "web".into() });
+        service.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
+        let declared = Stack { name: stack.into(), services: vec![service], ..Stack::default() };
+        let mut request = Request::new(ApplyStackRequest { stack: Some(declared.into()), ..Default::default() });
+        request.extensions_mut().insert(Scope([stack.into()].into()));
+        request
+    }
+
+    /// Each request is valid alone, and the state machine would accept them all.
+    #[tokio::test]
+    async fn only_one_of_several_concurrent_deployers_gets_a_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = ManagerConfig {
+            data_dir: dir.path().join("data"),
+            node: node(1),
+            peers: PeerConfig::standalone(),
+            joins: None,
+            unlock: None,
+            signers: None,
+        };
+        let manager = Manager::start(config).await.unwrap();
+        let client = ControlClient::new(manager.control_service());
+        let deploy = async |stack| client.clone().apply_stack(claim(stack, "a_b_c_data")).await.map(drop);
+        let results = futures::future::join_all([deploy("a"), deploy("a_b"), deploy("a_b_c")]).await;
+        let errors = Vec::from_iter(results.iter().filter_map(|result| Some(result.as_ref().err()?.code())));
+        assert_eq!(errors, [Code::PermissionDenied; 2], "{results:?}");
+        manager.shutdown().await;
+    }
+}
