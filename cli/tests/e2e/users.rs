@@ -162,3 +162,16 @@ fn only_managers_in_contact_with_the_leader_accept_users() {
     assert_fails(orca(3, &["volume", "ls"]), "try another manager");
     cluster.wait_for("the streams are closed", || connected.is_closed() && isolated.is_closed());
 }
+
+#[test]
+fn restore_warns_about_the_users_of_the_backup() {
+    let node = Node::start_with(&LISTEN);
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+    create(&node, &["ann", "--role=admin"]);
+    node.file("key", &node.ok(&["swarm", "backup", "-q", "backup"]));
+    node.ok(&["user", "revoke", "ann"]);
+    node.ok(&["swarm", "leave", "--force"]);
+    let restore = ["swarm", "restore", "--discard", "--key-file=key", "--advertise-addr=127.0.0.1", "backup"];
+    let text = run(node.orca_command(&restore)).unwrap();
+    assert!(text.contains("revoked after the backup: ann (admin)"), "{text}");
+}

@@ -211,3 +211,14 @@ fn distant_times_and_unknown_event_filters_are_accepted() {
     let event = api.call(&format!("GET /events?since=1&until=253370764800&filters={filters}")).chunk().unwrap();
     assert!(String::from_utf8_lossy(&event).contains(r#""Action":"die""#));
 }
+
+#[test]
+fn followed_log_ends_although_the_container_restarts() {
+    let node = Node::start().with_busybox();
+    let script = "until [ -e /go/exit ]; do sleep 0.1; done; rm /go/exit; echo bye";
+    let bind = format!("--volume={}:/go", node.files().display());
+    node.ok(&["run", "-d", "--name=app", "--restart=always", "--stop-timeout=0", &bind, "busybox", "sh", "-c", script]);
+    let logs = Api::of(&node).call("GET /containers/app/logs?stdout=1&follow=1");
+    node.file("exit", "");
+    assert_eq!(output(logs)[0], "bye\n");
+}
