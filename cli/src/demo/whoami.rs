@@ -1,35 +1,38 @@
 //! Serves a page that shows the task, its node and the client's address.
 
-use std::io::Result;
+use std::io::{Error, Result};
 use std::net::SocketAddr;
 
 use super::http::{self, Request, Response};
 
 /// Returns the fields shown on the page, in order.
-fn page_fields(request: &Request, counter: Option<&str>) -> Vec<(&'static str, String)> {
+fn page_fields(request: &Request, visits: Option<String>) -> Vec<(&'static str, String)> {
     // Only a stack expands the templates in `TASK` and `NODE`.
     let variable = |(field, name)| Some((field, std::env::var(name).ok().filter(|value| !value.contains("{{"))?));
     let variables = [("task", "TASK"), ("node", "NODE"), ("container", "HOSTNAME")];
     let mut fields: Vec<(&str, String)> = variables.into_iter().filter_map(variable).collect();
     fields.push(("peer", request.peer.ip().to_string()));
-    if let Some(url) = counter {
-        let visits = match http::get(url) {
-            Ok((200, body)) => body.trim().to_owned(),
-            Ok((status, _)) => format!("{url} returned status {status}"),
-            Err(error) => error.to_string(),
-        };
-        fields.push(("visits", visits));
-    }
+    fields.extend(visits.map(|visits| ("visits", visits)));
     fields
 }
 
-/// Serves the page over HTTP.
+/// Records a visit with the counter at `url`, and returns the new count.
+fn count_visit(url: &str) -> Result<String> {
+    match http::get(url)? {
+        (200, body) => Ok(body.trim().to_owned()),
+        (status, _) => Err(Error::other(format!("{url} returned status {status}"))),
+    }
+}
+
+/// Serves the page over HTTP. If the counter fails, the page shows the error and has status 503.
 pub fn serve(address: SocketAddr, counter: Option<String>) -> Result<()> {
     http::serve(address, move |request| match request.path.as_str() {
         "/health" => Response::text("ok\n".into()),
         "/" => {
-            let fields = page_fields(&request, counter.as_deref());
-            if request.wants_html { html(&fields) } else { text(&fields) }
+            let visits = counter.as_deref().map(count_visit).transpose();
+            let status = if visits.is_ok() { 200 } else { 503 };
+            let fields = page_fields(&request, visits.unwrap_or_else(|error| Some(error.to_string())));
+            Response { status, ..if request.wants_html { html(&fields) } else { text(&fields) } }
         }
         _ => Response::not_found(),
     })
