@@ -146,6 +146,7 @@ mod tests {
             failed_attempts: 0,
             pinned_node: None,
             fencing_token: None,
+            run: None,
             volumes: Default::default(),
             status: TaskStatus { state, container: Some(container), ..TaskStatus::default() },
         }

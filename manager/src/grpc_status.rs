@@ -107,6 +107,7 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         ApplyError::KeyMismatch { .. } | ApplyError::DuplicateMeshKey { .. } => Code::AlreadyExists,
         ApplyError::NotInSwarm
         | ApplyError::ImportNotApproved { .. }
+        | ApplyError::CannotRun { .. }
         | ApplyError::ClusterFull { .. }
         | ApplyError::NoRelease { .. }
         | ApplyError::NoPreviousSpec { .. }

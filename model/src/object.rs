@@ -78,6 +78,9 @@ pub struct Service {
     pub spec_version: u64,
     /// The oldest `spec_version` whose anonymous volumes are reused by new containers (`up --renew-anon-volumes`).
     pub volumes_since: u64,
+    /// The runs of a scheduled job.
+    #[serde(default, skip_serializing_if = "crate::JobRuns::is_unused")]
+    pub runs: crate::JobRuns,
     /// Whether the service is being removed. Orca removes dependent services first, then the service's tasks, and then
     /// the service itself.
     pub removing: bool,
@@ -119,6 +122,7 @@ impl Service {
             spec,
             spec_version,
             volumes_since,
+            runs: crate::JobRuns::default(),
             removing,
             create_only,
             endpoint,

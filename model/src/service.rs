@@ -20,6 +20,9 @@ pub struct ServiceSpec {
     pub stack: Option<StackMember>,
     /// The service mode, including the replica count.
     pub mode: ServiceMode,
+    /// When a job runs. A job without a schedule runs whenever it is created or its containers change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<crate::Schedule>,
     /// The container that each task runs.
     pub container: ContainerSpec,
     /// A container name that replaces the generated one. Only valid with a single replica.
@@ -64,6 +67,11 @@ impl ServiceSpec {
             (None, Some(prefix)) => format!("{prefix}{slot}"),
             (None, None) => format!("{}-{slot}", self.name),
         }
+    }
+
+    /// Returns the name of a scheduled job's container in a Compose project. Each run has its own containers.
+    pub fn run_container_name(&self, slot: u32, run: u64) -> String {
+        format!("{}-run{run}", self.container_name_of(slot))
     }
 
     /// Returns whether changing the spec to `after` requires recreating the containers, because their configuration or

@@ -131,6 +131,8 @@ pub struct Task {
     /// The fencing token. If it is set, the task may run only while its node holds a lease. A later task of the same
     /// service has a higher token.
     pub fencing_token: Option<u64>,
+    /// The number of the scheduled job's run that the task belongs to.
+    pub run: Option<u64>,
     /// The local volumes that tie the task's slot to its node. Empty until the task is assigned.
     pub volumes: VolumeClaims,
     /// The status that the agent last reported.

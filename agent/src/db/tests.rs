@@ -220,6 +220,7 @@ fn task(id: u128, secret: SecretId, config: ConfigId) -> Task {
         failed_attempts: 0,
         pinned_node: None,
         fencing_token: None,
+        run: None,
         volumes: Default::default(),
         status: TaskStatus { state: TaskState::Running, revision: 5, ..TaskStatus::default() },
     }

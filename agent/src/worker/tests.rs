@@ -24,6 +24,7 @@ fn task(n: u8, name: &str, desired: TaskState) -> Task {
         failed_attempts: 0,
         pinned_node: None,
         fencing_token: None,
+        run: None,
         volumes: Default::default(),
         status: TaskStatus::default(),
     }

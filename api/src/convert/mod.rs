@@ -22,6 +22,7 @@ mod mount;
 mod network;
 mod object;
 mod resources;
+mod schedule;
 mod secret;
 mod security;
 mod service;
@@ -152,6 +153,8 @@ enums! {
     PublishMode { Ingress, Host }
     EndpointMode { Vip, Dnsrr, Container }
     DependencyCondition { ServiceStarted, ServiceHealthy, ServiceCompletedSuccessfully }
+    OverlapPolicy { Skip, Queue, Replace }
+    RunState { Queued, Running, Succeeded, Failed, TimedOut, Cancelled, Missed }
     NodeState { Unknown, Ready, Down }
     NodeRole { Worker, Manager }
     Availability { Active, Pause, Drain }

@@ -31,6 +31,7 @@ impl From<model::Task> for types::Task {
             failed_attempts,
             pinned_node,
             fencing_token,
+            run,
             volumes,
             status,
         } = task;
@@ -50,6 +51,7 @@ impl From<model::Task> for types::Task {
             failed_attempts,
             pinned_node: pinned_node.map(|node| node.to_string()),
             fencing_token,
+            run,
             volumes: claims_to_wire(volumes),
             status: Some(status.into()),
         }
@@ -76,6 +78,7 @@ impl TryFrom<types::Task> for model::Task {
             failed_attempts,
             pinned_node,
             fencing_token,
+            run,
             volumes,
             status,
         } = task;
@@ -95,6 +98,7 @@ impl TryFrom<types::Task> for model::Task {
             failed_attempts,
             pinned_node: parse_optional("task.pinned_node", pinned_node)?,
             fencing_token,
+            run,
             volumes: claims_from_wire(volumes)?,
             status: or_default(status)?,
         })

@@ -183,6 +183,7 @@ pub fn service_spec() -> ServiceSpec {
         network: NetworkMode::Networks(vec![attachment]),
         ports: vec![port()],
         endpoint_mode: EndpointMode::Dnsrr,
+        schedule: None,
         depends_on: map([("db", dependency)]),
         placement: Placement { node: Some(NodeId::from_random(13)), ..Placement::default() },
         // These fields were added later, so the golden messages of this version do not contain them.
@@ -231,6 +232,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
         failed_attempts: 2,
         pinned_node: None,
         fencing_token: None,
+        run: None,
         volumes: Default::default(),
         status: TaskStatus {
             state: TaskState::Failed,

@@ -34,6 +34,8 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/ApplyPlan", DEPLOYER),
     ("/orca.control.v1.Control/CreateService", DEPLOYER),
     ("/orca.control.v1.Control/UpdateService", DEPLOYER),
+    ("/orca.control.v1.Control/RunJob", DEPLOYER),
+    ("/orca.control.v1.Control/PauseSchedule", DEPLOYER),
     ("/orca.control.v1.Control/RemoveService", DEPLOYER),
     ("/orca.control.v1.Control/Rebalance", DEPLOYER),
     ("/orca.control.v1.Control/CreateSecret", DEPLOYER),

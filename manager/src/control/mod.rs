@@ -5,6 +5,7 @@ mod admission;
 mod audit;
 mod backup;
 mod imports;
+mod jobs;
 mod locate;
 mod networks;
 mod nodes;
@@ -48,6 +49,7 @@ use api::control::{
     CreateUserRequest, CreateUserResponse, ListUsersRequest, ListUsersResponse, RevokeUserRequest, RevokeUserResponse,
 };
 use api::control::{ListImportsRequest, ListImportsResponse, SetImportApprovalRequest, SetImportApprovalResponse};
+use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use model::{ServiceId, TaskId};
 use tokio::sync::{Mutex, RwLock};
@@ -321,6 +323,17 @@ impl Control for ControlApi {
         request: Request<UpdateServiceRequest>,
     ) -> Result<Response<UpdateServiceResponse>, Status> {
         services::update(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn run_job(&self, request: Request<RunJobRequest>) -> Result<Response<RunJobResponse>, Status> {
+        jobs::run(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn pause_schedule(
+        &self,
+        request: Request<PauseScheduleRequest>,
+    ) -> Result<Response<PauseScheduleResponse>, Status> {
+        jobs::pause(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn remove_service(

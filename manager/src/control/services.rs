@@ -15,6 +15,7 @@ fn parse_spec(state: &State, spec: Option<api::types::ServiceSpec>) -> Result<Bo
     let spec =
         spec.ok_or_else(|| Status::invalid_argument("cannot create or update the service: the request has no spec"))?;
     let mut spec = ServiceSpec::try_from(spec)?;
+    super::jobs::validate_schedule(&spec)?;
     // Managers of the previous release do not support `unset_env` and would reject the whole spec. The CLI warns about
     // this.
     if !state.has_feature_level(2) {

@@ -27,6 +27,7 @@ pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<
         .ok_or_else(|| Status::invalid_argument("invalid ApplyStack request: the request has no stack"))?;
     let mut stack = model::Stack::try_from(stack).map_err(Status::from)?;
     for spec in &mut stack.services {
+        super::jobs::validate_schedule(spec)?;
         let before = state.service_named(&spec.name).map(|before| &before.spec.container);
         if !state.has_feature_level(2) || before.is_some_and(|before| predates_unset_env(before, &spec.container)) {
             spec.container.unset_env.clear();

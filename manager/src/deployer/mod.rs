@@ -77,6 +77,8 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
         Command::CreateService { spec, .. } => confine(scope, spec),
         Command::UpdateService { service, spec, .. } => check_service(service).and_then(|()| confine(scope, spec)),
         Command::RollbackService { service, .. }
+        | Command::RunJob { service, .. }
+        | Command::PauseSchedule { service, .. }
         | Command::WithdrawService { service, .. }
         | Command::SetRebalance { service, .. } => check_service(service),
         Command::SetIntent { tasks, .. } => {

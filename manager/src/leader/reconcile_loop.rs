@@ -15,6 +15,8 @@ use crate::store::{Store, id_source, now};
 const COALESCE_INTERVAL: Duration = Duration::from_millis(5);
 /// Minimum sleep before a deadline. It prevents a busy loop if a plan returns a deadline that has already passed.
 const MIN_SLEEP: Duration = Duration::from_millis(20);
+/// Maximum sleep before a deadline. Timers do not notice when the wall clock is set or the machine is suspended.
+const MAX_SLEEP: Duration = Duration::from_secs(10);
 
 /// The loop's next action after proposing a plan.
 enum Next {
@@ -85,7 +87,7 @@ async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instan
 
 async fn sleep_until(at: Option<Timestamp>) {
     match at {
-        Some(at) => tokio::time::sleep(at.since(now()).max(MIN_SLEEP)).await,
+        Some(at) => tokio::time::sleep(at.since(now()).clamp(MIN_SLEEP, MAX_SLEEP)).await,
         None => std::future::pending().await,
     }
 }

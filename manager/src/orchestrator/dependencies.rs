@@ -57,6 +57,10 @@ pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
 }
 
 fn evaluate_dependency(state: &State, service: &Service, other: &Service, dependency: &Dependency) -> DependencyStatus {
+    // Its next run may be days away.
+    if other.is_scheduled() {
+        return DependencyStatus::Met;
+    }
     let key = other.spec.key();
     if service.spec.uses_rolling_updates() && !dependency.required && is_started(dependency.condition) {
         return match is_about_to_start(state, other) {

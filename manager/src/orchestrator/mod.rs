@@ -7,11 +7,13 @@ mod capacity;
 pub mod dependencies;
 pub mod jobs;
 mod moves;
+mod occurrences;
 pub mod orphaned;
 mod reaper;
 mod rebalance;
 mod recreate;
 mod rolling;
+mod scheduled;
 mod slots;
 mod task;
 #[cfg(test)]
@@ -83,6 +85,7 @@ pub fn reconcile_some(
         if !plan.is_full() {
             let before = plan.wake_at.take();
             match (service.spec.uses_rolling_updates(), service.spec.mode.is_job()) {
+                _ if service.is_scheduled() => scheduled::reconcile(state, service, now, ids, &mut plan),
                 (false, _) => recreate::reconcile(state, service, now, ids, &mut plan),
                 (true, true) => jobs::reconcile(state, service, now, ids, &mut plan),
                 (true, false) => rolling::reconcile(state, service, now, ids, &mut plan),

@@ -14,7 +14,9 @@ pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
     let delete = |task: &Task| Command::DeleteTask { task: task.id, expected_version: task.meta.version };
     // Each slot keeps its newest shut-down tasks, up to the cluster's task history limit.
     let history_limit = state.cluster.as_ref().map_or(0, |cluster| cluster.spec.task_history) as usize;
-    let mut by_slot: BTreeMap<SlotKey, Vec<&Task>> = BTreeMap::new();
+    // For a scheduled job, the limit applies to the attempts of each run.
+    let history_limit = history_limit.max(usize::from(service.is_scheduled()));
+    let mut by_slot: BTreeMap<(SlotKey, Option<u64>), Vec<&Task>> = BTreeMap::new();
     let mut is_empty = true;
     for task in state.tasks_of(service.id) {
         is_empty = false;
@@ -23,7 +25,9 @@ pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
                 plan.commands.push(delete(task));
             }
             TaskState::Shutdown if is_terminated(task) && task.node.is_none() => plan.commands.push(delete(task)),
-            TaskState::Shutdown if is_terminated(task) => by_slot.entry(task.slot_key()).or_default().push(task),
+            TaskState::Shutdown if is_terminated(task) => {
+                by_slot.entry((task.slot_key(), task.run.filter(|_| service.is_scheduled()))).or_default().push(task)
+            }
             _ => {}
         }
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
 use model::{
-    Availability, Health, Meta, RestartCondition, RunRequest, Service, SlotKey, Task, TaskId, TaskSpec, TaskState,
-    TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
+    Availability, Health, Meta, RestartCondition, RunRequest, RunState, Service, SlotKey, Task, TaskId, TaskSpec,
+    TaskState, TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
 };
 
 use super::update::active_config;
@@ -14,6 +14,8 @@ use crate::state::{Command, IdSource, IntentAction, State};
 
 /// Minimum time before a failed task is replaced, so that clients waiting for the service can observe the failure.
 const MIN_FAILURE_VISIBILITY: Duration = Duration::from_secs(1);
+/// The number of retries of a scheduled job's task if its restart policy has no limit, so that a failing run ends.
+const DEFAULT_RUN_RETRIES: u64 = 3;
 
 /// Returns the command that stops a task and then deletes it.
 pub fn remove(task: &Task) -> Command {
@@ -100,7 +102,7 @@ fn is_ready(state: &State, node: model::NodeId) -> bool {
 /// crashed is not replaced, because the node has already restarted the container as often as the restart policy allows.
 pub fn replacement_delay(service: &Service, task: &Task) -> Option<Duration> {
     let policy = &task.spec.container.restart;
-    let limit = policy.max_attempts.filter(|_| service.spec.uses_rolling_updates());
+    let limit = policy.max_attempts.filter(|_| service.spec.uses_rolling_updates() || service.is_scheduled());
     let is_wanted = policy.condition != RestartCondition::No;
     let may_retry = is_wanted && limit.is_none_or(|limit| u64::from(consecutive_failures(task)) < limit);
     match task.status.state {
@@ -197,11 +199,15 @@ pub fn new_task(
         SlotKey::Slot(slot) => (slot, None),
         SlotKey::Node(node) => (u32::from(!service.spec.uses_rolling_updates()), Some(node)),
     };
-    let name = match (fixed_name(state, service), pinned_node) {
+    let run = service.runs.in_state(RunState::Running).map(|run| run.number);
+    let name = match (fixed_name(state, service).filter(|_| run.is_none()), pinned_node) {
         (Some(name), _) => name.clone(),
         (None, None) if service.spec.uses_rolling_updates() => format!("{}.{slot}.{id}", service.spec.name),
         (None, Some(node)) if service.spec.uses_rolling_updates() => format!("{}.{node}.{id}", service.spec.name),
-        (None, _) => service.spec.container_name_of(slot),
+        (None, _) => match run {
+            Some(run) => service.spec.run_container_name(slot, run),
+            None => service.spec.container_name_of(slot),
+        },
     };
     let volumes_since = if service.slots.added.contains(&slot) { u64::MAX } else { service.volumes_since };
     Task {
@@ -221,6 +227,7 @@ pub fn new_task(
         failed_attempts: 0,
         pinned_node,
         fencing_token: None,
+        run,
         volumes: Default::default(),
         status: TaskStatus { state: TaskState::Pending, at: now, ..TaskStatus::default() },
     }
@@ -249,6 +256,9 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
     let mut spec = TaskSpec::from(&service.spec);
     let container = &mut spec.container;
     container.restart.ends_unhealthy = service.spec.uses_rolling_updates() && state.has_feature_level(1);
+    if service.is_scheduled() && container.restart.condition == RestartCondition::OnFailure {
+        container.restart.max_attempts.get_or_insert(DEFAULT_RUN_RETRIES);
+    }
     // The label is on the service, so that adding it does not replace running tasks.
     if let Some(stack) = service.spec.labels.get(CONFINED_LABEL) {
         container.labels.insert(CONFINED_LABEL.into(), stack.clone());

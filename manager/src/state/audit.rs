@@ -165,6 +165,10 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
     } else if old.spec_version != new.spec_version {
         changes.record_names(&["force"]);
     }
+    if by_user {
+        changes.record("run", old.runs.last_number, new.runs.last_number);
+        changes.record("paused", old.runs.paused, new.runs.paused);
+    }
     // Log only rebalances that a user requested. A joining node may start a rebalance of all services, which the node's
     // own event already covers.
     if by_user && new.rebalances && !old.rebalances {

@@ -128,6 +128,14 @@ pub enum Command {
     RemoveSecret { secret: SecretId, expected_version: u64 },
     /// Deletes a config that is no longer used.
     RemoveConfig { config: ConfigId, expected_version: u64 },
+    /// Handles the occurrences of a job's schedule. `revision` is the expected [`model::JobRuns::revision`].
+    AdvanceSchedule { service: ServiceId, step: ScheduleStep, revision: u64 },
+    /// Starts or finishes a run of a scheduled job.
+    SetRunStatus { service: ServiceId, run: u64, status: model::RunStatus, revision: u64 },
+    /// Runs a job at a user's request. `request` is the request's idempotency key.
+    RunJob { service: ServiceId, request: u64 },
+    /// Stops or resumes a job's schedule. Stopping also cancels the unfinished runs.
+    PauseSchedule { service: ServiceId, paused: bool },
     /// Turns a standalone node into a swarm that other nodes can join.
     InitSwarm(Box<InitSwarm>),
     /// Updates the cluster's settings.
@@ -274,6 +282,17 @@ pub struct InitSwarm {
     pub availability: Availability,
     /// The UDP port for overlay traffic between nodes.
     pub data_path_port: u16,
+}
+
+/// The leader's decision about the occurrences of a schedule up to a point in time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ScheduleStep {
+    /// The time to record as handled.
+    pub to: Timestamp,
+    /// Whether `to` is an occurrence that gets a run, if the overlap policy allows it.
+    pub is_due: bool,
+    /// The earlier occurrences that get no run.
+    pub missed: model::OccurrenceCount,
 }
 
 /// The parameters for making one node the only manager of a cluster that has lost its other managers.

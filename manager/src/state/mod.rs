@@ -29,7 +29,9 @@ use model::{
 pub use apply::{ApplyError, BRIDGE, StackChanges, apply, changed_services, next_state};
 pub use approval::ImportApproval;
 pub use audit::AuditLog;
-pub use command::{ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate};
+pub use command::{
+    ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
+};
 pub use dedup::AppliedRequests;
 pub use ids::IdSource;
 use index::{Index, NameKey};

@@ -82,7 +82,7 @@ prop_compose! {
         meta in meta(),
         spec in service_spec(),
         spec_version in any::<u64>(),
-        volumes_since in any::<u64>(),
+        (volumes_since, runs) in (any::<u64>(), super::schedule::job_runs()),
         (removing, create_only, rebalances) in any::<(bool, bool, bool)>(),
         (skipped, added) in any::<([u32; 2], [u32; 2])>(),
         vips in few(vip()),
@@ -92,6 +92,7 @@ prop_compose! {
         let endpoint = Endpoint { vips, ports };
         let previous = update.is_some().then(|| Box::new(PreviousSpec { spec: spec.clone(), spec_version }));
         Service {
+            runs,
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
             slots: model::SlotHistory { skipped: skipped.into_iter().collect(), added: added.into_iter().collect() },
         }
@@ -280,7 +281,7 @@ prop_compose! {
         (volumes, status) in (btree_map(text(), maybe(super::id(model::VolumeId::from_random)), 0..3), task_status()).boxed(),
     ) -> Task {
         Task {
-            id, meta, service, slot, name, spec_version, node, desired,
+            id, meta, service, slot, name, spec_version, node, desired, run: fencing_token.map(|token| !token),
             spec: TaskSpec { container, network, has_own_endpoint, ports }.into(),
             intent: RunRequest { stopped, restarts }, failed_attempts, predecessor, volumes_since, pinned_node, fencing_token,
             volumes, status,

@@ -168,7 +168,7 @@ prop_compose! {
         name in text(),
         labels in labels(),
         stack in maybe(stack_member()),
-        mode in service_mode(),
+        (mode, schedule) in (service_mode(), maybe(super::schedule::schedule())),
         container in container_spec(),
         container_name in maybe(text()),
         container_prefix in maybe(text()),
@@ -181,6 +181,7 @@ prop_compose! {
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
         ServiceSpec {
+            schedule,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
             balancing, depends_on, placement, step_of, update, rollback, force_update, singleton, verbatim,
         }

@@ -41,6 +41,7 @@ impl Draft<'_> {
         if spec.mode.is_job() && !ends {
             return Err(ApplyError::JobRestarts { service: service() });
         }
+        super::schedules::check_schedule(spec)?;
         if let Some(reason) = singleton_violation(spec) {
             return Err(ApplyError::Singleton { service: service(), reason });
         }

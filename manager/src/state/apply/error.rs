@@ -297,6 +297,9 @@ pub enum ApplyError {
     /// A job has a restart policy with which it would never complete.
     #[error("service {service} is a job, so it must restart only on failure or never")]
     JobRestarts { service: String },
+    /// A run of a job cannot start, or cannot take the requested step.
+    #[error("cannot run service {service}: {reason}")]
+    CannotRun { service: String, reason: &'static str },
     /// A service with several replicas uses a setting that allows only one container.
     #[error("service {service} cannot have {replicas} replicas because it has {why}")]
     CannotScale {

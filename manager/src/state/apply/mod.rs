@@ -12,6 +12,7 @@ mod objects;
 mod releases;
 mod replicas;
 mod scale_down;
+mod schedules;
 mod secrets;
 mod services;
 mod stack;
@@ -157,6 +158,12 @@ impl Draft<'_> {
             Command::RollbackService { service, failed, expected_version } => {
                 self.rollback_service(*service, failed.as_deref(), *expected_version)
             }
+            Command::AdvanceSchedule { service, step, revision } => self.advance_schedule(*service, *step, *revision),
+            Command::SetRunStatus { service, run, status, revision } => {
+                self.set_run_status(*service, *run, status, *revision)
+            }
+            Command::RunJob { service, request } => self.run_job(*service, *request),
+            Command::PauseSchedule { service, paused } => self.pause_schedule(*service, *paused),
             Command::WithdrawService { service, expected_version } => {
                 self.withdraw_service(*service, *expected_version)
             }

@@ -164,6 +164,7 @@ impl Draft<'_> {
     }
 
     pub(super) fn put_service(&mut self, mut service: Service) {
+        self.sync_schedule(&mut service);
         service.meta = self.updated_meta(service.meta);
         self.events.insert(Event::Service(service.id));
         self.state.put_service(service);

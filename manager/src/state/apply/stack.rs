@@ -239,7 +239,7 @@ impl Draft<'_> {
     /// Splits the tasks of a Compose service into those that have the definition in `spec` and those that are outdated.
     /// A service has both kinds after `up --no-recreate` has added replicas.
     fn partition_tasks(&self, service: &Service, spec: &ServiceSpec, stale: &[TaskId]) -> (Vec<&Task>, Vec<&Task>) {
-        if spec.uses_rolling_updates() {
+        if spec.uses_rolling_updates() || spec.schedule.is_some() {
             return Default::default();
         }
         let tasks =
@@ -326,6 +326,8 @@ impl Draft<'_> {
     pub(super) fn start_stopped(&mut self, specs: &[ServiceSpec], ids: &mut IdSource) {
         let service = |spec: &ServiceSpec| self.state.service_named(&spec.name);
         let services: Vec<ServiceId> = specs.iter().filter_map(service).map(|service| service.id).collect();
+        let paused: Vec<Service> = specs.iter().filter_map(service).filter(|it| it.runs.paused).cloned().collect();
+        paused.into_iter().for_each(|service| self.set_paused(service, false));
         let is_stopped = |task: &Task| task.intent.stopped || task.status.state.is_terminal();
         for task in self.live_tasks(services).filter(is_stopped).collect::<Vec<_>>() {
             let Some(service) = self.state.services.get(&task.service) else { continue };

@@ -40,6 +40,7 @@ impl Draft<'_> {
         let service =
             service.ok_or_else(|| ApplyError::NotFound { kind: "service", name: task.service.to_string() })?;
         check_version("service", service.id, service.meta, expected_version, self.version)?;
+        super::schedules::check_task_run(service, task)?;
         if self.state.tasks.contains_key(&task.id) {
             return Err(ApplyError::AlreadyExists { kind: "task", name: task.id.to_string() });
         }
@@ -189,6 +190,14 @@ impl Draft<'_> {
     }
 
     pub(super) fn set_run_request(&mut self, task: Task, action: IntentAction, new: &mut IdSource) {
+        // Only a new run starts the containers of a scheduled job, and removing one does not remove the job.
+        if self.state.services.get(&task.service).is_some_and(Service::is_scheduled) {
+            match action {
+                IntentAction::Stop => {}
+                IntentAction::Remove => return self.put_task(Task { desired: TaskState::Remove, ..task }),
+                IntentAction::Start | IntentAction::Restart => return,
+            }
+        }
         if task.desired > TaskState::Running {
             return;
         }

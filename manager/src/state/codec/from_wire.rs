@@ -9,7 +9,8 @@ use model::{Availability, FirewallRule, NodeRole, SecretData, TaskState};
 
 use super::{CodecError, FORMAT};
 use crate::state::{
-    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, State, UserCa,
+    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
+    State, UserCa,
 };
 
 fn parse<T: FromStr>(text: String) -> Result<T, CodecError> {
@@ -240,6 +241,19 @@ impl TryFrom<wire::Command> for Command {
             Wire::RollbackService(wire::RollbackService { service, automatic, reason }) => {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::RollbackService { service, failed: automatic.then_some(reason), expected_version }
+            }
+            Wire::AdvanceSchedule(wire::AdvanceSchedule { service, to, is_due, missed }) => {
+                let (service, revision) = object(required_field(service, "service")?)?;
+                let step = ScheduleStep { to: model::Timestamp(to), is_due, missed: missed.unwrap_or_default().into() };
+                Self::AdvanceSchedule { service, step, revision }
+            }
+            Wire::SetRunStatus(wire::SetRunStatus { service, run, status }) => {
+                let (service, revision) = object(required_field(service, "service")?)?;
+                Self::SetRunStatus { service, run, status: required(status, "status")?, revision }
+            }
+            Wire::RunJob(wire::RunJob { service, request }) => Self::RunJob { service: parse(service)?, request },
+            Wire::PauseSchedule(wire::PauseSchedule { service, paused }) => {
+                Self::PauseSchedule { service: parse(service)?, paused }
             }
             Wire::WithdrawService(service) => {
                 let (service, expected_version) = object(service)?;

@@ -7,7 +7,8 @@ use model::{FirewallAction, FirewallRule, Task};
 
 use super::FORMAT;
 use crate::state::{
-    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, State, UserCa,
+    ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
+    State, UserCa,
 };
 
 fn strings<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
@@ -160,6 +161,20 @@ impl From<Command> for wire::Command {
                     automatic: failed.is_some(),
                     reason: failed.unwrap_or_default(),
                 })
+            }
+            Command::AdvanceSchedule { service, step: ScheduleStep { to, is_due, missed }, revision } => {
+                let (service, missed) = (Some(object(service, revision)), Some(missed.into()));
+                Wire::AdvanceSchedule(wire::AdvanceSchedule { service, to: to.0, is_due, missed })
+            }
+            Command::SetRunStatus { service, run, status, revision } => {
+                let (service, status) = (Some(object(service, revision)), Some(status.into()));
+                Wire::SetRunStatus(wire::SetRunStatus { service, run, status })
+            }
+            Command::RunJob { service, request } => {
+                Wire::RunJob(wire::RunJob { service: service.to_string(), request })
+            }
+            Command::PauseSchedule { service, paused } => {
+                Wire::PauseSchedule(wire::PauseSchedule { service: service.to_string(), paused })
             }
             Command::WithdrawService { service, expected_version } => {
                 Wire::WithdrawService(object(service, expected_version))

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{ConfigId, LocalState, NodeId, PortSpec, Release, SecretId, Service, ServiceSpec};
+use model::{ConfigId, LocalState, NodeId, PortSpec, Release, Schedule, SecretId, Service, ServiceSpec};
 
 use super::{already_exists, check_counters, invalid};
 use crate::state::apply::releases::MAX_RELEASES;
 use crate::state::apply::replicas::check_replicas;
+use crate::state::apply::schedules::MAX_PERIODS;
 use crate::state::apply::{ApplyError, BRIDGE, Draft};
 
 /// The objects that imported services may refer to.
@@ -15,6 +16,22 @@ struct Imported<'a> {
     networks: BTreeSet<&'a str>,
     secrets: BTreeSet<SecretId>,
     configs: BTreeSet<ConfigId>,
+}
+
+/// Validates and bounds the schedule state of an imported job.
+fn adopt_runs(service: &mut Service) -> Result<(), ApplyError> {
+    let (name, runs) = (&service.spec.name, &mut service.runs);
+    let is_bounded = runs.handled.len() <= MAX_PERIODS && runs.history.len() <= Schedule::MAX_HISTORY as usize + 2;
+    let is_ordered = runs.handled.iter().flat_map(|period| [period.start, period.end]).is_sorted()
+        && runs.history.is_sorted_by(|older, newer| older.number < newer.number)
+        && runs.history.iter().all(|run| run.number <= runs.last_number);
+    if !is_bounded || !is_ordered {
+        return invalid("service", name, "its run history is too long or out of order");
+    }
+    for run in &mut runs.history {
+        run.status.message = super::tasks::sanitize_text(&run.status.message);
+    }
+    check_counters("service", name, &[runs.last_number])
 }
 
 impl Draft<'_> {
@@ -52,6 +69,7 @@ impl Draft<'_> {
             return invalid("service", name, "it is being removed");
         }
         check_counters("service", name, &[own.newest_version(), own.volumes_since])?;
+        adopt_runs(&mut own)?;
         if let Some(previous) = &mut own.previous {
             if previous.spec.name != *name || previous.spec.stack != service.spec.stack {
                 return invalid("service", name, "its previous version has another name or project");

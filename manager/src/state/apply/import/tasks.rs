@@ -37,6 +37,7 @@ fn has_valid_name(spec: &ServiceSpec, task: &Task) -> bool {
         task.name.strip_prefix(&spec.name).is_some_and(|rest| rest.matches('.').count() == 2 && rest.starts_with('.'))
     };
     task.name == spec.container_name_of(task.slot)
+        || task.run.is_some_and(|run| task.name == spec.run_container_name(task.slot, run))
         || spec.uses_rolling_updates() && is_generated() && model::check_object_name("task", &task.name).is_ok()
 }
 

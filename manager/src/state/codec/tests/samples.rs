@@ -146,6 +146,7 @@ fn task() -> Task {
         failed_attempts: 17,
         pinned_node: None,
         fencing_token: None,
+        run: None,
         volumes: Default::default(),
         status: status(),
     }
@@ -218,6 +219,7 @@ pub fn state() -> State {
         volumes_since: 0,
         removing: true,
         create_only: false,
+        runs: Default::default(),
         rebalances: false,
         slots: Default::default(),
         endpoint: endpoint(),
