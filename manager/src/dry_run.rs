@@ -92,6 +92,7 @@ pub fn dry_run(
     let declared = draft.clone();
     let touched = service_diff::affected_services(&declared, &events);
     skip_update_delays(&mut draft, &touched);
+    pause_schedules(&mut draft);
     let mut queue = WorkQueue::default();
     for round in 0..MAX_ROUNDS {
         let version = draft.version;
@@ -116,6 +117,13 @@ pub fn dry_run(
         prepend_unchanged(&draft, stack, &mut steps);
     }
     Ok(DryRunResult { steps, services: service_diff::diff_services(state, &declared, &draft, &touched) })
+}
+
+/// Keeps occurrences from starting runs, which are not an effect of the change.
+fn pause_schedules(draft: &mut State) {
+    for id in Vec::from_iter(draft.services.values().filter(|it| it.is_scheduled()).map(|it| it.id)) {
+        draft.services.get_mut(&id).into_iter().for_each(|service| service.runs.paused = true);
+    }
 }
 
 /// Removes update delays and monitoring periods, because nothing fails on the simulated nodes.
@@ -201,7 +209,8 @@ fn simulate_agents(state: &State, stack: &str, steps: &mut Vec<Step>) -> Vec<Com
         let key = service.spec.key();
         let is_job = service.spec.uses_rolling_updates() && service.spec.mode.is_job();
         let awaits = AwaitedConditions { health: health.contains(key), completion: end.contains(key) || is_job };
-        for task in state.tasks_of(service.id) {
+        let is_affected = |task: &&Task| !service.is_scheduled() || service.removing || task.run.is_none();
+        for task in state.tasks_of(service.id).filter(is_affected) {
             let Some(node) = task.node else { continue };
             let Some((status, actions)) = simulate_task(task, awaits) else { continue };
             let step = |action| Step { kind: ObjectKind::Container, name: task.name.clone(), action };

@@ -1,6 +1,6 @@
 //! Manager metrics for the cluster state, Raft and proposals. `docs/reference/metrics.md` lists them all.
 
-use model::{Metric, NodeState, ServiceId, Task, TaskState, UpdateState};
+use model::{Metric, NodeState, RunState, Service, ServiceId, Task, TaskState, Timestamp, UpdateState};
 
 use crate::raft::RaftStatus;
 use crate::state::State;
@@ -10,6 +10,7 @@ use crate::store::Store;
 pub fn metrics(store: &Store) -> Vec<Metric> {
     let mut metrics = raft_metrics(&store.raft().view());
     metrics.extend(store.proposals().metrics());
+    metrics.extend(schedule_metrics(&store.snapshot()));
     metrics.extend(state_metrics(&store.snapshot()));
     metrics
 }
@@ -90,6 +91,34 @@ fn should_run(task: &Task) -> bool {
 
 fn is_pending(task: &Task) -> bool {
     task.is_live() && task.status.state <= TaskState::Pending
+}
+
+fn schedule_metrics(state: &State) -> [Metric; 5] {
+    fn seconds(time: Timestamp) -> u64 {
+        u64::try_from(time.unix_seconds()).unwrap_or_default()
+    }
+    let per_job = |metric: Metric, value: fn(&Service) -> u64| {
+        let jobs = state.services.values().filter(|service| service.is_scheduled());
+        metric.with_labeled_values("service", jobs.map(|job| (job.spec.name.clone(), value(job))))
+    };
+    [
+        per_job(
+            Metric::gauge("orca_job_last_success_timestamp_seconds", "When a scheduled job last succeeded, or 0."),
+            |job| seconds(job.runs.last_success),
+        ),
+        per_job(Metric::gauge("orca_job_next_run_timestamp_seconds", "When a scheduled job runs next, or 0."), |job| {
+            job.next_run(crate::store::now()).map_or(0, seconds)
+        }),
+        per_job(Metric::gauge("orca_job_last_run_failed", "Whether the last finished run did not succeed."), |job| {
+            job.runs.last_finished().is_some_and(|run| run.status.state != RunState::Succeeded).into()
+        }),
+        per_job(Metric::counter("orca_job_missed_total", "Occurrences that could not start in time."), |job| {
+            job.runs.missed.count
+        }),
+        per_job(Metric::counter("orca_job_skipped_total", "Occurrences that the overlap policy dropped."), |job| {
+            job.runs.skipped.count
+        }),
+    ]
 }
 
 fn conditions(state: &State) -> Metric {

@@ -68,12 +68,17 @@ pub fn diff_services(
             Some(old) if old.spec == service.spec && old.spec_version == service.spec_version => Action::Unchanged,
             Some(_) => Action::Updated,
         };
-        let differences = old.map(|old| differences(before, declared, old, service)).unwrap_or_default();
+        let mut differences = old.map(|old| differences(before, declared, old, service)).unwrap_or_default();
+        add_schedule_values(&mut differences, old, service);
         let (was, is) = (newest_task_per_slot(before, *id), newest_task_per_slot(after, *id));
         let mut task_changes = Vec::new();
         let mut unchanged_tasks = 0;
         for slot_key in was.keys().chain(is.keys()).collect::<BTreeSet<_>>() {
             let (old, new) = (was.get(slot_key).copied(), is.get(slot_key).copied());
+            // A run in progress continues, and must not make a saved plan stale.
+            if service.is_scheduled() && !service.removing && new.or(old).is_some_and(|task| task.run.is_some()) {
+                continue;
+            }
             let Some(action) = slot_action(old, new) else {
                 unchanged_tasks += 1;
                 continue;
@@ -95,6 +100,17 @@ pub fn diff_services(
     let mut diffs: Vec<ServiceDiff> = touched.iter().filter_map(diff_service).collect();
     diffs.sort_by(|a, b| a.name.cmp(&b.name));
     diffs
+}
+
+/// Shows the old and the new times of a schedule, also for a job that is created.
+fn add_schedule_values(differences: &mut Vec<FieldDiff>, old: Option<&Service>, new: &Service) {
+    let key = "deploy.x-orca-schedule";
+    let times = |service: &Service| service.spec.schedule.as_ref().map(ToString::to_string);
+    let [before, after] = [old, Some(new)].map(|it| it.and_then(times).unwrap_or_else(|| "none".into()));
+    if before != after {
+        differences.retain(|known| known.key != key);
+        differences.push(FieldDiff { key, values: Some((before, after)) });
+    }
 }
 
 /// Returns the newest live task in each slot.

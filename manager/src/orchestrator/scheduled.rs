@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    JobRun, NodeState, RunState, RunStatus, Schedule, Service, ServiceMode, SlotKey, Task, TaskState, Timestamp,
+    ContainerPhase, JobRun, NodeState, RunState, RunStatus, Schedule, Service, ServiceMode, SlotKey, Task, TaskState,
+    Timestamp,
 };
 
 use super::dependencies::{DependencyStatus, check_start};
@@ -39,6 +40,12 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         None if running.is_some() => job.reconcile_tasks(ids, plan),
         None => {}
     }
+}
+
+/// Returns whether a user has stopped or removed the task's container, through the managers or on its node.
+fn is_stopped_by_user(task: &Task) -> bool {
+    let has_exited = task.status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Exited);
+    task.intent.stopped || task.desired == TaskState::Remove || task.status.state == TaskState::Running && has_exited
 }
 
 struct Job<'a> {
@@ -92,7 +99,7 @@ impl Job<'_> {
     /// Returns the result of the run in progress, or `None` if it continues.
     fn result(&self, run: &JobRun, plan: &mut Plan) -> Option<RunStatus> {
         let tasks = || self.state.tasks_of(self.service.id).filter(|task| task.run == Some(run.number));
-        if tasks().any(|task| task.intent.stopped || task.desired == TaskState::Remove) {
+        if tasks().any(is_stopped_by_user) {
             return Some(RunStatus::new(RunState::Cancelled, "its container was stopped"));
         }
         if self.active_tasks().next().is_none() && self.free_slots().next().is_none() && !self.awaits_node() {
