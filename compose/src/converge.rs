@@ -49,6 +49,9 @@ pub fn evaluate(view: &ProjectState, key: &str, condition: WaitCondition) -> Wai
     let Some(service) = view.service(key).filter(|service| !service.removing) else {
         return WaitStatus::Failed(format!("service {key} no longer exists"));
     };
+    if service.is_scheduled() {
+        return WaitStatus::Reached;
+    }
     let replicas = view.replicas(service);
     let is_leaving = |task: &&Task| task.desired == TaskState::Remove || task.is_live() && !service.has_slot(task.slot);
     let is_incomplete = replicas.len() < service.spec.mode.slots().unwrap_or(1) as usize

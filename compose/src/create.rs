@@ -126,7 +126,10 @@ pub async fn create<H: Hooks>(
     let kept_replicas = options.kept_replicas(app.kept_replicas);
     let scaled =
         stack.services.iter().filter(|spec| !options.no_recreate && !kept_replicas.iter().any(|key| key == spec.key()));
-    let surplus: Vec<&Container> = scaled.flat_map(|spec| outdated_surplus(spec, &containers, &stale)).collect();
+    let surplus: Vec<&Container> = scaled
+        .filter(|spec| spec.schedule.is_none())
+        .flat_map(|spec| outdated_surplus(spec, &containers, &stale))
+        .collect();
     if is_recreated || !surplus.is_empty() {
         down::remove_replicas(session, lifecycle.project, &surplus).await?;
         surplus.iter().for_each(|container| session.reporter().done("Container", &container.name, "Removed"));
@@ -232,7 +235,7 @@ fn leave_out_one_off(stack: &mut Stack, view: &ProjectState, one_off: Option<&st
     let holds_networks = !stack.networks.is_empty() && view.service(key).is_none_or(|it| !it.wants_containers());
     stack.services.retain(|spec| spec.owner() != key || holds_networks && spec.key() == key);
     for spec in stack.services.iter_mut().filter(|spec| spec.key() == key) {
-        spec.mode = ServiceMode::Replicated { replicas: 0 };
+        (spec.mode, spec.schedule) = (ServiceMode::Replicated { replicas: 0 }, None);
     }
 }
 

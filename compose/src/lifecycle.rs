@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::control::plan_request::Change;
-use api::control::{ControlTasksRequest, IntentAction};
+use api::control::{ControlTasksRequest, IntentAction, PauseScheduleRequest};
 use api::node::{KillContainerRequest, StopContainerRequest};
 use futures::future::join_all;
-use model::{ContainerPhase, Task, TaskState};
+use model::{ContainerPhase, Service, Task, TaskState};
 use tonic::{Code, Status};
 
 use crate::converge::{WaitCondition, WaitStatus};
@@ -62,6 +62,9 @@ impl<'a> Lifecycle<'a> {
                 Err(reason) => return Err(self.failure(reason).await),
             };
             requests.warnings.iter().for_each(|warning| self.session.reporter().warn(warning));
+            if startup.is_done() {
+                self.resume_schedules(&view, &startup.keys(), progress).await?;
+            }
             if requests.start.is_empty() && requests.restart.is_empty() {
                 continue;
             }
@@ -80,7 +83,7 @@ impl<'a> Lifecycle<'a> {
         let mut reached = BTreeSet::new();
         self.wait(0, |view| {
             let services = keys.iter().filter_map(|key| Some((key, view.service(key)?)));
-            let check = |(key, service): (&String, &model::Service)| {
+            let check = |(key, service): (&String, &Service)| {
                 if reached.contains(key) {
                     return WaitStatus::Reached;
                 }
@@ -119,10 +122,48 @@ impl<'a> Lifecycle<'a> {
     pub async fn stop(self, graph: &ServiceGraph, named: &[String], progress: &mut Progress) -> Result<()> {
         for level in stop_order(graph, named) {
             let view = StateWatch::open(self.session, self.project).await?.next().await?;
-            let tasks: Vec<Task> = view.tasks_of_keys(&level).filter(|task| task.is_live()).cloned().collect();
+            self.pause_schedules(&view, &level, progress).await?;
+            let services = level.iter().filter_map(|key| view.service(key)).filter(|service| !service.is_scheduled());
+            let tasks: Vec<Task> =
+                services.flat_map(|it| view.tasks_of(it)).filter(|task| task.is_live()).cloned().collect();
             self.stop_tasks(&tasks, progress).await?;
         }
         Ok(())
+    }
+
+    /// Resumes the stopped schedules of the jobs among `keys`.
+    async fn resume_schedules(self, view: &ProjectState, keys: &[String], progress: &mut Progress) -> Result<()> {
+        for job in keys.iter().filter_map(|key| view.service(key)).filter(|job| job.spec.mode.slots() != Some(0)) {
+            let Some(schedule) = &job.spec.schedule else { continue };
+            if job.runs.paused {
+                self.set_paused(job, false).await?;
+            }
+            progress.done(&job.spec.name, &format!("Scheduled: {schedule}"));
+        }
+        Ok(())
+    }
+
+    /// Stops the schedules of the jobs among `keys`, and waits until their containers have exited.
+    async fn pause_schedules(self, view: &ProjectState, keys: &[String], progress: &mut Progress) -> Result<()> {
+        for job in keys.iter().filter_map(|key| view.service(key)).filter(|service| service.is_scheduled()) {
+            progress.working(&job.spec.name, "Stopping");
+            self.stop_within_timeout(&Vec::from_iter(view.tasks_of(job).into_iter().cloned())).await?;
+            let since = self.set_paused(job, true).await?;
+            self.wait(since, |view| {
+                let is_paused = view.service(job.spec.key()).is_some_and(|job| job.runs.paused);
+                let runs = view.tasks_of(job).iter().any(|task| !task.status.state.is_terminal());
+                if is_paused && runs { WaitStatus::Pending } else { WaitStatus::Reached }
+            })
+            .await?;
+            progress.done(&job.spec.name, "Stopped");
+        }
+        Ok(())
+    }
+
+    /// Returns the state version that includes the change.
+    async fn set_paused(self, job: &Service, paused: bool) -> Result<u64> {
+        let request = PauseScheduleRequest { service: job.id.to_string(), paused };
+        Ok(self.session.control().pause_schedule(request).await?.into_inner().version)
     }
 
     /// Stops the containers of these tasks concurrently, and waits until they have exited. Warns about a failed

@@ -71,14 +71,16 @@ impl Baseline {
             let stays = view.services.iter().any(|it| it.id == *service && !it.removing && it.has_slot(*slot));
             for (id, name) in before {
                 match tasks.get(id) {
-                    Some(task) if task.is_live() => {}
+                    Some(task) if task.is_live() || stays && task.run.is_some() => {}
                     Some(_) if stays => progress.working(name, "Recreate"),
                     None if stays => {}
                     task => report_removal(name, task.copied(), progress),
                 }
             }
         }
-        for task in view.tasks_of_keys(keys).filter(|task| task.is_live() && task.predecessor.is_none()) {
+        for task in
+            view.tasks_of_keys(keys).filter(|task| task.is_live() && task.predecessor.is_none() && task.run.is_none())
+        {
             let (begun, done) = match self.0.get(&(task.service, task.slot)) {
                 Some(before) if before.iter().any(|(id, _)| *id == task.id) => continue,
                 Some(_) => ("Recreate", "Recreated"),

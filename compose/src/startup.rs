@@ -89,6 +89,11 @@ impl Startup {
         self.order.iter().all(|key| self.has_started(key))
     }
 
+    /// Returns the keys of the services that are started.
+    pub fn keys(&self) -> Vec<String> {
+        self.order.iter().filter(|key| self.observer.as_ref() != Some(key)).cloned().collect()
+    }
+
     fn has_started(&self, key: &str) -> bool {
         matches!(self.stages.get(key), Some(Stage::Started))
     }

@@ -89,9 +89,10 @@ impl ProjectState {
         keys.iter().filter_map(|key| self.service(key)).flat_map(|service| self.tasks_of(service))
     }
 
-    /// Returns the current tasks of a service, except those that are about to be replaced or removed.
+    /// Returns the current tasks of a service, except those that are about to be replaced or removed. A scheduled job
+    /// has none, so that no command starts its containers or waits for them.
     pub(crate) fn replicas(&self, service: &Service) -> Vec<&Task> {
-        let mut tasks = self.current_tasks(service);
+        let mut tasks = if service.is_scheduled() { Vec::new() } else { self.current_tasks(service) };
         tasks.retain(|task| task.is_live() && task.spec_version == service.spec_version && service.has_slot(task.slot));
         tasks
     }
@@ -127,7 +128,9 @@ impl ProjectState {
         let is_complete = |service: &Service| {
             let is_current = |task: &&&Task| task.is_live() && task.spec_version == service.spec_version;
             let wanted = service.spec.mode.slots().unwrap_or(1) as usize;
-            service.removing || self.tasks_of(service).iter().filter(is_current).count() >= wanted
+            service.removing
+                || service.is_scheduled()
+                || self.tasks_of(service).iter().filter(is_current).count() >= wanted
         };
         keys.iter().filter_map(|key| self.service(key)).all(is_complete)
     }

@@ -1,4 +1,4 @@
-//! Translates the service-level settings of `deploy`. Only the replica count applies under `up`.
+//! Translates the service-level settings of `deploy`. Only the replica count and the schedule apply under `up`.
 
 use model::{EndpointMode, FailureAction, LoadBalancingPolicy, ServiceMode, ServiceSpec, UpdateConfig};
 
@@ -20,13 +20,14 @@ pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceS
     for key in ["replicas", "restart_policy", "resources"] {
         deploy.take(key);
     }
+    super::schedule::apply(&deploy, replicas, spec, diagnostics);
     if is_stack {
         spec.labels = deploy.strings("labels");
         mode(&deploy, replicas, spec, diagnostics);
         load_balancing(&deploy, spec, diagnostics);
         scheduling(&deploy, spec, diagnostics);
     } else {
-        if deploy.text("mode").is_some_and(|mode| mode != "replicated") {
+        if deploy.text("mode").is_some_and(|mode| mode != "replicated") && spec.schedule.is_none() {
             deploy.no_effect("mode", STACK_ONLY, diagnostics);
         }
         deploy.ignore(&["labels", "placement", "update_config", "rollback_config"], STACK_ONLY, diagnostics);

@@ -21,6 +21,7 @@ mod pre_start;
 mod providers;
 mod report;
 mod resources;
+mod schedule;
 mod swarm;
 #[cfg(test)]
 mod tests;
@@ -217,6 +218,7 @@ fn service_spec(
             diagnostics,
         );
     }
+    schedule::check_dependencies(project, &fields, &spec, diagnostics);
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");
     spec.singleton = singleton(&fields, diagnostics);

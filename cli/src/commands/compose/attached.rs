@@ -60,7 +60,9 @@ impl AttachOptions {
     /// another service waits to complete is expected to exit.
     fn should_abort(&self, view: &ProjectState, service: &Service, exit: &Exit) -> bool {
         let is_expected = view.is_awaited_to_complete(service) && (exit.code == 0 || exit.restarts);
-        match self.abort.filter(|_| !is_expected) {
+        let is_routine =
+            service.is_scheduled() && exit.code == 0 && self.exit_code_from.as_deref() != Some(service.spec.key());
+        match self.abort.filter(|_| !is_expected && !is_routine) {
             Some(Abort::OnExit) => true,
             Some(Abort::OnFailure) => exit.code != 0,
             None => false,
@@ -224,7 +226,9 @@ impl AttachedApp {
 
     /// Returns whether every awaited container has exited. A service that waits for a replacement container has not.
     fn has_ended(&self, view: &ProjectState) -> bool {
+        let runs_again = |it: &Service| it.has_active_schedule() && self.options.awaited.contains(it.spec.key());
         view.has_all_tasks(&self.graph.keys(&[]))
+            && !view.services.iter().any(runs_again)
             && self.tasks(view, &self.options.awaited).iter().all(|(_, task)| has_ended(task))
     }
 

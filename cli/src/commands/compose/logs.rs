@@ -199,7 +199,9 @@ impl LogReader {
         let tasks: Vec<&Task> = tasks.filter(|task| self.index.is_none_or(|index| task.slot == index)).collect();
         self.pending.extend(tasks.iter().flat_map(|task| self.exits.observe(task)));
         // Keep following while a service is waiting for a replacement container.
-        let may_continue = !view.has_all_tasks(&keys) || !tasks.iter().all(|task| has_ended(task));
+        let may_continue = !view.has_all_tasks(&keys)
+            || services.iter().any(|service| service.has_active_schedule())
+            || !tasks.iter().all(|task| has_ended(task));
         let containers = tasks.into_iter().filter_map(|task| Some((task, task.status.container.as_ref()?)));
         let runs: Vec<(&Task, &ContainerStatus)> = containers.filter(|(_, it)| it.started_at.is_set()).collect();
         self.runs.extend(runs.iter().map(|(_, it)| (it.id.to_string(), it.started_at)));

@@ -34,10 +34,11 @@ pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) 
     let lifecycle = Lifecycle::new(&session, &target.name);
     let foreign = ForeignReplicas::select(&containers, |key| target.selects(key) || needed.contains(key));
     foreign.apply(lifecycle, Action::Start, host.dry_run).await?;
-    if view.tasks.is_empty() && !foreign.0.is_empty() {
+    let is_empty = view.tasks.is_empty() && !view.services.iter().any(|service| service.is_scheduled());
+    if is_empty && !foreign.0.is_empty() {
         return Ok(());
     }
-    if view.tasks.is_empty() {
+    if is_empty {
         let reason = match (&target.file, needed.keys(&[]).first()) {
             (Some(_), Some(service)) => format!("service {service:?} has no container to start"),
             _ => format!("no container found for project {:?}", target.name),

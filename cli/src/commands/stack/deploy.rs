@@ -62,8 +62,9 @@ pub async fn build_request(
     for service in &mut stack.services {
         service.name = format!("{name}_{}", service.key());
         // As in Swarm, the default restart condition in a stack is to always restart. The exceptions are jobs and
-        // services that other services wait to complete, which restart only on failure.
-        if service.step_of.is_none() && !loaded.has_restart_policy(service.key()) {
+        // services that other services wait to complete, which restart only on failure, and scheduled jobs, which do
+        // not restart.
+        if service.step_of.is_none() && service.schedule.is_none() && !loaded.has_restart_policy(service.key()) {
             let is_awaited = awaited.contains(service.key());
             service.container.restart.condition = match service.mode.is_job() || is_awaited {
                 true => RestartCondition::OnFailure,
