@@ -10,5 +10,6 @@ pub mod ports;
 pub mod progress;
 pub mod reporter;
 pub mod safe;
+pub mod schedule;
 pub mod table;
 pub mod terminal;

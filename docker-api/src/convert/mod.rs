@@ -9,6 +9,7 @@ mod mount;
 mod network;
 mod node;
 mod progress;
+mod schedule;
 mod secret;
 mod service;
 mod swarm;

@@ -27,6 +27,7 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         previous_spec: service.previous_spec().map(|spec| service_spec(spec, networks)),
         update_status: service.update.as_ref().map(update_status),
         job_status: service.spec.mode.is_job().then_some(job_status),
+        schedule: super::schedule::schedule(service),
         service_status: None,
     }
 }
@@ -37,6 +38,13 @@ pub fn service_status<'a>(
     tasks: impl Iterator<Item = &'a Task>,
     running_tasks: usize,
 ) -> ServiceStatus {
+    if service.is_scheduled() {
+        let run = service.runs.history.iter().rfind(|run| run.started_at.is_set()).map(|run| run.number);
+        let tasks: Vec<&Task> = tasks.filter(|task| task.run == run).collect();
+        let desired_tasks = tasks.iter().filter(|task| task.is_live() && !task.status.state.is_terminal()).count();
+        let completed_tasks = tasks.iter().filter(|task| task.status.state == TaskState::Complete).count();
+        return ServiceStatus { running_tasks, desired_tasks, completed_tasks };
+    }
     let current: Vec<&Task> =
         tasks.filter(|task| task.is_live() && task.spec_version == service.spec_version).collect();
     let done = current.iter().filter(|task| task.status.state == TaskState::Complete).count();

@@ -23,6 +23,9 @@ pub struct Service {
     pub update_status: Option<UpdateStatus>,
     #[serde(skip_serializing_if = "is_default")]
     pub job_status: Option<JobStatus>,
+    /// An Orca extension.
+    #[serde(skip_serializing_if = "is_default")]
+    pub schedule: Option<super::JobSchedule>,
     /// Only in a list, on request.
     #[serde(skip_serializing_if = "is_default")]
     pub service_status: Option<ServiceStatus>,

@@ -104,6 +104,8 @@ pub struct CommonFlags {
     pub update: UpdateFlags,
     #[command(flatten)]
     pub rollback: RollbackFlags,
+    #[command(flatten)]
+    pub schedule: super::schedule_flags::ScheduleFlags,
     /// Never run two containers of the service at the same time, even during node or network failures
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub singleton: Option<bool>,
@@ -222,6 +224,7 @@ pub struct CreateArgs {
     pub label: Vec<String>,
     /// Service mode: replicated, global, replicated-job or global-job
     #[arg(long, default_value = "replicated")]
+    #[arg(default_value_if("schedule", clap::builder::ArgPredicate::IsPresent, "replicated-job"))]
     pub mode: String,
     /// Attach a filesystem mount to the service, such as type=volume,source=NAME,target=PATH
     #[arg(long, value_name = "MOUNT")]

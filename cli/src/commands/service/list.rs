@@ -15,6 +15,7 @@ use crate::docker_config::listing_format;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human::display_name;
+use crate::output::schedule;
 
 /// Flags shared by `orca service ls` and `orca stack services`.
 #[derive(Debug, Clone, clap::Args)]
@@ -40,7 +41,7 @@ pub struct Args {
 const LISTING: Listing<'_> = Listing {
     kind: "*formatter.serviceContext",
     columns: "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}",
-    headers: &[],
+    headers: &[("LastRun", "LAST RUN"), ("NextRun", "NEXT RUN")],
 };
 
 /// Lists the cluster's services.
@@ -63,15 +64,24 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let (nodes, now) = (nodes.collect::<Result<BTreeMap<_, _>, api::Error>>()?, crate::clock::now());
     let is_running = |task: &&Task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now);
     let running = |service: &Service| tasks.iter().filter(|task| task.service == service.id).filter(is_running).count();
-    let rows: Vec<Value> = services
-        .iter()
-        .filter(|service| select::service_matches(&filters, service))
-        .map(|service| Value::row(&row(service, &tasks, running(service), flags.quiet), service.spec.labels.clone()))
-        .collect();
+    let shown: Vec<&Service> = services.iter().filter(|service| select::service_matches(&filters, service)).collect();
+    // Without a scheduled job, the output is the same as Docker's.
+    let shows_runs =
+        shown.iter().any(|it| it.is_scheduled()) || format.mentions("LastRun") || format.mentions("NextRun");
+    let to_row = |service: &Service| {
+        let mut fields = row(service, &tasks, running(service), flags.quiet);
+        if shows_runs {
+            fields["LastRun"] = json!(schedule::last_run(service, now));
+            fields["NextRun"] = json!(schedule::next_run(service, now));
+        }
+        Value::row(&fields, service.spec.labels.clone())
+    };
+    let rows: Vec<Value> = shown.into_iter().map(to_row).collect();
     if flags.quiet && format == Format::Table {
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
     }
-    LISTING.print(&format, &rows)
+    let columns = [LISTING.columns, if shows_runs { "\t{{.LastRun}}\t{{.NextRun}}" } else { "" }].concat();
+    Listing { columns: &columns, ..LISTING }.print(&format, &rows)
 }
 
 fn row(service: &Service, tasks: &[Task], running: usize, no_trunc: bool) -> Json {

@@ -26,6 +26,15 @@ pub struct Args {
     /// Show extra details provided to logs: labels, environment variables and tag
     #[arg(long)]
     details: bool,
+    #[command(flatten)]
+    prefix: PrefixFlags,
+    /// Name or ID of a service or task
+    service: String,
+}
+
+/// Flags that configure the prefix of each log line.
+#[derive(Debug, Default, clap::Args)]
+struct PrefixFlags {
     /// Do not map IDs to names in output
     #[arg(long)]
     no_resolve: bool,
@@ -38,8 +47,6 @@ pub struct Args {
     /// Do not prefix log lines with their task
     #[arg(long)]
     raw: bool,
-    /// Name or ID of a service or task
-    service: String,
 }
 
 /// Prints the logs of a service's tasks from all nodes. With `--follow`, also includes tasks that start later, until
@@ -49,11 +56,8 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let (service, task) = resolve_target(&mut client, &args.service).await?;
     let mut watch = StateWatch::services(&reporter::session(&client), vec![service.to_string()]).await?;
-    let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
     let mut deadline = std::pin::pin!(wait_until(request.until));
-    let (nodes, prefixes, failed) = Default::default();
-    let mut printer =
-        LogPrinter { args, client, local_node, request, task, nodes, outputs: LogMux::new(), prefixes, failed };
+    let mut printer = LogPrinter::new(client, args.prefix, request, task).await?;
     let mut following = printer.update(&watch.next().await?).await;
     while following || printer.outputs.is_active() {
         tokio::select! {
@@ -93,8 +97,8 @@ async fn resolve_target(client: &mut Client, name: &str) -> Result<(ServiceId, O
 }
 
 /// The state of `orca service logs`: the log streams being read and how to print them.
-struct LogPrinter {
-    args: Args,
+pub struct LogPrinter {
+    args: PrefixFlags,
     client: Client,
     /// The ID of the node that the CLI is connected to.
     local_node: String,
@@ -118,9 +122,42 @@ struct LinePrefix {
 }
 
 impl LogPrinter {
+    async fn new(mut client: Client, args: PrefixFlags, request: LogsRequest, task: Option<TaskId>) -> Result<Self> {
+        let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+        let (nodes, prefixes, failed) = Default::default();
+        Ok(Self { args, client, local_node, request, task, nodes, outputs: LogMux::new(), prefixes, failed })
+    }
+
+    /// Creates a printer that follows the complete logs of all tasks. With `raw`, lines have no prefix.
+    pub async fn following(client: Client, raw: bool) -> Result<Self> {
+        let flags = LogsFlags { follow: true, tail: "all".into(), since: None, until: None, timestamps: false };
+        Self::new(client, PrefixFlags { raw, ..PrefixFlags::default() }, flags.request(String::new())?, None).await
+    }
+
+    /// Prints logs until `watch` has the next snapshot.
+    pub async fn print_until_next(&mut self, watch: &mut StateWatch) -> Result<ProjectState> {
+        loop {
+            tokio::select! {
+                event = self.outputs.next(), if self.outputs.is_active() => self.print(event),
+                view = watch.next() => return Ok(view?),
+            };
+        }
+    }
+
+    /// Prints the remaining logs of the tasks in `view`, and warns about incomplete logs.
+    pub async fn finish(mut self, view: &ProjectState) {
+        self.request.follow = false;
+        self.update(view).await;
+        while self.outputs.is_active() {
+            let event = self.outputs.next().await;
+            self.print(event);
+        }
+        self.failed.iter().for_each(|warning| eprintln!("{warning}"));
+    }
+
     /// Starts reading the logs of containers that are new in `view`. Returns whether to keep watching for containers
     /// that start later.
-    async fn update(&mut self, view: &ProjectState) -> bool {
+    pub async fn update(&mut self, view: &ProjectState) -> bool {
         let (started, following) = self.outputs.expect_tasks(view, self.task, self.request.follow);
         for StartedTask { service, task, node, container } in started {
             let client = match node.to_string() {
@@ -189,7 +226,7 @@ impl LogPrinter {
 
 /// Formats Docker's `SERVICE.SLOT.TASK@NODE    | ` prefix. Slot numbers with fewer digits are padded so that the lines
 /// align.
-fn prefix(args: &Args, service: &Service, task: &Task, (name, host): (&str, &str)) -> String {
+fn prefix(args: &PrefixFlags, service: &Service, task: &Task, (name, host): (&str, &str)) -> String {
     let id = match (args.no_task_ids, args.no_trunc) {
         (true, _) => String::new(),
         (_, true) => format!(".{}", task.id),

@@ -11,7 +11,9 @@ mod ps;
 mod rebalance;
 mod remove;
 mod rollback;
+mod run_job;
 mod scale;
+mod schedule_flags;
 mod spec;
 pub mod task;
 mod update;
@@ -49,6 +51,8 @@ pub enum Command {
     Rm(remove::RemoveArgs),
     /// Revert changes to a service's configuration
     Rollback(rollback::RollbackArgs),
+    /// Run a job now, show its logs and exit with its exit code
+    Run(run_job::Args),
     /// Scale one or multiple replicated services
     Scale(scale::ScaleArgs),
     /// Update a service
@@ -81,6 +85,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Rebalance(args) => rebalance::rebalance(host, args).await,
         Command::Rm(args) => remove::remove(host, args).await,
         Command::Rollback(args) => rollback::rollback(host, args).await,
+        Command::Run(args) => run_job::run(host, args).await,
         Command::Scale(args) => scale::scale(host, args).await,
         Command::Update(args) => update::update(host, *args).await,
     }

@@ -31,6 +31,7 @@ pub fn pretty(service: &Service) -> String {
     };
     line("Service Mode:\t", mode_name);
     counts.iter().for_each(|count| line(count, ""));
+    crate::output::schedule::details(service, clock::now()).iter().for_each(|text| line(text, ""));
     if spec.singleton {
         line(" Singleton:\t", "at most one container at a time");
     }

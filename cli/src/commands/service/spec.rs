@@ -41,6 +41,7 @@ impl CommonFlags {
         if let Some(reason) = unsupported.filter(|_| is_update_given(self)) {
             return Err(invalid("--update-* and --rollback-*", "")(reason.into()));
         }
+        self.schedule.apply(spec)?;
         self.healthcheck(&mut spec.container)?;
         let container = &mut spec.container;
         if let Some(argv) = &self.entrypoint {
@@ -182,7 +183,9 @@ impl CreateArgs {
             ..ContainerSpec::default()
         };
         spec.container.resources.reservations.generic = self.generic_resource.into_iter().collect();
-        spec.container.restart.condition = RestartCondition::Always;
+        // A scheduled job is retried only on request.
+        let restarts = common.schedule.schedule.is_none() || common.restart_max_attempts.is_some();
+        spec.container.restart.condition = if restarts { RestartCondition::Always } else { RestartCondition::No };
         common.apply(&mut spec)?;
         Ok(spec)
     }

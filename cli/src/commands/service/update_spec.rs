@@ -16,6 +16,9 @@ use crate::opts::{ValueError, flags, mounts, service_flags};
 pub struct UpdateArgs {
     #[command(flatten)]
     pub common: CommonFlags,
+    /// Remove the schedule of a job, which then runs once
+    #[arg(long, conflicts_with = "schedule")]
+    schedule_rm: bool,
     /// Service command args
     #[arg(long, value_name = "COMMAND", value_parser = service_flags::argv, allow_hyphen_values = true)]
     args: Option<Argv>,
@@ -190,6 +193,7 @@ impl UpdateArgs {
         let mut spec = service.spec.clone();
         spec.mode = self.mode(spec.mode)?;
         spec.force_update += u64::from(self.force);
+        spec.schedule.take_if(|_| self.schedule_rm);
         edit_map(&mut spec.labels, &self.label_rm, flags::labels(&self.label_add));
         let placement = &mut spec.placement;
         edit_list(&mut placement.constraints, &self.constraint_rm, self.constraint_add.iter().cloned());

@@ -88,6 +88,7 @@ impl ClusterView {
             spec.name,
             spec.mode.as_str()
         );
+        text = crate::output::schedule::explain(service, clock::now()).unwrap_or(text);
         let is_isolated = |node: &&Node| node.conditions(&self.nodes).mesh_unreachable;
         for node in self.nodes.iter().filter(is_isolated) {
             let count = tasks.iter().filter(|task| task.node == Some(node.id) && task.status.is_serving()).count();
@@ -135,6 +136,7 @@ impl ClusterView {
     fn predecessor(&self, task: &Task) -> Option<&Task> {
         let is_before = |other: &&Task| {
             other.service == task.service
+                && other.run == task.run
                 && other.slot_key() == task.slot_key()
                 && other.meta.created_at < task.meta.created_at
         };

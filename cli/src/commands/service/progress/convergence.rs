@@ -109,6 +109,9 @@ impl ConvergenceTracker {
         let Some(service) = view.services.iter().find(|service| service.id == id && !service.removing) else {
             return Convergence::failed("the service was removed".into());
         };
+        if service.is_scheduled() {
+            return Convergence::Converged;
+        }
         if let Some(convergence) = self.check_update(service) {
             return convergence;
         }

@@ -242,7 +242,7 @@ fn pending_reason<'a>(view: &'a ProjectState, service: &Service) -> Option<&'a s
 /// summary is printed only when it differs from the one in `reported`.
 fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut BTreeMap<ServiceId, String>) {
     let mut changed = Vec::new();
-    for service in &view.services {
+    for service in view.services.iter().filter(|service| !service.is_scheduled()) {
         let (done, all) = counts(view, service);
         let is_rollback =
             service.update.as_ref().is_some_and(|update| update.state.is_in_progress() && update.state.is_rollback());
@@ -259,7 +259,7 @@ fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut 
             changed.push((&service.spec.name, summary, line));
         }
     }
-    let live: Vec<Task> = view.tasks.iter().filter(|task| task.is_live()).cloned().collect();
+    let live: Vec<Task> = view.tasks.iter().filter(|task| task.is_live() && task.run.is_none()).cloned().collect();
     progress.update(&live, &view.waiting);
     for (name, summary, line) in changed {
         match options::style() {
@@ -274,6 +274,10 @@ fn report_converged(service: &Service) {
     match options::style() {
         Style::Json => progress::done("Service", &service.spec.name, "Converged"),
         Style::Quiet => {}
+        _ if service.is_scheduled() => {
+            let next = crate::output::schedule::next_run(service, crate::clock::now());
+            eprintln!("verify: Service {} scheduled, next run: {next}", service.spec.name);
+        }
         _ => eprintln!("verify: Service {} converged", service.spec.name),
     }
 }
