@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::proxy::ProxyPorts;
 use crate::{SecretData, UnlockKey};
 
 /// The role of a node in its cluster.
@@ -104,6 +105,7 @@ pub struct ClusterSpec {
     pub certificate_expiry: Duration,
     /// Whether services are rebalanced when a node joins or recovers.
     pub rebalance: bool,
+    pub proxy_ports: ProxyPorts,
     pub recorded: RecordedSettings,
 }
 
@@ -124,6 +126,7 @@ impl Default for ClusterSpec {
             heartbeat: Duration::from_secs(5),
             certificate_expiry: Duration::from_secs(90 * 24 * 3600),
             rebalance: false,
+            proxy_ports: ProxyPorts::default(),
             recorded: RecordedSettings::default(),
         }
     }

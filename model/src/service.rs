@@ -33,6 +33,9 @@ pub struct ServiceSpec {
     pub network: NetworkMode,
     /// Published ports.
     pub ports: Vec<PortSpec>,
+    /// HTTP routes through the proxy. Changing them does not recreate containers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<crate::RouteSpec>,
     /// How clients reach the tasks by name and on published ports.
     pub endpoint_mode: EndpointMode,
     /// The policy that selects a task for a new connection.

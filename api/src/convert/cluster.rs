@@ -256,13 +256,14 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
 
 impl From<model::ClusterSpec> for types::ClusterSpec {
     fn from(spec: model::ClusterSpec) -> Self {
-        let model::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, recorded } = spec;
+        let model::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, proxy_ports, recorded } = spec;
         let recorded = (recorded != model::RecordedSettings::default()).then(|| recorded.into());
         Self {
             task_history,
             heartbeat: nanos(heartbeat),
             certificate_expiry: nanos(certificate_expiry),
             rebalance,
+            proxy_ports: (proxy_ports != Default::default()).then(|| proxy_ports.into()),
             recorded,
         }
     }
@@ -272,10 +273,17 @@ impl TryFrom<types::ClusterSpec> for model::ClusterSpec {
     type Error = Error;
 
     fn try_from(spec: types::ClusterSpec) -> Result<Self, Error> {
-        let types::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, recorded } = spec;
+        let types::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, proxy_ports, recorded } = spec;
         let (heartbeat, certificate_expiry) =
             (Duration::from_nanos(heartbeat), Duration::from_nanos(certificate_expiry));
-        Ok(Self { task_history, heartbeat, certificate_expiry, rebalance, recorded: or_default(recorded)? })
+        Ok(Self {
+            task_history,
+            heartbeat,
+            certificate_expiry,
+            rebalance,
+            proxy_ports: or_default(proxy_ports)?,
+            recorded: or_default(recorded)?,
+        })
     }
 }
 
@@ -286,9 +294,10 @@ impl control::UpdateClusterRequest {
     /// is set, `spec` is ignored, because another client may have changed the other settings in the meantime.
     ///
     /// # Errors
-    /// Returns an error if `spec` is invalid.
+    /// Returns an error if `spec` or a port is invalid.
     pub fn apply_to(self, before: model::ClusterSpec) -> Result<model::ClusterSpec, Error> {
-        let Self { spec, task_history, heartbeat, certificate_expiry, rebalance } = self;
+        let Self { spec, task_history, heartbeat, certificate_expiry, rebalance, proxy_http_port, proxy_https_port } =
+            self;
         let has_changes = Self { spec: None, ..self } != Self::default();
         let before = spec.filter(|_| !has_changes).map_or(Ok(before), TryInto::try_into)?;
         Ok(model::ClusterSpec {
@@ -296,6 +305,11 @@ impl control::UpdateClusterRequest {
             heartbeat: heartbeat.map_or(before.heartbeat, Duration::from_nanos),
             certificate_expiry: certificate_expiry.map_or(before.certificate_expiry, Duration::from_nanos),
             rebalance: rebalance.unwrap_or(before.rebalance),
+            proxy_ports: types::ProxyPorts {
+                http: proxy_http_port.unwrap_or(before.proxy_ports.http.into()),
+                https: proxy_https_port.unwrap_or(before.proxy_ports.https.into()),
+            }
+            .try_into()?,
             recorded: before.recorded,
         })
     }

@@ -6,7 +6,7 @@
 //! unknown enum number is an error.
 //!
 //! - `container`, `security`, `mount`, `resources`, `limits`: container specs
-//! - `network`, `service`, `secret`: user-specified specs
+//! - `network`, `service`, `route`, `secret`: user-specified specs
 //! - `object`, `task`, `volume`, `assignment`: store objects and agent assignments
 //! - `cluster`, `user`: nodes, users and cluster settings
 //! - `audit`: the audit log and stack releases
@@ -22,6 +22,7 @@ mod mount;
 mod network;
 mod object;
 mod resources;
+mod route;
 mod schedule;
 mod secret;
 mod security;
@@ -148,6 +149,7 @@ enums! {
     RestartCondition { No, OnFailure, Always, UnlessStopped }
     LogDriver { JsonFile, Local, None, Journald, Syslog, Default, Fluentd, Gelf }
     Protocol { Tcp, Udp, Sctp }
+    BackendProtocol { Http, H2c }
     MovePhase { Copying, Stopping, Verifying, Releasing, Activating, Cleaning, Complete, Failed }
     MoveOutcome { Working, Retrying, Done, Failed }
     PublishMode { Ingress, Host }

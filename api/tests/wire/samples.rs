@@ -192,6 +192,7 @@ pub fn service_spec() -> ServiceSpec {
         rollback: None,
         force_update: 0,
         balancing: Default::default(),
+        routes: Vec::new(),
         singleton: false,
         verbatim: String::new(),
     }

@@ -15,6 +15,7 @@ mod network;
 mod node;
 mod plan;
 mod registry;
+mod route;
 mod secret;
 mod service;
 mod stack;
@@ -187,6 +188,9 @@ enum Command {
     /// Manage access to published ports
     #[command(subcommand)]
     Firewall(firewall::FirewallCommand),
+    /// Manage HTTP routes and their certificates
+    #[command(subcommand)]
+    Route(route::RouteCommand),
     /// Manage users and their certificates
     #[command(subcommand)]
     User(user::UserCommand),
@@ -418,6 +422,7 @@ async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Image(subcommand) => image::run_image(host, subcommand).await,
         Command::Network(subcommand) => network::run(host, subcommand).await,
         Command::Firewall(subcommand) => firewall::run(host, subcommand).await,
+        Command::Route(subcommand) => route::run(host, subcommand).await,
         Command::User(subcommand) => user::run(host, subcommand).await,
         Command::Node(subcommand) => node::run(host, subcommand).await,
         Command::Secret(subcommand) => secret::run_secret(host, subcommand).await,

@@ -26,6 +26,10 @@ pub struct Index {
     pub services_by_network: OrdMap<String, OrdSet<ServiceId>>,
     /// Services by the sharing key of each local volume that they mount.
     pub services_by_volume: OrdMap<String, OrdSet<ServiceId>>,
+    /// Services by the host of each of their routes. A wildcard host is a key of its own.
+    pub services_by_host: OrdMap<String, OrdSet<ServiceId>>,
+    /// Services that have routes.
+    pub routed: OrdSet<ServiceId>,
     /// Services that publish ports on every node through the routing mesh.
     pub publishing: OrdSet<ServiceId>,
     /// Services that are being rebalanced.
@@ -203,6 +207,10 @@ impl Index {
         for volume in SlotVolume::all(service, &service.spec.container, 1) {
             self.services_by_volume.entry(volume.sharing_key()).or_default().insert(id);
         }
+        for route in &service.spec.routes {
+            self.services_by_host.entry(route.host.clone()).or_default().insert(id);
+            self.routed.insert(id);
+        }
         if uses_routing_mesh(service) {
             self.publishing.insert(id);
         }
@@ -220,6 +228,10 @@ impl Index {
         for volume in SlotVolume::all(service, &service.spec.container, 1) {
             remove(&mut self.services_by_volume, &volume.sharing_key(), &id);
         }
+        for route in &service.spec.routes {
+            remove(&mut self.services_by_host, &route.host, &id);
+        }
+        self.routed.remove(&id);
         self.publishing.remove(&id);
         self.rebalancing.remove(&id);
         let Some(member) = &service.spec.stack else { return };

@@ -13,6 +13,7 @@ mod ids;
 mod index;
 pub mod invariants;
 mod ring;
+mod routes;
 mod tasks;
 mod users;
 mod volumes;

@@ -4,6 +4,7 @@
 
 mod container;
 mod object;
+mod route;
 mod schedule;
 mod security;
 mod service;

@@ -46,7 +46,8 @@ prop_compose! {
             signer: ca.clone(), ca,
         });
         let recorded = model::RecordedSettings { force_rotate: (expiry % 3).into(), ..Default::default() };
-        let spec = ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, recorded };
+        let proxy_ports = proxy::ProxyPorts { http: 80, https: if rebalance { 443 } else { data_path_port } };
+        let spec = ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, proxy_ports, recorded };
         Cluster {
             id, meta, address_pools, spec,
             identity, removed, data_path_port, level, firewall, outstanding_leases, certificates_expire_by,

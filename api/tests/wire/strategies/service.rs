@@ -173,7 +173,7 @@ prop_compose! {
         container_name in maybe(text()),
         container_prefix in maybe(text()),
         network in network_mode(),
-        ports in few(port_spec()),
+        (ports, routes) in (few(port_spec()), few(super::route::route_spec())),
         (endpoint_mode, balancing) in (endpoint_mode(), balancing()),
         depends_on in btree_map(text(), dependency(), 0..3),
         (placement, step_of, verbatim) in (placement(), maybe(text()), text()),
@@ -181,7 +181,7 @@ prop_compose! {
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
         ServiceSpec {
-            schedule,
+            schedule, routes,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
             balancing, depends_on, placement, step_of, update, rollback, force_update, singleton, verbatim,
         }

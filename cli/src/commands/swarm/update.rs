@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::output::format;
 
 /// Cluster settings shared by `orca swarm init` and `orca swarm update`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Settings {
     /// Validity period for node certificates, such as 2160h
     #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
@@ -21,6 +21,12 @@ pub struct Settings {
     /// Time without a heartbeat after which a node is marked as down, such as 5s
     #[arg(long, value_name = "DURATION", value_parser = model::duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
+    /// Port on which the proxy serves routes over HTTP (default 80)
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    proxy_http_port: Option<u16>,
+    /// Port on which the proxy serves routes over HTTPS (default 443)
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    proxy_https_port: Option<u16>,
     /// Automatically move tasks to nodes that join or recover, as `orca service rebalance` does (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rebalance: Option<bool>,
@@ -64,6 +70,8 @@ impl Settings {
             heartbeat: self.dispatcher_heartbeat.map(nanos),
             certificate_expiry: self.cert_expiry.map(nanos),
             rebalance: self.rebalance,
+            proxy_http_port: self.proxy_http_port.map(Into::into),
+            proxy_https_port: self.proxy_https_port.map(Into::into),
         }
     }
 }
@@ -131,8 +139,7 @@ mod tests {
 
     #[test]
     fn only_given_settings_are_changed() {
-        let changes =
-            Settings { cert_expiry: None, dispatcher_heartbeat: None, rebalance: Some(true), task_history_limit: None };
+        let changes = Settings { rebalance: Some(true), ..Settings::default() };
         let request = UpdateClusterRequest { rebalance: Some(true), ..UpdateClusterRequest::default() };
         assert_eq!(changes.changes(), request);
         let before = ClusterSpec { task_history: 7, ..ClusterSpec::default() };

@@ -1,0 +1,115 @@
+//! Conversions for HTTP routes.
+
+use std::time::Duration;
+
+use model::RouteTls;
+use model::proxy::ProxyPorts;
+
+use super::{WireEnum, nanos, parse_list, port, strings};
+use crate::{Error, types};
+
+impl From<model::RouteSpec> for types::RouteSpec {
+    fn from(route: model::RouteSpec) -> Self {
+        let model::RouteSpec {
+            host,
+            path,
+            strip_path,
+            target,
+            protocol,
+            redirect,
+            tls,
+            allow_http,
+            basic_auth,
+            allow,
+            sticky_cookie,
+            connect_timeout,
+            response_timeout,
+            max_body_size,
+        } = route;
+        let (tls, (certificate, key)) = match tls {
+            RouteTls::Auto => (types::RouteTls::Auto, Default::default()),
+            RouteTls::Local => (types::RouteTls::Local, Default::default()),
+            RouteTls::Off => (types::RouteTls::Off, Default::default()),
+            RouteTls::Secrets { certificate, key } => (types::RouteTls::Secrets, (certificate, key)),
+        };
+        Self {
+            host,
+            path,
+            strip_path,
+            target: target.into(),
+            protocol: protocol.number(),
+            redirect,
+            tls: tls.into(),
+            certificate,
+            key,
+            allow_http,
+            basic_auth,
+            allow: strings(allow),
+            sticky_cookie,
+            connect_timeout: connect_timeout.map(nanos),
+            response_timeout: response_timeout.map(nanos),
+            max_body_size,
+        }
+    }
+}
+
+impl TryFrom<types::RouteSpec> for model::RouteSpec {
+    type Error = Error;
+
+    fn try_from(route: types::RouteSpec) -> Result<Self, Error> {
+        let types::RouteSpec {
+            host,
+            path,
+            strip_path,
+            target,
+            protocol,
+            redirect,
+            tls,
+            certificate,
+            key,
+            allow_http,
+            basic_auth,
+            allow,
+            sticky_cookie,
+            connect_timeout,
+            response_timeout,
+            max_body_size,
+        } = route;
+        let tls = match types::RouteTls::try_from(tls).map_err(|_| Error::invalid("route.tls", tls))? {
+            types::RouteTls::Auto => RouteTls::Auto,
+            types::RouteTls::Local => RouteTls::Local,
+            types::RouteTls::Off => RouteTls::Off,
+            types::RouteTls::Secrets => RouteTls::Secrets { certificate, key },
+        };
+        Ok(Self {
+            host,
+            path,
+            strip_path,
+            target: port("route.target", target)?,
+            protocol: WireEnum::from_number("route.protocol", protocol)?,
+            redirect,
+            tls,
+            allow_http,
+            basic_auth,
+            allow: parse_list("route.allow", allow)?,
+            sticky_cookie,
+            connect_timeout: connect_timeout.map(Duration::from_nanos),
+            response_timeout: response_timeout.map(Duration::from_nanos),
+            max_body_size,
+        })
+    }
+}
+
+impl From<ProxyPorts> for types::ProxyPorts {
+    fn from(ProxyPorts { http, https }: ProxyPorts) -> Self {
+        Self { http: http.into(), https: https.into() }
+    }
+}
+
+impl TryFrom<types::ProxyPorts> for ProxyPorts {
+    type Error = Error;
+
+    fn try_from(types::ProxyPorts { http, https }: types::ProxyPorts) -> Result<Self, Error> {
+        Ok(Self { http: port("proxy_ports.http", http)?, https: port("proxy_ports.https", https)? })
+    }
+}

@@ -1,0 +1,31 @@
+//! Queries for HTTP routes.
+
+use model::proxy::ProxyPorts;
+use model::{RouteSpec, Service};
+
+use super::State;
+
+impl State {
+    /// Returns the ports on which the proxy listens while any route exists.
+    pub fn proxy_ports(&self) -> ProxyPorts {
+        self.cluster.as_ref().map(|cluster| cluster.spec.proxy_ports).unwrap_or_default()
+    }
+
+    /// Returns the host of every route, in order and without duplicates.
+    pub fn route_hosts(&self) -> impl Iterator<Item = &str> {
+        self.index.services_by_host.keys().map(String::as_str)
+    }
+
+    /// Returns the services that have routes, including those that are being removed.
+    pub fn routed_services(&self) -> impl Iterator<Item = &Service> {
+        self.index.routed.iter().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the routes whose host is exactly `host`, each with its service.
+    pub fn routes_of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = (&'a Service, &'a RouteSpec)> {
+        let services =
+            self.index.services_by_host.get(host).into_iter().flatten().filter_map(|id| self.services.get(id));
+        let routes = services.flat_map(|service| service.spec.routes.iter().map(move |route| (service, route)));
+        routes.filter(move |(_, route)| route.host == host)
+    }
+}
