@@ -1,1 +1,35 @@
 //! The HTTP and HTTPS reverse proxy that serves the routes of services on every node.
+//!
+//! [`Proxy`] is the data plane (ADR 67). A request passes through these modules:
+//!
+//! 1. `io_thread` accepts the connection, and `connection` terminates TLS and enforces the client's timeouts.
+//! 2. `handler` finds the route in `table` and applies its rules.
+//! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
+//! 4. `exchange` streams the response, and counts and logs the request.
+
+mod access_log;
+mod auth;
+mod balancer;
+mod connection;
+mod counts;
+mod exchange;
+mod fingerprint;
+mod forward;
+mod handler;
+mod headers;
+mod io_thread;
+mod options;
+mod outbound;
+mod path;
+mod pool;
+mod rejection;
+mod server;
+mod state;
+mod table;
+mod tls;
+mod transport;
+mod tunnel;
+mod upload;
+
+pub use options::{Limits, Options, Scheme};
+pub use server::{Counters, Proxy};

@@ -1,0 +1,108 @@
+//! Basic authentication (RFC 7617) against bcrypt hashes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderValue;
+use model::Htpasswd;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::fingerprint::{Fingerprint, fingerprint};
+use crate::rejection::Rejection;
+
+/// About one second per password. A higher cost would let one stack block the logins of all others.
+const COST_MAX: u32 = 14;
+/// The most valid credentials that are cached for one file.
+const CACHE_MAX: usize = 4096;
+/// The most requests that wait for verification against one file.
+const QUEUE_MAX: usize = 256;
+
+/// The users of one htpasswd file.
+pub struct Users {
+    file: Htpasswd,
+    /// The user name for each `Authorization` value that is known to be valid.
+    verified: Mutex<HashMap<Fingerprint, HeaderValue>>,
+    queue: Semaphore,
+    /// Admits one request at a time to the hashing threads, so that an attack on one file cannot starve the others.
+    turn: Semaphore,
+}
+
+impl Users {
+    /// Parses an htpasswd file, or returns why it cannot be used.
+    pub fn parse(data: &[u8]) -> Result<Self, String> {
+        let file = Htpasswd::parse(&String::from_utf8_lossy(data)).map_err(|error| error.to_string())?;
+        if file.max_cost() > COST_MAX {
+            return Err(format!("the bcrypt cost exceeds {COST_MAX}: generate the hashes with `htpasswd -B -C 10`"));
+        }
+        Ok(Self { file, verified: Mutex::default(), queue: Semaphore::new(QUEUE_MAX), turn: Semaphore::new(1) })
+    }
+
+    /// Verifies an `Authorization` value and returns the user name. `hashers` has one permit per hashing thread.
+    pub async fn authenticate(
+        self: &Arc<Self>,
+        authorization: HeaderValue,
+        hashers: &Arc<Semaphore>,
+    ) -> Result<HeaderValue, Rejection> {
+        let key = fingerprint(&[authorization.as_bytes()]);
+        let cached = || self.verified.lock().get(&key).cloned();
+        if let Some(user) = cached() {
+            return Ok(user);
+        }
+        let _queued = self.queue.try_acquire().map_err(|_| Rejection::TooManyLogins)?;
+        let _turn = self.turn.acquire().await;
+        // A browser sends many requests with the same password at once.
+        if let Some(user) = cached() {
+            return Ok(user);
+        }
+        let (users, permit) = (Arc::clone(self), Arc::clone(hashers).acquire_owned().await);
+        let verified = tokio::task::spawn_blocking(move || {
+            // Hashing continues even if the client disconnects.
+            let _permit = permit;
+            users.verify(&authorization).inspect(|user| users.remember(key, user))
+        });
+        verified.await.ok().flatten().ok_or(Rejection::Unauthorized)
+    }
+
+    fn verify(&self, authorization: &HeaderValue) -> Option<HeaderValue> {
+        let (scheme, encoded) = authorization.to_str().ok()?.split_once(' ')?;
+        let text = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
+        let (user, password) = text.split_once(':').filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        let is_valid = self.file.verify(user, |hash| bcrypt::verify(password, hash).unwrap_or(false));
+        HeaderValue::from_bytes(user.as_bytes()).ok().filter(|_| is_valid)
+    }
+
+    fn remember(&self, key: Fingerprint, user: &HeaderValue) {
+        let mut verified = self.verified.lock();
+        if verified.len() >= CACHE_MAX {
+            verified.clear();
+        }
+        verified.insert(key, user.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn full_queue_rejects_only_unverified_passwords() {
+        let hash = bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap();
+        let users = Arc::new(Users::parse(format!("ana:{hash}").as_bytes()).unwrap());
+        let hashers = Arc::new(Semaphore::new(1));
+        let login = |text| users.authenticate(format!("Basic {}", STANDARD.encode(text)).parse().unwrap(), &hashers);
+        assert_eq!(login("ana:secret").await.unwrap(), "ana");
+        users.queue.forget_permits(QUEUE_MAX);
+        assert_eq!(login("ana:guess").await, Err(Rejection::TooManyLogins));
+        assert_eq!(login("ana:secret").await.unwrap(), "ana");
+    }
+
+    #[test]
+    fn excessive_cost_is_rejected() {
+        let parse = |cost| Users::parse(format!("ana:$2y${cost}${}", "a".repeat(53)).as_bytes());
+        assert!(parse(14).is_ok());
+        assert!(parse(15).is_err());
+    }
+}

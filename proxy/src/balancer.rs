@@ -1,0 +1,163 @@
+//! The choice of a task for each request.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use model::TaskId;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::counts::{Counter, Gauge, Recorder};
+use crate::fingerprint::fingerprint;
+
+/// Identifies a backend. The address alone does not, because a new task may reuse it.
+pub type BackendKey = (TaskId, SocketAddr);
+
+/// One port of one task. Consecutive configurations share it.
+pub struct Backend {
+    pub task: TaskId,
+    /// `task` as text, for the access log.
+    pub name: String,
+    pub address: SocketAddr,
+    /// The value of the sticky cookie, which is the same on every node.
+    pub cookie: String,
+    pub in_flight: Gauge,
+    is_removed: AtomicBool,
+    is_ejected: AtomicBool,
+    last_probe: Mutex<Instant>,
+}
+
+impl Backend {
+    pub fn new((task, address): BackendKey) -> Self {
+        Self {
+            task,
+            name: task.to_string(),
+            address,
+            cookie: URL_SAFE_NO_PAD.encode(&fingerprint(&[&task.bits().to_be_bytes()])[..12]),
+            in_flight: Gauge::default(),
+            is_removed: AtomicBool::new(false),
+            is_ejected: AtomicBool::new(false),
+            last_probe: Mutex::new(Instant::now()),
+        }
+    }
+
+    pub fn key(&self) -> BackendKey {
+        (self.task, self.address)
+    }
+
+    pub fn remove(&self) {
+        self.is_removed.store(true, SeqCst);
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.is_removed.load(SeqCst)
+    }
+
+    pub fn eject(&self) {
+        *self.last_probe.lock() = Instant::now();
+        self.is_ejected.store(true, Relaxed);
+    }
+
+    pub fn restore(&self) {
+        self.is_ejected.store(false, Relaxed);
+    }
+
+    pub fn is_ejected(&self) -> bool {
+        self.is_ejected.load(Relaxed)
+    }
+
+    /// Returns whether a request should use this backend. An ejected one admits one request per `ejection_time`.
+    fn admit(&self, ejection_time: Duration) -> bool {
+        if !self.is_ejected() {
+            return true;
+        }
+        let mut last_probe = self.last_probe.lock();
+        let is_due = last_probe.elapsed() >= ejection_time;
+        if is_due {
+            *last_probe = Instant::now();
+        }
+        is_due
+    }
+}
+
+/// The backends that run one version of a service.
+pub struct Version {
+    pub backends: Vec<Arc<Backend>>,
+    pub turn: Arc<Counter>,
+    /// Set during a canary release.
+    pub recorder: Option<Arc<Recorder>>,
+}
+
+impl Version {
+    /// Returns the next backend in round-robin order that `accepts`.
+    fn next(&self, accepts: impl Fn(&Backend) -> bool) -> Option<Choice> {
+        let start = (self.turn.add(1) as usize).checked_rem(self.backends.len())?;
+        let (before, after) = self.backends.split_at(start);
+        let (skipped, backend) = (0..).zip(after.iter().chain(before)).find(|(_, backend)| accepts(backend))?;
+        if skipped > 0 {
+            // Otherwise the successor of an ejected backend would receive twice its share.
+            self.turn.add(skipped);
+        }
+        Some(self.choice(backend))
+    }
+
+    fn choice(&self, backend: &Arc<Backend>) -> Choice {
+        Choice { backend: Arc::clone(backend), recorder: self.recorder.clone() }
+    }
+}
+
+/// A backend, and the counts of its version during a canary release.
+pub struct Choice {
+    pub backend: Arc<Backend>,
+    pub recorder: Option<Arc<Recorder>>,
+}
+
+/// The backends behind one port of a service.
+pub struct Balancer {
+    pub stable: Version,
+    pub canary: Version,
+    /// The canary's percentage of requests.
+    pub weight: u8,
+    pub turn: Arc<Counter>,
+}
+
+impl Balancer {
+    /// Chooses a backend for a request that has already `failed` to connect to some tasks.
+    pub fn choose(&self, cookie: Option<&[u8]>, failed: &[TaskId], ejection_time: Duration) -> Option<Choice> {
+        let is_untried = |backend: &Backend| !failed.contains(&backend.task);
+        let is_healthy = |backend: &Backend| is_untried(backend) && backend.admit(ejection_time);
+        if let Some(choice) = cookie.and_then(|cookie| self.sticky(cookie)).filter(|choice| is_healthy(&choice.backend))
+        {
+            return Some(choice);
+        }
+        // The first attempt stays within its version, so that a dead canary produces the errors that roll it back.
+        if failed.is_empty() {
+            let version = if self.is_canary_turn() { &self.canary } else { &self.stable };
+            if let Some(choice) = version.next(is_healthy).or_else(|| version.next(is_untried)) {
+                return Some(choice);
+            }
+        }
+        let versions = || std::iter::once(&self.stable).chain((self.weight > 0).then_some(&self.canary));
+        let healthy = versions().find_map(|version| version.next(is_healthy));
+        healthy.or_else(|| versions().find_map(|version| version.next(is_untried)))
+    }
+
+    fn sticky(&self, cookie: &[u8]) -> Option<Choice> {
+        let versions = [(self.weight < 100).then_some(&self.stable), (self.weight > 0).then_some(&self.canary)];
+        versions.into_iter().flatten().find_map(|version| {
+            Some(version.choice(version.backends.iter().find(|backend| backend.cookie.as_bytes() == cookie)?))
+        })
+    }
+
+    /// Multiples of the golden ratio give an accurate share after few requests, and have no period that a client's
+    /// sequence of requests could align with.
+    fn is_canary_turn(&self) -> bool {
+        const GOLDEN_RATIO: u64 = 0x9E37_79B9_7F4A_7C15;
+        self.weight > 0 && self.turn.add(1).wrapping_mul(GOLDEN_RATIO) / u64::MAX.div_ceil(100) < u64::from(self.weight)
+    }
+}

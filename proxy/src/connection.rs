@@ -1,0 +1,222 @@
+//! Serves one client connection: TLS, protocol selection, timeouts and graceful shutdown.
+//!
+//! Each phase is a separate boxed future, so that an idle connection holds only the memory of its current phase.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use http::HeaderValue;
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::counts::GaugeGuard;
+use crate::handler::Handler;
+use crate::options::{BUFFER_MAX, HEADER_MAX, Scheme};
+use crate::state::{Activity, Client, Local};
+use crate::tls::{ALPN_ACME, ALPN_HTTP2};
+use crate::transport::{self, LocalExecutor};
+
+/// The most concurrent requests on an HTTP/2 connection.
+const STREAMS_MAX: u32 = 128;
+/// By how many a connection's cancelled requests may outnumber its other requests (CVE-2023-44487).
+const CANCELLATIONS_MAX: u32 = 512;
+/// How long input is discarded before a connection is closed.
+const LINGER_TIME: Duration = Duration::from_secs(2);
+
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// A connection on its way from the listener to an I/O thread.
+pub struct Accepted {
+    pub stream: std::net::TcpStream,
+    pub address: IpAddr,
+    pub scheme: Scheme,
+    pub open: GaugeGuard,
+}
+
+/// Serves a connection until it closes. Errors are not logged, because any client can cause them.
+pub async fn serve(local: Rc<Local>, accepted: Accepted) {
+    let limit = local.shared.limits.header_timeout;
+    let negotiated = Box::pin(timeout(limit, negotiate(local, accepted))).await;
+    if let Ok(Ok(session)) = negotiated {
+        session.await;
+    }
+}
+
+/// Determines the protocol, and returns the future that serves it.
+async fn negotiate(local: Rc<Local>, accepted: Accepted) -> io::Result<LocalBoxFuture<'static, ()>> {
+    let stream = TcpStream::from_std(accepted.stream)?;
+    transport::set_options(&stream)?;
+    let mut client = Client {
+        local,
+        address: accepted.address,
+        address_field: HeaderValue::try_from(accepted.address.to_string()).map_err(io::Error::other)?,
+        port_field: stream.local_addr()?.port().into(),
+        scheme: accepted.scheme,
+        server_name: None,
+        accepted: Instant::now(),
+        activity: Activity::default(),
+        _open: accepted.open,
+    };
+    let mut start = [0; 4];
+    if stream.peek(&mut start).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    if client.scheme == Scheme::Http {
+        return Ok(session(Box::new(stream), client, &start == b"PRI "));
+    }
+    let shared = &client.local.shared;
+    let stream = Box::pin(shared.tls.accept(stream)).await.inspect_err(|_| _ = shared.failed_handshakes.add(1))?;
+    let (_, tls) = stream.get_ref();
+    if tls.alpn_protocol() == Some(ALPN_ACME) {
+        return Ok(Box::pin(linger(Box::new(stream), Rc::new(client))));
+    }
+    client.server_name = tls.server_name().map(|name| name.trim_end_matches('.').to_owned());
+    let is_http2 = tls.alpn_protocol() == Some(ALPN_HTTP2);
+    Ok(session(Box::new(stream), client, is_http2))
+}
+
+fn session(stream: Box<dyn Stream>, client: Client, is_http2: bool) -> LocalBoxFuture<'static, ()> {
+    let client = Rc::new(client);
+    if is_http2 { Box::pin(serve_http2(stream, client)) } else { Box::pin(serve_http1(stream, client)) }
+}
+
+async fn serve_http1(stream: Box<dyn Stream>, client: Rc<Client>) {
+    let mut connection = http1::Builder::new()
+        .header_read_timeout(None)
+        .max_header_size(HEADER_MAX as usize)
+        .max_buf_size(BUFFER_MAX as usize)
+        .serve_connection(TokioIo::new(stream), Handler(Rc::clone(&client)))
+        .with_upgrades();
+    // Closing an idle connection would race with the client's next request. During the grace period, that request
+    // receives its response with `Connection: close`.
+    let grace = Some(client.local.shared.limits.shutdown_grace);
+    if supervise(&mut connection, |connection| connection.graceful_shutdown(), &client, grace).await
+        && let Some(stream) = connection.into_parts().map(|parts| parts.io.into_inner())
+    {
+        linger(stream, client).await;
+    }
+}
+
+async fn serve_http2(mut stream: Box<dyn Stream>, client: Rc<Client>) {
+    let mut connection = http2::Builder::new(LocalExecutor)
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .max_header_list_size(HEADER_MAX)
+        .max_send_buf_size(64 << 10)
+        // One upload that a task does not read must not block the client's other requests.
+        .initial_stream_window_size(2 * BUFFER_MAX)
+        .initial_connection_window_size(4 * BUFFER_MAX)
+        .serve_connection(TokioIo::new(&mut stream), Handler(Rc::clone(&client)));
+    let has_ended = supervise(&mut connection, |connection| connection.graceful_shutdown(), &client, None).await;
+    drop(connection);
+    if has_ended {
+        linger(stream, client).await;
+    }
+}
+
+/// Drives a connection. Returns `true` when it ends, and `false` when the client exceeds a limit.
+///
+/// `close` starts hyper's graceful shutdown. When the proxy drains, it is called after the connection has been idle
+/// for `grace`, or immediately without one.
+async fn supervise<C: Future + Unpin>(
+    connection: &mut C,
+    close: impl Fn(Pin<&mut C>),
+    client: &Client,
+    grace: Option<Duration>,
+) -> bool {
+    let mut receiver = client.local.is_draining.subscribe();
+    let mut drain = pin!(async { _ = receiver.wait_for(|is_draining| *is_draining).await });
+    let mut watchdog = Watchdog { client, idle_timeout: client.local.shared.limits.idle_timeout, phase: Phase::Open };
+    let mut timer = pin!(sleep_until(client.accepted));
+    let mut verdict = watchdog.check();
+    loop {
+        match verdict {
+            Verdict::CheckAt(time) => timer.as_mut().reset(time),
+            Verdict::Abort => return false,
+            Verdict::Close => {
+                close(Pin::new(connection));
+                watchdog.phase = Phase::Closing(Instant::now());
+                timer.as_mut().reset(Instant::now());
+            }
+        }
+        let ended = poll_fn(|context| {
+            if client.activity.cancellations.get() > CANCELLATIONS_MAX {
+                return Poll::Ready(false);
+            }
+            Pin::new(&mut *connection).poll(context).map(|_| true)
+        });
+        // The connection comes last, because a flood of frames uses up the task's cooperative scheduling budget.
+        verdict = tokio::select! {
+            biased;
+            () = &mut timer => watchdog.check(),
+            () = &mut drain, if matches!(watchdog.phase, Phase::Open) => watchdog.drain(grace),
+            has_ended = ended => return has_ended,
+        };
+    }
+}
+
+/// Decides when a connection has been inactive for too long.
+struct Watchdog<'a> {
+    client: &'a Client,
+    idle_timeout: Duration,
+    phase: Phase,
+}
+
+/// The phase of a connection, and when that phase began.
+enum Phase {
+    Open,
+    Draining(Instant),
+    Closing(Instant),
+}
+
+enum Verdict {
+    CheckAt(Instant),
+    Close,
+    Abort,
+}
+
+impl Watchdog<'_> {
+    fn drain(&mut self, grace: Option<Duration>) -> Verdict {
+        let Some(grace) = grace else { return Verdict::Close };
+        (self.idle_timeout, self.phase) = (grace, Phase::Draining(Instant::now()));
+        self.check()
+    }
+
+    fn check(&self) -> Verdict {
+        let (activity, limits, now) = (&self.client.activity, &self.client.local.shared.limits, Instant::now());
+        // Requests do not reset the timer, so it must fire before any timeout that starts later could expire.
+        let next_check = now + self.idle_timeout.min(limits.stall_timeout);
+        if activity.requests.get() > activity.blocked.get() {
+            return Verdict::CheckAt(next_check);
+        }
+        let (deadline, verdict) = match (activity.last_progress.get(), &self.phase) {
+            (None, _) => (self.client.accepted + limits.header_timeout, Verdict::Abort),
+            (Some(last), _) if activity.blocked.get() > 0 => (last + limits.stall_timeout, Verdict::Abort),
+            (Some(last), Phase::Open) => (last + self.idle_timeout, Verdict::Close),
+            (Some(last), Phase::Draining(start)) => (last.max(*start) + self.idle_timeout, Verdict::Close),
+            (Some(last), Phase::Closing(start)) => (last.max(*start) + limits.stall_timeout, Verdict::Abort),
+        };
+        if deadline <= now { verdict } else { Verdict::CheckAt(deadline.min(next_check)) }
+    }
+}
+
+/// Closes a connection in stages. Closing it with unread input would send a TCP reset, which can destroy the last
+/// response (RFC 9112, section 9.6). `_client` keeps the connection counted in the meantime.
+async fn linger(mut stream: Box<dyn Stream>, _client: Rc<Client>) {
+    let discard = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    let _ = timeout(LINGER_TIME, discard).await;
+}

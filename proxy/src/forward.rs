@@ -1,0 +1,237 @@
+//! Sends a request to a task, and retries it when that is safe.
+
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderValue, Response, StatusCode, Version, header};
+use hyper::body::{Body, Incoming};
+use model::{BackendProtocol, TaskId};
+use tokio::time::Instant;
+
+use crate::balancer::{Backend, Choice};
+use crate::exchange::{Exchange, Lease};
+use crate::headers;
+use crate::options::Scheme;
+use crate::outbound::Outbound;
+use crate::pool::{SendResult, Upstream};
+use crate::rejection::Rejection;
+use crate::state::Client;
+use crate::table::Route;
+
+const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The most tasks that one request tries to connect to.
+const ATTEMPTS_MAX: usize = 5;
+/// A request that cannot be replayed avoids older connections, because the task may be about to close them. The
+/// shortest common keep-alive timeout is Gunicorn's 2 seconds.
+const SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
+
+/// The reason why an attempt produced no response.
+enum Failure {
+    /// The backend was removed from the configuration before the request was sent.
+    Removed,
+    /// The task received nothing, so another task may take the request.
+    Connect(Rejection),
+    /// The task may have processed the request.
+    Task(Rejection),
+    /// The client or this node caused the failure, so it does not count against the task's version.
+    External(Rejection),
+}
+
+/// Forwards a request and returns the response for the client. `exchange` holds the connection to the task afterwards.
+pub async fn forward(
+    exchange: &mut Exchange,
+    route: &Route,
+    request: &mut Outbound,
+) -> Result<Response<Incoming>, Rejection> {
+    let client = Rc::clone(&exchange.client);
+    let shared = &client.local.shared;
+    if shared.forwarded_requests.get() >= shared.limits.max_connections as u64 {
+        return Err(Rejection::Overloaded);
+    }
+    let mut forwarder = Forwarder { client: &client, route, request, failed: Vec::new() };
+    let mut last_error = Rejection::NoBackend;
+    let mut next = route.balancer.choose(forwarder.cookie(), &[], shared.limits.ejection_time);
+    while let Some(choice) = next {
+        let backend = &choice.backend;
+        let _in_flight = [backend.in_flight.enter(), shared.forwarded_requests.enter()];
+        let lease = exchange.lease.insert(Lease { backend: Arc::clone(backend), upstream: None, _in_flight });
+        let started = choice.recorder.is_some().then(Instant::now);
+        let result = forwarder.attempt(lease).await;
+        if let Some((recorder, started)) = choice.recorder.as_ref().zip(started)
+            && let Some(status) = version_status(&result)
+        {
+            recorder.record(status, forwarder.waiting_time(started));
+        }
+        match result {
+            Ok(response) => return Ok(forwarder.rewrite(response, backend)),
+            Err(Failure::Task(error) | Failure::External(error)) => return Err(error),
+            Err(Failure::Removed) => {}
+            Err(Failure::Connect(error)) => {
+                backend.eject();
+                forwarder.failed.push(backend.task);
+                last_error = error;
+            }
+        }
+        next = forwarder.choose_again();
+        shared.retries.add(next.is_some().into());
+    }
+    Err(last_error)
+}
+
+/// Returns the status that an attempt contributes to the evaluation of a canary.
+fn version_status(result: &Result<Response<Incoming>, Failure>) -> Option<StatusCode> {
+    match result {
+        Ok(response) => Some(response.status()),
+        Err(Failure::Connect(error) | Failure::Task(error)) => Some(error.status()),
+        Err(Failure::Removed | Failure::External(_)) => None,
+    }
+}
+
+struct Forwarder<'a> {
+    client: &'a Client,
+    route: &'a Route,
+    request: &'a mut Outbound,
+    /// The tasks to which a connection has failed.
+    failed: Vec<TaskId>,
+}
+
+impl Forwarder<'_> {
+    fn cookie(&self) -> Option<&[u8]> {
+        headers::cookie(&self.request.headers, self.route.spec.sticky_cookie.as_ref()?)
+    }
+
+    /// Chooses from the current table, because the tasks may have been replaced since the request arrived.
+    fn choose_again(&self) -> Option<Choice> {
+        let shared = &self.client.local.shared;
+        let table = shared.table.read();
+        let balancer = table.current_balancer(self.route).filter(|_| self.failed.len() < ATTEMPTS_MAX)?;
+        balancer.choose(self.cookie(), &self.failed, shared.limits.ejection_time)
+    }
+
+    /// Sends the request to one backend: on a pooled connection, and on a new one if the pooled one was stale.
+    async fn attempt(&mut self, lease: &mut Lease) -> Result<Response<Incoming>, Failure> {
+        let mut pooled = self.pooled(&lease.backend);
+        loop {
+            let is_pooled = pooled.is_some();
+            let mut upstream = match pooled.take() {
+                Some(upstream) => upstream,
+                None => Box::pin(self.connect(&lease.backend)).await?,
+            };
+            // The lease already counts as in flight, so a drain either sees the request or prevents it here.
+            if lease.backend.is_removed() {
+                return Err(Failure::Removed);
+            }
+            let sent = pin!(upstream.send(self.request.request()));
+            let result = self.within_response_timeout(sent).await;
+            if let Some(error) = self.request.upload.as_ref().and_then(|upload| upload.client_error.get()) {
+                return Err(Failure::External(error));
+            }
+            let mut error = match result? {
+                Ok(response) if self.is_valid(&response) => {
+                    lease.upstream = Some(upstream);
+                    return Ok(response);
+                }
+                Ok(_) => return Err(Failure::Task(Rejection::InvalidResponse)),
+                Err(error) => error,
+            };
+            let is_unsent = error.take_message().map(|unsent| self.request.body = unsent.into_body()).is_some();
+            let is_safe = is_unsent || (self.request.is_replayable() && !error.error().is_parse());
+            if !(is_pooled && is_safe) {
+                return Err(self.classify(&upstream, is_unsent));
+            }
+            self.client.local.shared.retries.add(1);
+        }
+    }
+
+    fn pooled(&self, backend: &Backend) -> Option<Upstream> {
+        // Only a new connection shows that an ejected backend has recovered.
+        if backend.is_ejected() {
+            return None;
+        }
+        let max_idle = if self.request.is_replayable() { Duration::MAX } else { SAFE_IDLE_TIME };
+        self.client.local.pool.take(backend, self.request.is_http2, max_idle)
+    }
+
+    async fn connect(&self, backend: &Arc<Backend>) -> Result<Upstream, Failure> {
+        let limit = self.route.spec.connect_timeout.filter(|limit| !limit.is_zero()).unwrap_or(DEFAULT_CONNECT_TIMEOUT);
+        let connected = self.client.local.pool.connect(backend, self.request.is_http2, limit).await;
+        connected.inspect(|_| backend.restore()).map_err(|error| match error {
+            Rejection::Overloaded => Failure::External(error),
+            _ if backend.is_removed() => Failure::Removed,
+            _ => Failure::Connect(error),
+        })
+    }
+
+    /// Determines the cause of a connection that closed without a response.
+    fn classify(&self, upstream: &Upstream, is_unsent: bool) -> Failure {
+        // Any client can label a request as gRPC, also for a service that does not support HTTP/2.
+        let client_chose_http2 = self.request.is_http2 && self.route.spec.protocol == BackendProtocol::Http;
+        let is_upload_stalled = self.request.upload.as_ref().is_some_and(|upload| upload.is_waiting_for_client.get());
+        if is_upload_stalled || (client_chose_http2 && !upstream.has_responded()) {
+            Failure::External(Rejection::InvalidResponse)
+        } else if is_unsent {
+            Failure::Connect(Rejection::Unreachable)
+        } else {
+            Failure::Task(Rejection::InvalidResponse)
+        }
+    }
+
+    async fn within_response_timeout(
+        &self,
+        mut sent: Pin<&mut impl Future<Output = SendResult>>,
+    ) -> Result<SendResult, Failure> {
+        let limit = self.route.spec.response_timeout.unwrap_or(DEFAULT_RESPONSE_TIMEOUT);
+        if limit.is_zero() {
+            return Ok(sent.await);
+        }
+        let (started, mut remaining) = (Instant::now(), limit);
+        while !remaining.is_zero() {
+            if let Ok(result) = tokio::time::timeout(remaining, &mut sent).await {
+                return Ok(result);
+            }
+            remaining = limit.saturating_sub(self.waiting_time(started));
+        }
+        Err(Failure::Task(Rejection::ResponseTimeout))
+    }
+
+    /// Returns how long the request has waited for the task. The duration of an upload depends on the client.
+    fn waiting_time(&self, started: Instant) -> Duration {
+        match &self.request.upload {
+            // The body holds the other reference until the task stops reading it.
+            Some(upload) if upload.is_waiting_for_client.get() && Rc::strong_count(upload) > 1 => Duration::ZERO,
+            Some(upload) => upload.last_frame.get().unwrap_or(started).elapsed(),
+            None => started.elapsed(),
+        }
+    }
+
+    fn is_valid(&self, response: &Response<Incoming>) -> bool {
+        if response.status().is_informational() {
+            return self.request.is_websocket && headers::has_token(response.headers(), header::UPGRADE, "websocket");
+        }
+        !headers::has_unsupported_encoding(response.headers())
+    }
+
+    fn rewrite(&self, mut response: Response<Incoming>, backend: &Backend) -> Response<Incoming> {
+        *response.version_mut() = Version::HTTP_11;
+        // hyper writes the length that it decoded. A response to HEAD has no body and keeps the task's field.
+        if !response.body().is_end_stream() {
+            response.headers_mut().remove(header::CONTENT_LENGTH);
+        }
+        headers::remove_hop_by_hop(response.headers_mut());
+        if let Some(name) = &self.route.spec.sticky_cookie
+            && self.cookie() != Some(backend.cookie.as_bytes())
+        {
+            let secure = if self.client.scheme == Scheme::Https { "; Secure" } else { "" };
+            // Services under different paths of a host may use the same cookie name.
+            let path = if self.route.spec.path.is_empty() { "/" } else { &self.route.spec.path };
+            let cookie = format!("{name}={}; Path={path}; HttpOnly; SameSite=Lax{secure}", backend.cookie);
+            if let Ok(cookie) = HeaderValue::try_from(cookie) {
+                response.headers_mut().append(header::SET_COOKIE, cookie);
+            }
+        }
+        response
+    }
+}

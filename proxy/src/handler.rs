@@ -1,0 +1,158 @@
+//! Handles one request: validates it, finds its route, applies the route's rules, and builds the response.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures::future::LocalBoxFuture;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request};
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use model::RouteTls;
+
+use crate::exchange::{Content, Exchange, ResponseBody};
+use crate::forward::forward;
+use crate::options::Scheme;
+use crate::outbound::{self, Outbound};
+use crate::rejection::Rejection;
+use crate::state::Client;
+use crate::table::Route;
+use crate::{headers, tunnel};
+
+/// The hyper service of one connection.
+pub struct Handler(pub Rc<Client>);
+
+impl hyper::service::Service<Request<Incoming>> for Handler {
+    type Response = Response<ResponseBody>;
+    type Error = Infallible;
+    /// Boxed, because hyper reserves room for this future in every idle connection.
+    type Future = LocalBoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        let (mut head, body) = request.into_parts();
+        let mut exchange = Box::new(Exchange::new(Rc::clone(&self.0), &head));
+        Box::pin(async move {
+            let result = respond(&mut exchange, &mut head, body).await;
+            exchange.error = result.as_ref().err().copied();
+            Ok(finish(exchange, result.unwrap_or_else(error_response), head.extensions.remove()))
+        })
+    }
+}
+
+async fn respond(
+    exchange: &mut Exchange,
+    head: &mut request::Parts,
+    body: Incoming,
+) -> Result<Response<Content>, Rejection> {
+    let authority = headers::authority(head)?;
+    let host = headers::host_name(&authority)?;
+    exchange.authority = Some(authority.clone());
+    validate(head)?;
+    let route = match find_route(exchange, head, &host)? {
+        ControlFlow::Continue(route) => route,
+        ControlFlow::Break(response) => return Ok(response),
+    };
+    let mut user = None;
+    if route.spec.basic_auth.is_some() {
+        let users = route.users.as_ref().ok_or(Rejection::NoPasswordFile)?;
+        let authorization = head.headers.remove(header::AUTHORIZATION).ok_or(Rejection::Unauthorized)?;
+        user = Some(users.authenticate(authorization, &exchange.client.local.shared.hashers).await?);
+    }
+    if let Some(url) = &route.spec.redirect {
+        return redirect(format!("{}{}", url.trim_end_matches('/'), outbound::target(&head.uri, &route)?));
+    }
+    let mut request = Outbound::new(head, body, authority, &route, &exchange.client)?;
+    if let Some(user) = user {
+        request.headers.insert(headers::X_FORWARDED_USER, user);
+    }
+    Ok(forward(exchange, &route, &mut request).await?.map(Content::Task))
+}
+
+fn validate(head: &request::Parts) -> Result<(), Rejection> {
+    if head.method == Method::CONNECT {
+        Err(Rejection::Connect)
+    } else if !head.uri.path().starts_with('/') {
+        Err(Rejection::InvalidPath)
+    } else if headers::has_unsupported_encoding(&head.headers) {
+        Err(Rejection::TransferEncoding)
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the route if this connection may use it. Breaks with an ACME response or a redirect to HTTPS.
+fn find_route(
+    exchange: &mut Exchange,
+    head: &request::Parts,
+    name: &str,
+) -> Result<ControlFlow<Response<Content>, Arc<Route>>, Rejection> {
+    let client = &exchange.client;
+    let table = client.local.shared.table.read();
+    let host = table.host(name).ok_or(Rejection::NoRoute)?;
+    if client.scheme == Scheme::Https && client.server_name.as_deref() != Some(name) {
+        return Err(Rejection::Misdirected);
+    }
+    if let Some((_, body)) = host.http_challenge.as_ref().filter(|(path, _)| path == head.uri.path()) {
+        return Ok(ControlFlow::Break(text_response(StatusCode::OK, body.clone())));
+    }
+    let route = host.route(head.uri.path())?;
+    let has_tls = route.spec.tls != RouteTls::Off;
+    if client.scheme == Scheme::Https && !has_tls {
+        return Err(Rejection::NoRoute);
+    }
+    exchange.route = Some(Arc::clone(route));
+    if !route.spec.allow.is_empty() && !route.spec.allow.iter().any(|range| range.contains(client.address)) {
+        return Err(Rejection::Forbidden);
+    }
+    if client.scheme == Scheme::Http && has_tls && !route.spec.allow_http {
+        let port = if table.https_port == 443 { String::new() } else { format!(":{}", table.https_port) };
+        let target = head.uri.path_and_query().ok_or(Rejection::InvalidPath)?;
+        return redirect(format!("https://{name}{port}{target}")).map(ControlFlow::Break);
+    }
+    Ok(ControlFlow::Continue(Arc::clone(route)))
+}
+
+/// Passes the exchange to the response body, or to the tunnel after a WebSocket handshake.
+fn finish(
+    mut exchange: Box<Exchange>,
+    mut response: Response<Content>,
+    upgrade: Option<OnUpgrade>,
+) -> Response<ResponseBody> {
+    exchange.record(response.status());
+    if let Some(client) = upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+        headers::set_websocket_upgrade(response.headers_mut());
+        tokio::task::spawn_local(tunnel::relay(client, hyper::upgrade::on(&mut response), exchange));
+        return response.map(|_| ResponseBody::upgraded());
+    }
+    let is_malformed = matches!(exchange.error, Some(Rejection::TransferEncoding | Rejection::Connect));
+    if exchange.version != Version::HTTP_2 && (is_malformed || *exchange.client.local.is_draining.borrow()) {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        // hyper would add `keep-alive` to an HTTP/1.1 response for an HTTP/1.0 client.
+        *response.version_mut() = exchange.version;
+    }
+    response.map(|content| ResponseBody::new(content, exchange))
+}
+
+fn redirect(location: String) -> Result<Response<Content>, Rejection> {
+    let mut response = Response::new(Content::Empty);
+    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
+    response.headers_mut().insert(header::LOCATION, location.try_into().map_err(|_| Rejection::InvalidPath)?);
+    Ok(response)
+}
+
+fn error_response(error: Rejection) -> Response<Content> {
+    let mut response = text_response(error.status(), format!("{}: {error}\n", error.status()));
+    if error == Rejection::Unauthorized {
+        let challenge = HeaderValue::from_static("Basic realm=\"restricted\", charset=\"UTF-8\"");
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
+    response
+}
+
+fn text_response(status: StatusCode, text: String) -> Response<Content> {
+    let mut response = Response::new(Content::Text(text.into()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+}

@@ -1,0 +1,74 @@
+//! The settings that are fixed for the lifetime of a proxy.
+
+use std::io::Write;
+use std::time::Duration;
+
+/// The largest request or response header, in bytes.
+pub(crate) const HEADER_MAX: u32 = 64 << 10;
+/// The most bytes of one body that are buffered in each direction.
+pub(crate) const BUFFER_MAX: u32 = 256 << 10;
+
+/// The protocol of a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scheme {
+    Http,
+    Https,
+}
+
+impl Scheme {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Https => "https",
+        }
+    }
+}
+
+/// The arguments of [`Proxy::new`](crate::Proxy::new).
+pub struct Options {
+    /// The number of I/O threads. The default is one per core, up to 16.
+    pub threads: usize,
+    pub limits: Limits,
+    /// Receives batches of whole JSON lines on a separate thread. Lines are dropped if it falls behind.
+    pub access_log: Option<Box<dyn Write + Send>>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16));
+        Self { threads, limits: Limits::default(), access_log: None }
+    }
+}
+
+/// The bounds on the resources that clients can hold.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// The most client connections, and also the most requests in progress. Each needs one file descriptor.
+    pub max_connections: usize,
+    /// The time from accepting a connection to the end of its first request header, including the TLS handshake.
+    pub header_timeout: Duration,
+    /// The time from the end of a response to the end of the next request header.
+    pub idle_timeout: Duration,
+    /// How long a client may pause while it sends or receives a body.
+    pub stall_timeout: Duration,
+    /// How long an idle HTTP/1 connection stays open during a graceful shutdown.
+    pub shutdown_grace: Duration,
+    /// How long an unused connection to a task stays open.
+    pub pool_timeout: Duration,
+    /// How long a task is avoided after a connection to it has failed.
+    pub ejection_time: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            max_connections: 50_000,
+            header_timeout: Duration::from_secs(30),
+            idle_timeout: Duration::from_secs(75),
+            stall_timeout: Duration::from_secs(60),
+            shutdown_grace: Duration::from_secs(5),
+            pool_timeout: Duration::from_secs(30),
+            ejection_time: Duration::from_secs(5),
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Path prefix matching.
+//!
+//! Servers disagree about `%2F`, `//`, `\` and `;`, so no normalization is right for all of them. The proxy forwards
+//! the path unchanged, and rejects it if a more lenient server could read it as belonging to another route.
+
+use percent_encoding::percent_decode_str;
+
+/// The percent-decoded segments of a route's path.
+pub struct Prefix(Vec<Vec<u8>>);
+
+impl Prefix {
+    pub fn new(path: &str) -> Self {
+        Self(path.split('/').filter(|part| !part.is_empty()).map(|part| percent_decode_str(part).collect()).collect())
+    }
+
+    /// Returns the number of segments.
+    pub fn depth(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns the rest of `path` if every server would agree that it starts with this prefix.
+    pub fn strip<'a>(&self, path: &'a str) -> Option<&'a str> {
+        self.0.iter().try_fold(path, |rest, expected| {
+            let rest = rest.strip_prefix('/')?;
+            let (segment, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+            let needs_encoding = || expected.iter().any(|byte| !byte.is_ascii_alphanumeric() && !b"-._".contains(byte));
+            let is_match = segment.as_bytes() == expected
+                || (percent_decode_str(segment).eq(expected.iter().copied()) && needs_encoding());
+            is_match.then_some(rest)
+        })
+    }
+}
+
+/// A path as the most lenient servers read it: decoded, and without empty segments or `;` parameters.
+pub struct LenientPath(Vec<u8>);
+
+impl LenientPath {
+    /// Returns the readings of `path`. Servlet containers remove parameters before decoding, and others afterwards.
+    pub fn readings(path: &str) -> impl Iterator<Item = Self> {
+        let new = |path: &str| {
+            let decoded: Vec<u8> = percent_decode_str(path).collect();
+            let segments = decoded.split(|byte| b"/\\".contains(byte));
+            let segments = segments.filter_map(|segment| segment.split(|byte| b";\0".contains(byte)).next());
+            Self(segments.filter(|segment| !segment.is_empty()).collect::<Vec<_>>().join(&b'/'))
+        };
+        let servlet = path.contains(';').then(|| {
+            new(&path.split('/').filter_map(|segment| segment.split(';').next()).collect::<Vec<_>>().join("/"))
+        });
+        std::iter::once(new(path)).chain(servlet)
+    }
+
+    pub fn has_dot_segment(&self) -> bool {
+        self.0.split(|byte| *byte == b'/').any(|segment| matches!(segment, b"." | b".."))
+    }
+
+    pub fn starts_with(&self, prefix: &Prefix, ignore_case: bool) -> bool {
+        let rest = prefix.0.iter().try_fold(self.0.as_slice(), |rest, expected| {
+            let (segment, rest) = rest.split_at_checked(expected.len())?;
+            let is_match = segment == expected || (ignore_case && segment.eq_ignore_ascii_case(expected));
+            let rest = if rest.is_empty() { rest } else { rest.strip_prefix(b"/")? };
+            is_match.then_some(rest)
+        });
+        rest.is_some()
+    }
+}

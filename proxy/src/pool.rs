@@ -1,0 +1,189 @@
+//! One I/O thread's connections to tasks.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::Either;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::{TrySendError, http1, http2};
+use hyper_util::rt::TokioIo;
+use rustix::io::Errno;
+use tokio::net::TcpStream;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::Instant;
+
+use crate::balancer::{Backend, BackendKey};
+use crate::options::{BUFFER_MAX, HEADER_MAX};
+use crate::rejection::Rejection;
+use crate::transport::{self, LocalExecutor};
+use crate::upload::RequestBody;
+
+/// The most idle HTTP/1.1 connections to one backend.
+const IDLE_MAX: usize = 512;
+/// The most requests on one HTTP/2 connection. RFC 9113 recommends that servers allow at least 100.
+const STREAMS_MAX: u32 = 100;
+
+pub type SendResult = Result<Response<Incoming>, TrySendError<Request<RequestBody>>>;
+
+/// A connection to a task, held for the duration of one request.
+pub enum Upstream {
+    Http1(Http1),
+    Http2(Rc<Http2>),
+}
+
+pub struct Http1 {
+    sender: http1::SendRequest<RequestBody>,
+    driver: JoinHandle<hyper::Result<()>>,
+    /// `None` until a response has been received completely.
+    last_used: Option<Instant>,
+}
+
+impl Drop for Http1 {
+    fn drop(&mut self) {
+        // The driver would wait forever for a task that has stopped reading the request body.
+        self.driver.abort();
+    }
+}
+
+pub struct Http2 {
+    sender: RefCell<http2::SendRequest<RequestBody>>,
+    last_used: Cell<Option<Instant>>,
+}
+
+impl Upstream {
+    pub fn send(&mut self, request: Request<RequestBody>) -> impl Future<Output = SendResult> + use<> {
+        match self {
+            Self::Http1(connection) => Either::Left(connection.sender.try_send_request(request)),
+            Self::Http2(connection) => Either::Right(connection.sender.borrow_mut().try_send_request(request)),
+        }
+    }
+
+    /// Returns whether the task has completed a response on this connection.
+    pub fn has_responded(&self) -> bool {
+        match self {
+            Self::Http1(connection) => connection.last_used.is_some(),
+            Self::Http2(connection) => connection.last_used.get().is_some(),
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Pool {
+    backends: RefCell<BTreeMap<BackendKey, Connections>>,
+    is_closed: Cell<bool>,
+}
+
+struct Connections {
+    backend: Arc<Backend>,
+    /// Most recently used last.
+    idle: Vec<Http1>,
+    multiplexed: Vec<Rc<Http2>>,
+}
+
+impl Pool {
+    /// Returns an open connection. An HTTP/1.1 connection must have been idle for less than `max_idle`.
+    pub fn take(&self, backend: &Backend, is_http2: bool, max_idle: Duration) -> Option<Upstream> {
+        let mut backends = self.backends.borrow_mut();
+        let connections = backends.get_mut(&backend.key())?;
+        if is_http2 {
+            connections.multiplexed.retain(|connection| !connection.sender.borrow().is_closed());
+            let has_room = |connection: &&Rc<Http2>| Rc::strong_count(connection) <= STREAMS_MAX as usize;
+            return connections.multiplexed.iter().find(has_room).cloned().map(Upstream::Http2);
+        }
+        let newest = std::iter::from_fn(|| connections.idle.pop()).find(|connection| connection.sender.is_ready())?;
+        is_recent(newest.last_used, max_idle).then_some(Upstream::Http1(newest))
+    }
+
+    /// Opens a new connection.
+    pub async fn connect(
+        &self,
+        backend: &Arc<Backend>,
+        is_http2: bool,
+        limit: Duration,
+    ) -> Result<Upstream, Rejection> {
+        let connected = tokio::time::timeout(limit, TcpStream::connect(backend.address)).await;
+        let stream = connected.map_err(|_| Rejection::ConnectTimeout)?.map_err(classify)?;
+        transport::set_options(&stream).map_err(classify)?;
+        if !is_http2 {
+            return handshake_http1(stream).await.map(Upstream::Http1).map_err(|_| Rejection::Unreachable);
+        }
+        let connection = Rc::new(handshake_http2(stream).await.map_err(|_| Rejection::Unreachable)?);
+        self.update(backend, |connections| connections.multiplexed.push(Rc::clone(&connection)));
+        Ok(Upstream::Http2(connection))
+    }
+
+    /// Takes back a connection whose response was received completely.
+    pub fn release(&self, backend: &Arc<Backend>, upstream: Upstream, now: Instant) {
+        match upstream {
+            Upstream::Http1(mut connection) => self.update(backend, |connections| {
+                if connection.sender.is_ready() && connections.idle.len() < IDLE_MAX {
+                    connection.last_used = Some(now);
+                    connections.idle.push(connection);
+                }
+            }),
+            Upstream::Http2(connection) => connection.last_used.set(Some(now)),
+        }
+    }
+
+    /// Drops the connections of removed backends, and those that have been idle for `max_idle`. An HTTP/2 connection
+    /// stays open until its requests have ended.
+    pub fn prune(&self, max_idle: Duration) {
+        self.backends.borrow_mut().retain(|_, Connections { backend, idle, multiplexed }| {
+            idle.retain(|connection| connection.sender.is_ready() && is_recent(connection.last_used, max_idle));
+            multiplexed.retain(|shared| Rc::strong_count(shared) > 1 || is_recent(shared.last_used.get(), max_idle));
+            !backend.is_removed() && idle.len() + multiplexed.len() > 0
+        });
+    }
+
+    /// Stops pooling. The idle connections of a proxy that has been replaced would delay the drain of their tasks.
+    pub fn close(&self) {
+        self.is_closed.set(true);
+        self.backends.borrow_mut().clear();
+    }
+
+    fn update(&self, backend: &Arc<Backend>, change: impl FnOnce(&mut Connections)) {
+        if !backend.is_removed() && !self.is_closed.get() {
+            let new = || Connections { backend: Arc::clone(backend), idle: Vec::new(), multiplexed: Vec::new() };
+            change(self.backends.borrow_mut().entry(backend.key()).or_insert_with(new));
+        }
+    }
+}
+
+fn is_recent(last_used: Option<Instant>, max_idle: Duration) -> bool {
+    last_used.is_some_and(|time| time.elapsed() < max_idle)
+}
+
+/// Separates a lack of resources on this node from a failure of the task.
+fn classify(error: io::Error) -> Rejection {
+    match Errno::from_io_error(&error) {
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::NOBUFS | Errno::ADDRNOTAVAIL) => Rejection::Overloaded,
+        _ => Rejection::Unreachable,
+    }
+}
+
+async fn handshake_http1(stream: TcpStream) -> hyper::Result<Http1> {
+    let (sender, connection) = http1::Builder::new()
+        .max_header_size(HEADER_MAX as usize)
+        .max_buf_size(BUFFER_MAX as usize)
+        .handshake(TokioIo::new(stream))
+        .await?;
+    Ok(Http1 { sender, driver: spawn_local(connection.with_upgrades()), last_used: None })
+}
+
+async fn handshake_http2(stream: TcpStream) -> hyper::Result<Http2> {
+    let (sender, connection) = http2::Builder::new(LocalExecutor)
+        .max_header_list_size(HEADER_MAX)
+        .max_send_buf_size(BUFFER_MAX as usize)
+        .initial_stream_window_size(BUFFER_MAX)
+        // Clients share the connection, so slow readers must not be able to exhaust its window.
+        .initial_connection_window_size(BUFFER_MAX * STREAMS_MAX)
+        .handshake(TokioIo::new(stream))
+        .await?;
+    spawn_local(connection);
+    Ok(Http2 { sender: RefCell::new(sender), last_used: Cell::new(None) })
+}

@@ -1,0 +1,66 @@
+//! The errors that the proxy returns to clients.
+
+use http::StatusCode;
+
+/// The reason why a request received no response from a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Rejection {
+    #[error("the request must name exactly one valid host")]
+    InvalidHost,
+    #[error("the request path is invalid or ambiguous")]
+    InvalidPath,
+    #[error("the request body is malformed or incomplete")]
+    InvalidBody,
+    #[error("authentication is required")]
+    Unauthorized,
+    #[error("the client address is not allowed")]
+    Forbidden,
+    #[error("no route matches this host and path")]
+    NoRoute,
+    #[error("the CONNECT method is not supported")]
+    Connect,
+    #[error("timed out waiting for the request body")]
+    BodyTimeout,
+    #[error("the request body is too large")]
+    BodyTooLarge,
+    #[error("the host differs from the TLS server name")]
+    Misdirected,
+    #[error("too many passwords are waiting to be verified")]
+    TooManyLogins,
+    #[error("the transfer encoding is not supported")]
+    TransferEncoding,
+    #[error("cannot connect to the service")]
+    Unreachable,
+    #[error("the service closed the connection or sent an invalid response")]
+    InvalidResponse,
+    #[error("the service has no available task")]
+    NoBackend,
+    #[error("the route's password file is missing or invalid")]
+    NoPasswordFile,
+    #[error("the proxy is overloaded")]
+    Overloaded,
+    #[error("timed out connecting to the service")]
+    ConnectTimeout,
+    #[error("timed out waiting for the service to respond")]
+    ResponseTimeout,
+}
+
+impl Rejection {
+    pub const fn status(self) -> StatusCode {
+        match self {
+            Self::InvalidHost | Self::InvalidPath | Self::InvalidBody => StatusCode::BAD_REQUEST,
+            Self::Unauthorized => StatusCode::UNAUTHORIZED,
+            Self::Forbidden => StatusCode::FORBIDDEN,
+            Self::NoRoute => StatusCode::NOT_FOUND,
+            Self::Connect => StatusCode::METHOD_NOT_ALLOWED,
+            Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
+            Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::Misdirected => StatusCode::MISDIRECTED_REQUEST,
+            Self::TooManyLogins => StatusCode::TOO_MANY_REQUESTS,
+            Self::TransferEncoding => StatusCode::NOT_IMPLEMENTED,
+            Self::Unreachable | Self::InvalidResponse => StatusCode::BAD_GATEWAY,
+            Self::NoBackend | Self::NoPasswordFile | Self::Overloaded => StatusCode::SERVICE_UNAVAILABLE,
+            Self::ConnectTimeout | Self::ResponseTimeout => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Builds a table, reusing the counts, backends and parsed secrets of the previous one.
+
+use std::cmp::Reverse;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use model::RouteSpec;
+use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyConfig, RoutedService};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+use super::{Host, Release, Route, RouteName, Table};
+use crate::auth::Users;
+use crate::balancer::{Backend, BackendKey, Balancer, Version};
+use crate::fingerprint::fingerprint;
+use crate::path::Prefix;
+
+impl Table {
+    /// Returns the table for `config`, and a warning for each secret that cannot be used.
+    pub fn build(config: &ProxyConfig, previous: &Table) -> (Table, Vec<String>) {
+        let table = Table { https_port: config.ports.https, ..Table::default() };
+        let mut builder = Builder { config, previous, table, warnings: Vec::new() };
+        for (name, credentials) in &config.hosts {
+            builder.add_host(name, credentials);
+        }
+        for service in &config.services {
+            for spec in &service.routes {
+                builder.add_route(service, spec);
+            }
+        }
+        for host in builder.table.hosts.values_mut() {
+            host.routes.sort_by_key(|route| Reverse(route.prefix.depth()));
+        }
+        (builder.table, builder.warnings)
+    }
+}
+
+struct Builder<'a> {
+    config: &'a ProxyConfig,
+    previous: &'a Table,
+    table: Table,
+    warnings: Vec<String>,
+}
+
+impl Builder<'_> {
+    fn add_host(&mut self, name: &str, credentials: &HostCredentials) {
+        let mut host = Host::default();
+        if let Some(pem) = &credentials.certificate {
+            let parsed = self.certificate(pem);
+            let parsed = self.warn_on_error(parsed, "certificate", name);
+            host.certificate = parsed.or_else(|| self.previous.hosts.get(name)?.certificate.clone());
+        }
+        match &credentials.challenge {
+            Some(AcmeChallenge::Http { token, key_authorization }) => {
+                host.http_challenge = Some((format!("/.well-known/acme-challenge/{token}"), key_authorization.clone()));
+            }
+            // `keys_match` would reject the critical acmeIdentifier extension.
+            Some(AcmeChallenge::TlsAlpn(pem)) => {
+                host.alpn_challenge = self.warn_on_error(parse_certificate(pem), "ACME challenge", name);
+            }
+            None => {}
+        }
+        self.table.hosts.insert(name.to_owned(), host);
+    }
+
+    fn add_route(&mut self, service: &RoutedService, spec: &RouteSpec) {
+        let name = RouteName { host: spec.host.clone(), path: spec.path.clone(), service: service.name.clone() };
+        let recorder = self.previous.recorders.get(&name).cloned().unwrap_or_default();
+        let route = Route {
+            spec: spec.clone(),
+            service: service.name.clone(),
+            prefix: Prefix::new(&spec.path),
+            users: spec.basic_auth.as_ref().and_then(|secret| {
+                let users = self.users(&spec.host, secret);
+                self.warn_on_error(users, &format!("htpasswd secret {secret}"), &spec.host)
+            }),
+            balancer: self.balancer(service, spec.target),
+            recorder: Arc::clone(self.table.recorders.entry(name).or_insert(recorder)),
+        };
+        self.table.hosts.entry(spec.host.clone()).or_default().routes.push(Arc::new(route));
+    }
+
+    fn warn_on_error<T>(&mut self, result: Result<T, String>, what: &str, host: &str) -> Option<T> {
+        result.map_err(|reason| self.warnings.push(format!("cannot use the {what} of {host}: {reason}"))).ok()
+    }
+
+    fn certificate(&mut self, pem: &KeyedCertificate) -> Result<Arc<CertifiedKey>, String> {
+        let key = fingerprint(&[pem.chain.as_bytes(), pem.key.reveal()]);
+        let certificate = match self.previous.certificates.get(&key).or(self.table.certificates.get(&key)) {
+            Some(known) => Arc::clone(known),
+            None => {
+                let parsed = parse_certificate(pem)?;
+                parsed.keys_match().map_err(|error| match error {
+                    rustls::Error::InconsistentKeys(_) => "the private key belongs to another certificate".to_owned(),
+                    other => other.to_string(),
+                })?;
+                parsed
+            }
+        };
+        self.table.certificates.insert(key, Arc::clone(&certificate));
+        Ok(certificate)
+    }
+
+    fn users(&mut self, host: &str, secret: &str) -> Result<Arc<Users>, String> {
+        let file = self.config.hosts.get(host).and_then(|host| host.htpasswd.get(secret));
+        let file = file.ok_or("the secret does not exist")?.reveal();
+        let key = fingerprint(&[file]);
+        let users = match self.previous.users.get(&key).or(self.table.users.get(&key)) {
+            Some(known) => Arc::clone(known),
+            None => Arc::new(Users::parse(file)?),
+        };
+        self.table.users.insert(key, Arc::clone(&users));
+        Ok(users)
+    }
+
+    fn balancer(&mut self, service: &RoutedService, port: u16) -> Arc<Balancer> {
+        let key = (service.id, port);
+        if let Some(balancer) = self.table.balancers.get(&key) {
+            return Arc::clone(balancer);
+        }
+        let previous = self.previous.balancers.get(&key);
+        let (stable, canary) = self.release(service).map(|release| (release.stable, release.canary)).unzip();
+        let mut version = |is_canary: bool, previous: Option<&Version>, recorder| {
+            let tasks =
+                service.backends.iter().filter(|task| (task.is_canary && service.canary.is_some()) == is_canary);
+            let backends = tasks.map(|task| self.backend((task.task, SocketAddr::new(task.address, port)))).collect();
+            Version { backends, turn: previous.map(|old| Arc::clone(&old.turn)).unwrap_or_default(), recorder }
+        };
+        let balancer = Arc::new(Balancer {
+            stable: version(false, previous.map(|old| &old.stable), stable),
+            canary: version(true, previous.map(|old| &old.canary), canary),
+            weight: service.canary.map_or(0, |split| split.weight),
+            turn: previous.map(|old| Arc::clone(&old.turn)).unwrap_or_default(),
+        });
+        self.table.balancers.insert(key, Arc::clone(&balancer));
+        balancer
+    }
+
+    fn release(&mut self, service: &RoutedService) -> Option<Release> {
+        let key = (service.id, service.canary?.release);
+        let reuse = || self.previous.releases.get(&key).cloned().unwrap_or_default();
+        Some(self.table.releases.entry(key).or_insert_with(reuse).clone())
+    }
+
+    fn backend(&mut self, key: BackendKey) -> Arc<Backend> {
+        let reuse = || self.previous.backends.get(&key).cloned().unwrap_or_else(|| Arc::new(Backend::new(key)));
+        Arc::clone(self.table.backends.entry(key).or_insert_with(reuse))
+    }
+}
+
+/// The errors omit the PEM parser's message, which may quote the secret.
+fn parse_certificate(pem: &KeyedCertificate) -> Result<Arc<CertifiedKey>, String> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.chain.as_bytes()).collect();
+    let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or("the certificate is not in PEM format")?;
+    let key = PrivateKeyDer::from_pem_slice(pem.key.reveal()).map_err(|_| "the key is not an unencrypted PEM key")?;
+    let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|error| error.to_string())?;
+    Ok(Arc::new(CertifiedKey::new(chain, key)))
+}

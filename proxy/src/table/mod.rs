@@ -1,0 +1,124 @@
+//! The routing table: an immutable form of the configuration that is indexed for lookups.
+
+mod build;
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use model::proxy::{CanaryStats, RouteStats};
+use model::{RouteSpec, ServiceId};
+use rustls::sign::CertifiedKey;
+
+use crate::auth::Users;
+use crate::balancer::{Backend, BackendKey, Balancer};
+use crate::counts::Recorder;
+use crate::fingerprint::Fingerprint;
+use crate::path::{LenientPath, Prefix};
+use crate::rejection::Rejection;
+
+#[derive(Default)]
+pub struct Table {
+    pub https_port: u16,
+    pub backends: HashMap<BackendKey, Arc<Backend>>,
+    /// Keyed by [`RouteSpec::host`].
+    hosts: HashMap<String, Host>,
+    balancers: HashMap<(ServiceId, u16), Arc<Balancer>>,
+    /// Keyed by service and release.
+    releases: BTreeMap<(ServiceId, u64), Release>,
+    recorders: BTreeMap<RouteName, Arc<Recorder>>,
+    certificates: HashMap<Fingerprint, Arc<CertifiedKey>>,
+    users: HashMap<Fingerprint, Arc<Users>>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RouteName {
+    host: String,
+    path: String,
+    service: String,
+}
+
+#[derive(Clone, Default)]
+struct Release {
+    stable: Arc<Recorder>,
+    canary: Arc<Recorder>,
+}
+
+#[derive(Default)]
+pub struct Host {
+    /// Longest prefix first.
+    routes: Vec<Arc<Route>>,
+    pub certificate: Option<Arc<CertifiedKey>>,
+    pub alpn_challenge: Option<Arc<CertifiedKey>>,
+    /// The path and body of the HTTP-01 response.
+    pub http_challenge: Option<(String, String)>,
+}
+
+pub struct Route {
+    pub spec: RouteSpec,
+    pub service: String,
+    pub prefix: Prefix,
+    /// `None` without basic authentication, or if the file is unusable.
+    pub users: Option<Arc<Users>>,
+    pub balancer: Arc<Balancer>,
+    pub recorder: Arc<Recorder>,
+}
+
+impl Table {
+    /// Looks up a lowercase host name. An exact entry hides the wildcard for all paths.
+    pub fn host(&self, name: &str) -> Option<&Host> {
+        self.hosts.get(name).or_else(|| {
+            let (_, parent) = name.split_once('.').filter(|(label, _)| !label.is_empty())?;
+            self.hosts.get(&["*.", parent].concat())
+        })
+    }
+
+    /// Returns the current backends of a route that may belong to an earlier table.
+    pub fn current_balancer(&self, route: &Route) -> Option<&Balancer> {
+        let mut routes = self.hosts.get(&route.spec.host)?.routes.iter();
+        Some(&routes.find(|other| other.spec.path == route.spec.path && other.service == route.service)?.balancer)
+    }
+
+    pub fn route_stats(&self) -> Vec<RouteStats> {
+        let stats = self.recorders.iter().map(|(name, recorder)| RouteStats {
+            service: name.service.clone(),
+            host: name.host.clone(),
+            path: name.path.clone(),
+            counts: recorder.snapshot(),
+        });
+        stats.collect()
+    }
+
+    pub fn canary_stats(&self) -> Vec<CanaryStats> {
+        let stats = self.releases.iter().map(|(&(service, release), counts)| CanaryStats {
+            service,
+            release,
+            stable: counts.stable.snapshot(),
+            canary: counts.canary.snapshot(),
+        });
+        stats.collect()
+    }
+}
+
+impl Host {
+    /// Returns the route with the longest prefix of `path`.
+    pub fn route(&self, path: &str) -> Result<&Arc<Route>, Rejection> {
+        if let [only] = self.routes.as_slice()
+            && only.prefix.depth() == 0
+        {
+            return Ok(only);
+        }
+        let route = self.routes.iter().find(|route| route.prefix.strip(path).is_some()).ok_or(Rejection::NoRoute)?;
+        let is_ambiguous = LenientPath::readings(path).any(|path| {
+            let mut longer = self.routes.iter().take_while(|other| other.prefix.depth() > route.prefix.depth());
+            // Express and ASP.NET ignore case, so `/ADMIN` must not bypass the restrictions of `/admin`.
+            path.has_dot_segment() || longer.any(|other| path.starts_with(&other.prefix, other.is_restricted()))
+        });
+        if is_ambiguous { Err(Rejection::InvalidPath) } else { Ok(route) }
+    }
+}
+
+impl Route {
+    fn is_restricted(&self) -> bool {
+        self.spec.basic_auth.is_some() || !self.spec.allow.is_empty()
+    }
+}

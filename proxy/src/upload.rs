@@ -1,0 +1,109 @@
+//! Streams a request body to a task, within the limits on its size and pauses.
+
+use std::cell::Cell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
+use tokio::time::{Instant, Sleep};
+
+use crate::headers;
+use crate::rejection::Rejection;
+
+/// The state of an upload, which shows whether the client or the task caused a delay or failure.
+#[derive(Default)]
+pub struct Progress {
+    pub last_frame: Cell<Option<Instant>>,
+    pub is_waiting_for_client: Cell<bool>,
+    pub client_error: Cell<Option<Rejection>>,
+}
+
+/// The body of a forwarded request. The default is empty.
+#[derive(Default)]
+pub struct RequestBody(Option<Box<Upload>>);
+
+struct Upload {
+    source: Incoming,
+    remaining_bytes: u64,
+    stall_timeout: Option<Duration>,
+    stall: Option<Pin<Box<Sleep>>>,
+    progress: Rc<Progress>,
+}
+
+impl RequestBody {
+    pub fn new(source: Incoming, max_size: Option<u64>, stall_timeout: Option<Duration>) -> Result<Self, Rejection> {
+        let remaining_bytes = max_size.unwrap_or(u64::MAX);
+        if source.is_end_stream() {
+            return Ok(Self(None));
+        }
+        if source.size_hint().lower() > remaining_bytes {
+            return Err(Rejection::BodyTooLarge);
+        }
+        Ok(Self(Some(Box::new(Upload {
+            source,
+            remaining_bytes,
+            stall_timeout,
+            stall: None,
+            progress: Rc::default(),
+        }))))
+    }
+
+    /// Returns `None` if the body is empty.
+    pub fn progress(&self) -> Option<Rc<Progress>> {
+        self.0.as_ref().map(|upload| Rc::clone(&upload.progress))
+    }
+}
+
+impl Upload {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, Rejection>> {
+        let polled = Pin::new(&mut self.source).poll_frame(context);
+        self.progress.is_waiting_for_client.set(polled.is_pending());
+        let Poll::Ready(next) = polled else {
+            let Some(timeout) = self.stall_timeout else { return Poll::Pending };
+            let stall = self.stall.get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
+            return stall.as_mut().poll(context).map(|()| Err(Rejection::BodyTimeout));
+        };
+        self.stall = None;
+        self.progress.last_frame.set(Some(Instant::now()));
+        Poll::Ready(match next {
+            Some(Ok(frame)) => self.check(frame).map(Some),
+            // hyper also reports a normal end if the client resets its HTTP/2 stream with NO_ERROR.
+            None if self.source.size_hint().lower() == 0 => Ok(None),
+            None | Some(Err(_)) => Err(Rejection::InvalidBody),
+        })
+    }
+
+    fn check(&mut self, mut frame: Frame<Bytes>) -> Result<Frame<Bytes>, Rejection> {
+        let size = frame.data_ref().map_or(0, Bytes::len) as u64;
+        self.remaining_bytes = self.remaining_bytes.checked_sub(size).ok_or(Rejection::BodyTooLarge)?;
+        if let Some(trailers) = frame.trailers_mut() {
+            headers::remove_hop_by_hop(trailers);
+            headers::remove_reserved(trailers);
+        }
+        Ok(frame)
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = Rejection;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Rejection>>> {
+        let Some(upload) = &mut self.0 else { return Poll::Ready(None) };
+        let next = ready!(upload.poll_next(context));
+        Poll::Ready(next.inspect_err(|error| upload.progress.client_error.set(Some(*error))).transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(|upload| upload.source.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_ref().map_or(SizeHint::with_exact(0), |upload| upload.source.size_hint())
+    }
+}

@@ -1,0 +1,12 @@
+//! Tests of [`proxy::Proxy`]. A test shortens only the timeout that it expects to expire.
+
+mod access;
+mod backend;
+mod balancing;
+mod client;
+mod fixture;
+mod lifecycle;
+mod limits;
+mod protocols;
+mod routing;
+mod tls;
