@@ -306,6 +306,13 @@ pub fn rolling(key: &str, change: impl FnOnce(&mut UpdateConfig)) -> ServiceSpec
     spec
 }
 
+/// Turns a service into a job that runs every hour.
+pub fn hourly(mut spec: ServiceSpec) -> ServiceSpec {
+    spec.mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    spec.container.restart.condition = model::RestartCondition::No;
+    ServiceSpec { schedule: Some(model::Schedule::new("@hourly")), ..spec }
+}
+
 /// Returns the ID of test node number `id`.
 pub fn node(id: u128) -> NodeId {
     NodeId::from_random(1000 + id)

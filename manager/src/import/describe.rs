@@ -86,6 +86,7 @@ fn service(spec: &ServiceSpec, allocated: &[PortSpec]) -> Block {
     let fields = [
         ("image", to_strings([&container.image])),
         ("replicas", vec![spec.mode.slots().map_or_else(|| mode.to_owned(), |slots| format!("{slots} ({mode})"))]),
+        ("schedule", to_strings(&spec.schedule)),
         ("container name", to_strings(is_named.then(|| spec.container_name_of(1)))),
         ("privileges", privileges(container)),
         ("mounts", container.mounts.iter().map(mount).collect()),

@@ -9,8 +9,8 @@ const ID_BYTES: usize = 20;
 
 /// Computes the ID of an import from the joining node's address and everything that the node declares.
 ///
-/// The ID excludes values that change between two join attempts: node IDs, timestamps, tasks, address blocks and update
-/// progress. `apply` recomputes or validates those values instead.
+/// The ID excludes values that change between two join attempts: node IDs, timestamps, tasks, runs, address blocks and
+/// update progress. `apply` recomputes or validates those values instead.
 pub fn import_id(address: &str, projects: &LocalState) -> String {
     let mut declared = LocalState { tasks: Vec::new(), ..projects.clone() };
     let LocalState { networks, secrets, configs, services, tasks: _, firewall, releases } = &mut declared;
@@ -22,6 +22,7 @@ pub fn import_id(address: &str, projects: &LocalState) -> String {
     secrets.iter_mut().for_each(|secret| secret.meta = Meta::default());
     configs.iter_mut().for_each(|config| config.meta = Meta::default());
     for service in services {
+        service.runs = Default::default();
         (service.meta, service.update, service.spec.placement.node) = (Meta::default(), None, None);
         service.previous.iter_mut().for_each(|previous| previous.spec.placement.node = None);
     }

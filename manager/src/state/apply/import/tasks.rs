@@ -23,7 +23,9 @@ pub(super) fn sanitize_text(text: &str) -> String {
 /// Returns the service's current or previous spec, whichever the task was created from. Returns `None` if the task
 /// matches neither.
 fn spec_of<'a>(service: &'a Service, task: &Task) -> Option<&'a ServiceSpec> {
-    if task.spec_version == service.spec_version {
+    // A run outlives updates of its job, and would be repeated if its task were dropped.
+    let is_of_run = service.is_scheduled() && task.run.is_some() && task.spec_version <= service.newest_version();
+    if task.spec_version == service.spec_version || is_of_run {
         return Some(&service.spec);
     }
     let previous = service.previous.as_ref().filter(|previous| previous.spec_version == task.spec_version);

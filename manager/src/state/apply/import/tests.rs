@@ -11,7 +11,7 @@ use model::{
 use crate::state::codec::{decode_entry, decode_state, encode_entry, encode_state, import_id};
 use crate::state::{ApplyError, Command, Entry, IdSource, ImportApproval};
 use crate::test_fixture::{
-    JOINER_ADDRESS, NET, STACK, TestCluster, description, network, node, on, port, replicas, rolling, secret,
+    JOINER_ADDRESS, NET, STACK, TestCluster, description, hourly, network, node, on, port, replicas, rolling, secret,
     secret_file, service, stack,
 };
 
@@ -329,4 +329,16 @@ fn deploy_rejects_special_purpose_subnets() {
     for subnet in ["10.0.0.0/8", "169.254.170.0/24", "fd00::/64"] {
         deploy(subnet).unwrap();
     }
+}
+
+#[test]
+fn run_that_starts_after_the_approval_is_imported() {
+    let (mut own, mut world) = (TestCluster::standalone(stack([hourly(service("job"))])), TestCluster::joined());
+    approve(&mut world, &own.state.projects());
+    own.apply([Command::RunJob { service: own.service("job").id, request: 0 }]);
+    own.converge();
+    request(&mut world, 9, &own.state.projects()).unwrap();
+    connect(&mut world, 9);
+    assert_eq!(world.live("job")[0].id, own.task("job").id);
+    assert_eq!(world.service("job").runs.history, own.service("job").runs.history);
 }
