@@ -1,6 +1,7 @@
 //! Deliberate bugs for mutation testing. The simulator must detect each one, which shows that its checks are effective.
 
 pub mod placement;
+pub mod schedules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,6 +85,8 @@ pub enum Mutant {
     MovesStartFirst,
     /// A placement rule is broken. [`crate::placement`] has a scenario for each rule.
     Breaks(placement::Rule),
+    /// A bug in scheduled jobs.
+    Schedule(schedules::Bug),
     /// The agent treats a successful exit as a failure.
     TreatsSuccessAsFailure,
     /// The log loses its last entries when the leader changes.
@@ -221,6 +224,7 @@ impl Mutant {
             }
             Self::NeverRetriesStarts => drop_retries(state, commands),
             Self::MovesStartFirst => start_moved_tasks(state, commands),
+            Self::Schedule(bug) => bug.break_plan(state, commands),
             Self::Breaks(rule) => rule.break_plan(state, commands),
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
             Self::ForgetsNode => drop_global_task(commands),
@@ -274,6 +278,9 @@ impl Mutant {
                     service.spec_version += 1;
                 }
             }
+        }
+        if let Self::Schedule(bug) = self {
+            bug.break_state(entry, state);
         }
         if let Self::Breaks(rule) = self {
             rule.break_state(entry, state);

@@ -74,6 +74,23 @@ fn removed_node_stops_the_clusters_tasks_also_after_a_reboot() {
 }
 
 #[test]
+fn each_occurrence_of_a_schedule_runs_once() {
+    use chaos_tests::mutant::schedules::Bug;
+
+    let run = |seed, mutant| chaos_tests::schedules::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(40, |seed| run(seed, None)));
+    for (bug, reason) in [
+        (Bug::ForgetsPeriods, "twice"),
+        (Bug::WaitsForLatestPeriod, "overdue"),
+        (Bug::OverlapsRuns, "overlap"),
+        (Bug::UpdateStopsRun, "stopped during its run"),
+    ] {
+        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::Schedule(bug))));
+        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
+    }
+}
+
+#[test]
 fn revoked_and_expired_certificates_are_never_accepted() {
     let run = |seed, mutant| chaos_tests::access::run(RunConfig { seed, nodes: None, mutant }).err();
     assert_eq!(parallel_filter_map(10, |seed| run(seed, None)).first(), None);

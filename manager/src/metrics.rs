@@ -159,7 +159,22 @@ fn per_service_gauge(name: &'static str, help: &'static str, state: &State, coun
 mod tests {
     use super::*;
     use crate::state::{Command, IdSource, IntentAction};
-    use crate::test_fixture::{TestCluster, replicas, rolling, service, stack};
+    use crate::test_fixture::{TestCluster, hourly, replicas, rolling, service, stack};
+
+    #[test]
+    fn schedule_metrics_report_the_last_success_and_are_documented() {
+        let mut world = TestCluster::new(1);
+        world.now = Timestamp(60_000_000_000);
+        world.up(stack([hourly(service("job"))])).unwrap();
+        world.now = Timestamp(7_200_000_000_000);
+        world.converge();
+        world.exit(&world.task("job"), TaskState::Complete, 0);
+        world.converge();
+        let metrics = schedule_metrics(&world.state);
+        let [success, _, failed, missed, skipped] = metrics.each_ref().map(|metric| metric.samples[0].value);
+        assert_eq!([success, failed, missed, skipped], [7200.0, 0.0, 1.0, 0.0]);
+        assert!(metrics.iter().all(|metric| include_str!("../../docs/reference/metrics.md").contains(metric.name)));
+    }
 
     #[test]
     fn tasks_are_counted_by_state_and_by_service() {

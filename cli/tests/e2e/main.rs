@@ -71,6 +71,7 @@ mod registry;
 mod releases;
 mod remote_containers;
 mod runtimes;
+mod schedules;
 mod secrets;
 mod security;
 mod service_ports;

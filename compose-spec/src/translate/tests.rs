@@ -9,6 +9,7 @@ use crate::{Errors, FileError, Files, LoadOptions, Project, load};
 
 mod api_socket;
 mod compose;
+mod schedule;
 mod swarm;
 
 struct SingleFile(&'static str);

@@ -7,7 +7,7 @@ use model::{
 use super::*;
 use crate::state::{IdSource, IntentAction, Recreate};
 use crate::test_fixture::{
-    STACK, TestCluster, config, config_file, network, on, port, rolling, secret, secret_file, stack,
+    STACK, TestCluster, config, config_file, hourly, network, on, port, rolling, secret, secret_file, stack,
 };
 
 /// A change to a valid object, and part of the error that it must cause.
@@ -309,4 +309,17 @@ fn expensive_templates_and_patterns_are_denied() {
     }
     let env = pair("A", &[LOOKUP, "{{.Service.Labels.tier}}", "{{.Task.Slot}}", "{{ own | upper }}"].concat());
     deploy(&mut world, stack([web(|it| it.container.env = env)])).unwrap();
+}
+
+#[test]
+fn deployer_runs_only_unprivileged_jobs_of_its_own_stacks() {
+    for (own, privileged, is_allowed) in [(STACK, false, true), ("blog", false, false), (STACK, true, false)] {
+        let mut world = TestCluster::new(1);
+        world.up(stack([hourly(web(|it| it.container.privileged = privileged))])).unwrap();
+        let service = world.service("web").id;
+        for command in [Command::RunJob { service, request: 0 }, Command::PauseSchedule { service, paused: true }] {
+            let result = admit(&world.state, &Scope([own.into()].into()), &mut [command], world.now);
+            assert_eq!(result.is_ok(), is_allowed, "{result:?}");
+        }
+    }
 }

@@ -10,7 +10,7 @@ use model::{
 use super::schedule;
 use crate::state::codec::{decode_state, encode_state};
 use crate::state::{ApplyError, Command, NodeVolumes};
-use crate::test_fixture::{STACK, TestCluster, description, node, replicas, rolling, stack};
+use crate::test_fixture::{STACK, TestCluster, description, hourly, node, replicas, rolling, stack};
 
 fn cluster() -> TestCluster {
     let mut world = TestCluster::new(0);
@@ -191,4 +191,16 @@ fn renamed_node_does_not_give_a_slot_a_new_volume() {
     run(&mut world, Command::RegisterNode { node: node(1), description });
     redeploy(&mut world);
     assert!(reason(&world).starts_with("volume data-n1 is named after n1"), "{}", reason(&world));
+}
+
+#[test]
+fn scheduled_backup_runs_only_on_the_node_with_the_data() {
+    for (state, expected) in [(NodeState::Ready, Some(node(1))), (NodeState::Down, None)] {
+        let mut world = with_database();
+        world.up(stack([hourly(with_volumes("backup", 1, &["data"]))])).unwrap();
+        let service = world.service("backup").id;
+        world.apply([Command::SetNodeState { node: node(1), state }, Command::RunJob { service, request: 0 }]);
+        world.converge();
+        assert_eq!(world.task("backup").node, expected);
+    }
 }

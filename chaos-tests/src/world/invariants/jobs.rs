@@ -14,7 +14,7 @@ pub struct Jobs {
     /// For each container, the count of user-requested reruns at the start of its last run, and whether that run
     /// succeeded.
     runs: BTreeMap<ContainerId, (u64, bool)>,
-    /// The container that completed each slot according to the managers, keyed by service, spec version and slot.
+    /// The container that completed each slot according to the managers, keyed by service, iteration and slot.
     done: BTreeMap<(ServiceId, u64, SlotKey), ContainerId>,
 }
 
@@ -26,7 +26,7 @@ impl Invariant for Jobs {
                     let Event::Task(id) = event else { continue };
                     let (old, now) = (before.tasks.get(id), world.state().tasks.get(id));
                     let Some(task) = now.or(old) else { continue };
-                    let slot = (task.service, task.spec_version, task.slot_key());
+                    let slot = (task.service, task.run.unwrap_or(task.spec_version), task.slot_key());
                     let is_done = now.is_some_and(|task| task.is_live() && task.status.state == TaskState::Complete);
                     match task.status.container.as_ref().filter(|_| is_done) {
                         Some(container) => drop(self.done.insert(slot, container.id)),
@@ -45,7 +45,9 @@ impl Invariant for Jobs {
                     return Err(format!("{} was run again after it had completed", record.name));
                 }
                 let task = world.state().tasks.get(&record.task).filter(|task| task.is_live());
-                let by = task.and_then(|task| self.done.get(&(task.service, task.spec_version, task.slot_key())));
+                let by = task.and_then(|task| {
+                    self.done.get(&(task.service, task.run.unwrap_or(task.spec_version), task.slot_key()))
+                });
                 if by.is_some_and(|by| *by != container) {
                     return Err(format!("{} was started in a slot that another container has completed", record.name));
                 }

@@ -25,6 +25,7 @@ mod retries_move;
 mod run_once;
 mod running_counts;
 mod scale_down;
+mod schedules;
 mod shared_volumes;
 mod short_outage;
 mod singletons;
@@ -72,6 +73,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(unowned_secrets::UnownedSecrets),
         Box::new(shared_volumes::SharedVolumes),
         Box::new(run_once::RunOnce),
+        Box::new(schedules::Schedules::default()),
         Box::new(singletons::Singletons::default()),
         Box::new(stale_replicas::StaleReplicas),
         Box::new(stop_first::StopFirst),

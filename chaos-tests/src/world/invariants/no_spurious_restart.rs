@@ -67,6 +67,8 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
         && health != Health::Unhealthy
         && task.spec_version == service.spec_version
         && !service.removing
+// The `schedules` invariant covers the tasks of runs.
+&& task.run.is_none()
         && is_desired
         && may_stay
         && task.volumes.keys().all(|name| state.move_of(name, node.id).is_none_or(|it| is_still_copying(state, it)))

@@ -7,6 +7,7 @@ mod global;
 mod jobs;
 mod placement;
 mod rolling;
+mod scheduled;
 mod unhealthy;
 
 use std::time::Duration;
