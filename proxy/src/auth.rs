@@ -12,12 +12,13 @@ use tokio::sync::Semaphore;
 
 use crate::fingerprint::{Fingerprint, fingerprint};
 use crate::rejection::Rejection;
+use crate::source::Source;
 
 /// About one second per password. A higher cost would let one stack block the logins of all others.
 const COST_MAX: u32 = 14;
 /// The most valid credentials that are cached for one file.
 const CACHE_MAX: usize = 4096;
-/// The most requests that wait for verification against one file.
+/// The most sources that wait for one file, and the most waiting requests of one source.
 const QUEUE_MAX: usize = 256;
 
 /// The users of one htpasswd file.
@@ -44,6 +45,7 @@ impl Users {
     pub async fn authenticate(
         self: &Arc<Self>,
         authorization: HeaderValue,
+        source: &Source,
         hashers: &Arc<Semaphore>,
     ) -> Result<HeaderValue, Rejection> {
         let key = fingerprint(&[authorization.as_bytes()]);
@@ -51,12 +53,17 @@ impl Users {
         if let Some(user) = cached() {
             return Ok(user);
         }
-        let _queued = self.queue.try_acquire().map_err(|_| Rejection::TooManyLogins)?;
-        let _turn = self.turn.acquire().await;
+        if source.waiting_logins.get() >= QUEUE_MAX as u64 {
+            return Err(Rejection::TooManyLogins);
+        }
+        let _waiting = source.waiting_logins.enter();
+        let _login = source.login.lock().await;
         // A browser sends many requests with the same password at once.
         if let Some(user) = cached() {
             return Ok(user);
         }
+        let _queued = self.queue.try_acquire().map_err(|_| Rejection::TooManyLogins)?;
+        let _turn = self.turn.acquire().await;
         let (users, permit) = (Arc::clone(self), Arc::clone(hashers).acquire_owned().await);
         let verified = tokio::task::spawn_blocking(move || {
             // Hashing continues even if the client disconnects.
@@ -88,15 +95,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn full_queue_rejects_only_unverified_passwords() {
+    async fn password_flood_blocks_neither_other_sources_nor_verified_users() {
         let hash = bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap();
         let users = Arc::new(Users::parse(format!("ana:{hash}").as_bytes()).unwrap());
-        let hashers = Arc::new(Semaphore::new(1));
-        let login = |text| users.authenticate(format!("Basic {}", STANDARD.encode(text)).parse().unwrap(), &hashers);
-        assert_eq!(login("ana:secret").await.unwrap(), "ana");
+        let (hashers, attacker, visitor) = (Arc::new(Semaphore::new(0)), Source::default(), Source::default());
+        let login = |text, source| {
+            let field = format!("Basic {}", STANDARD.encode(text)).parse().unwrap();
+            Box::pin(tokio::task::unconstrained(users.authenticate(field, source, &hashers)))
+        };
+        let mut guesses: Vec<_> = (0..QUEUE_MAX).map(|_| login("ana:guess", &attacker)).collect();
+        assert!(guesses.iter_mut().all(|guess| futures::FutureExt::now_or_never(guess).is_none()));
+        assert_eq!(login("ana:guess", &attacker).await, Err(Rejection::TooManyLogins));
+        hashers.add_permits(1);
+        // The visitor waits for only one of the guesses.
+        assert_eq!(tokio::join!(login("ana:secret", &visitor), &mut guesses[0]).0.unwrap(), "ana");
         users.queue.forget_permits(QUEUE_MAX);
-        assert_eq!(login("ana:guess").await, Err(Rejection::TooManyLogins));
-        assert_eq!(login("ana:secret").await.unwrap(), "ana");
+        assert_eq!(login("ana:other", &visitor).await, Err(Rejection::TooManyLogins));
+        assert_eq!(login("ana:secret", &visitor).await.unwrap(), "ana");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::counts::GaugeGuard;
 use crate::handler::Handler;
 use crate::options::{BUFFER_MAX, HEADER_MAX, Scheme};
+use crate::source::Source;
 use crate::state::{Activity, Client, Local};
 use crate::tls::{ALPN_ACME, ALPN_HTTP2};
 use crate::transport::{self, LocalExecutor};
@@ -39,6 +41,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 /// A connection on its way from the listener to an I/O thread.
 pub struct Accepted {
     pub stream: std::net::TcpStream,
+    pub source: Arc<Source>,
     pub address: IpAddr,
     pub scheme: Scheme,
     pub open: GaugeGuard,
@@ -59,6 +62,7 @@ async fn negotiate(local: Rc<Local>, accepted: Accepted) -> io::Result<LocalBoxF
     transport::set_options(&stream)?;
     let mut client = Client {
         local,
+        source: accepted.source,
         address: accepted.address,
         address_field: HeaderValue::try_from(accepted.address.to_string()).map_err(io::Error::other)?,
         port_field: stream.local_addr()?.port().into(),

@@ -45,7 +45,8 @@ pub struct Exchange {
 pub struct Lease {
     pub backend: Arc<Backend>,
     pub upstream: Option<Upstream>,
-    pub _in_flight: [GaugeGuard; 2],
+    /// Counts the request for its backend, its source and the whole proxy.
+    pub _in_flight: [GaugeGuard; 3],
 }
 
 impl Exchange {

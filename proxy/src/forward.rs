@@ -17,6 +17,7 @@ use crate::options::Scheme;
 use crate::outbound::Outbound;
 use crate::pool::{SendResult, Upstream};
 use crate::rejection::Rejection;
+use crate::source::exceeds_share;
 use crate::state::Client;
 use crate::table::Route;
 
@@ -48,7 +49,9 @@ pub async fn forward(
 ) -> Result<Response<Incoming>, Rejection> {
     let client = Rc::clone(&exchange.client);
     let shared = &client.local.shared;
-    if shared.forwarded_requests.get() >= shared.limits.max_connections as u64 {
+    let (own, total) = (&client.source.forwarded_requests, &shared.forwarded_requests);
+    let limit = shared.limits.max_connections;
+    if total.get() >= limit as u64 || exceeds_share(own.get(), total.get(), limit) {
         return Err(Rejection::Overloaded);
     }
     let mut forwarder = Forwarder { client: &client, route, request, failed: Vec::new() };
@@ -56,7 +59,7 @@ pub async fn forward(
     let mut next = route.balancer.choose(forwarder.cookie(), &[], shared.limits.ejection_time);
     while let Some(choice) = next {
         let backend = &choice.backend;
-        let _in_flight = [backend.in_flight.enter(), shared.forwarded_requests.enter()];
+        let _in_flight = [backend.in_flight.enter(), own.enter(), total.enter()];
         let lease = exchange.lease.insert(Lease { backend: Arc::clone(backend), upstream: None, _in_flight });
         let started = choice.recorder.is_some().then(Instant::now);
         let result = forwarder.attempt(lease).await;

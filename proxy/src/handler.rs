@@ -57,7 +57,9 @@ async fn respond(
     if route.spec.basic_auth.is_some() {
         let users = route.users.as_ref().ok_or(Rejection::NoPasswordFile)?;
         let authorization = head.headers.remove(header::AUTHORIZATION).ok_or(Rejection::Unauthorized)?;
-        user = Some(users.authenticate(authorization, &exchange.client.local.shared.hashers).await?);
+        user = Some(
+            users.authenticate(authorization, &exchange.client.source, &exchange.client.local.shared.hashers).await?,
+        );
     }
     if let Some(url) = &route.spec.redirect {
         return redirect(format!("{}{}", url.trim_end_matches('/'), outbound::target(&head.uri, &route)?));

@@ -107,16 +107,19 @@ async fn flush_log(local: Rc<Local>) {
 
 /// Passes each new connection to the thread that has the fewest. Cancelling this future loses no connection.
 async fn accept(shared: Arc<Shared>, scheme: Scheme, listener: TcpListener, threads: Vec<IoThread>) {
+    let limit = shared.limits.max_connections;
     loop {
-        while open_connections(&threads) >= shared.limits.max_connections as u64 {
+        while open_connections(&threads) >= limit as u64 {
             tokio::time::sleep(ACCEPT_PAUSE).await;
         }
         match listener.accept().await.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
             Ok((stream, peer)) => {
                 let Some(thread) = threads.iter().min_by_key(|thread| thread.connections.get()) else { return };
-                let (address, open) = (peer.ip().to_canonical(), thread.connections.enter());
+                let address = peer.ip().to_canonical();
+                let Some(source) = shared.sources.admit(address, open_connections(&threads), limit) else { continue };
+                let open = thread.connections.enter();
                 shared.accepted_connections.add(1);
-                thread.send(Command::Serve(Accepted { stream, address, scheme, open }));
+                thread.send(Command::Serve(Accepted { stream, source, address, scheme, open }));
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             // After EMFILE, the connection stays in the backlog, and an immediate retry would spin.

@@ -24,6 +24,7 @@ mod path;
 mod pool;
 mod rejection;
 mod server;
+mod source;
 mod state;
 mod table;
 mod tls;

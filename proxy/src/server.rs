@@ -17,6 +17,7 @@ use crate::balancer::Backend;
 use crate::counts::{Counter, Gauge};
 use crate::io_thread::{Command, IoThread, open_connections};
 use crate::options::{Options, Scheme};
+use crate::source::Sources;
 use crate::state::Shared;
 use crate::table::Table;
 use crate::tls;
@@ -59,6 +60,7 @@ impl Proxy {
             table,
             log: options.access_log.map(LogQueue::start).transpose()?,
             hashers: Arc::new(Semaphore::new((options.threads / 2).max(1))),
+            sources: Sources::default(),
             forwarded_requests: Gauge::default(),
             accepted_connections: Counter::default(),
             failed_handshakes: Counter::default(),

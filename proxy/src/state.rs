@@ -15,6 +15,7 @@ use crate::access_log::{LogBuffer, LogQueue};
 use crate::counts::{Counter, Gauge, GaugeGuard};
 use crate::options::{Limits, Scheme};
 use crate::pool::Pool;
+use crate::source::{Source, Sources};
 use crate::table::Table;
 
 /// The state that all threads share.
@@ -26,6 +27,7 @@ pub struct Shared {
     pub log: Option<LogQueue>,
     /// One permit for each thread that may hash a password.
     pub hashers: Arc<Semaphore>,
+    pub sources: Sources,
     pub forwarded_requests: Gauge,
     pub accepted_connections: Counter,
     pub failed_handshakes: Counter,
@@ -44,6 +46,7 @@ pub struct Local {
 /// A client connection. It counts as open until its last request or WebSocket has ended.
 pub struct Client {
     pub local: Rc<Local>,
+    pub source: Arc<Source>,
     pub address: IpAddr,
     /// `address` as text.
     pub address_field: HeaderValue,

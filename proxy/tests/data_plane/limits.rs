@@ -2,6 +2,7 @@
 
 use proxy::Limits;
 use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::TcpSocket;
 
 use super::client::{Connection, bounded, get};
 use super::fixture::{Fixture, NO_LIMITS, SHORT, connect, eventually};
@@ -112,6 +113,21 @@ async fn connections_and_requests_are_limited() {
     assert_eq!(site.proxy.counters().accepted_connections, 1);
     drop((hanging, client));
     assert_eq!(waiting.get("a.test", "/").await.status, 200);
+}
+
+#[tokio::test]
+async fn one_source_cannot_exhaust_connections_or_requests() {
+    let site = Fixture::with_limits(Limits { max_connections: 8, ..NO_LIMITS }).await;
+    let mut attacker = site.connect().await.http2().await;
+    let _hanging: Vec<_> = (0..7).map(|_| attacker.send_request(get("http://a.test/hang"))).collect();
+    let _idle = futures::future::join_all((0..6).map(|_| site.connect())).await;
+    eventually(|| site.first.lock().paths.len() == 7 && site.proxy.counters().open_connections == 7).await;
+    assert_eq!(attacker.send_request(get("http://a.test/")).await.unwrap().status(), 503);
+    assert_eq!(site.connect().await.closed().await, "");
+    let visitor = TcpSocket::new_v4().unwrap();
+    visitor.bind("127.0.0.77:0".parse().unwrap()).unwrap();
+    let visitor = visitor.connect(site.http.local_addr().unwrap()).await.unwrap();
+    assert_eq!(Connection(BufReader::new(visitor)).get("a.test", "/").await.status, 200);
 }
 
 #[tokio::test]

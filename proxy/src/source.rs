@@ -1,0 +1,77 @@
+//! Keeps one client from using up the proxy's capacity. A source is an IPv4 address or an IPv6 /64.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use crate::counts::Gauge;
+
+/// The resources that one source holds.
+#[derive(Default)]
+pub struct Source {
+    pub forwarded_requests: Gauge,
+    pub waiting_logins: Gauge,
+    /// Held while a password from this source is queued or being verified.
+    pub login: tokio::sync::Mutex<()>,
+}
+
+/// The sources that have connections. Each connection holds one strong reference.
+#[derive(Default)]
+pub struct Sources(Mutex<HashMap<IpAddr, Weak<Source>>>);
+
+impl Sources {
+    /// Registers a connection, unless its source already has too many of the `open` ones.
+    pub fn admit(&self, address: IpAddr, open: u64, limit: usize) -> Option<Arc<Source>> {
+        let key = match address {
+            IpAddr::V4(_) => address,
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
+        };
+        let mut sources = self.0.lock();
+        if sources.len() as u64 > 2 * open + 1024 {
+            sources.retain(|_, source| source.strong_count() > 0);
+        }
+        let entry = sources.entry(key).or_default();
+        if exceeds_share(entry.strong_count() as u64, open, limit) {
+            return None;
+        }
+        let source = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&source);
+        Some(source)
+    }
+}
+
+/// Returns whether a source that has `held` of the `total` units in use must not take another.
+///
+/// A fixed quota would throttle a CDN or NAT gateway. Instead, the last eighth of `limit` is reserved for sources that
+/// hold little.
+pub fn exceeds_share(held: u64, total: u64, limit: usize) -> bool {
+    let limit = limit as u64;
+    total >= limit - limit / 8 && held > limit / 512
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ipv6_addresses_in_one_prefix_are_one_source() {
+        let sources = Sources::default();
+        let admit = |address: &str| sources.admit(address.parse().unwrap(), 7, 8);
+        let first = admit("2001:db8::1").unwrap();
+        assert!(admit("2001:db8::2").is_none());
+        assert!(admit("2001:db8:0:1::1").is_some());
+        drop(first);
+        assert!(admit("2001:db8::2").is_some());
+    }
+
+    #[test]
+    fn sources_without_connections_are_removed() {
+        let sources = Sources::default();
+        for number in 0..3000_u32 {
+            sources.admit(number.to_be_bytes().into(), 0, 8);
+        }
+        assert!(sources.0.lock().len() <= 1025);
+    }
+}
