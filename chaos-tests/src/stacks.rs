@@ -196,7 +196,15 @@ fn update(random: &mut Random) -> UpdateConfig {
     let order = random.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]).unwrap_or_default();
     let parallelism = u32::try_from(random.below(3)).unwrap_or_default();
     let (delay, monitor) = (Duration::from_secs(random.below(3)), Duration::from_secs(random.below(5)));
-    UpdateConfig { parallelism, delay, failure_action: FailureAction::Continue, monitor, max_failure_ratio: 0, order }
+    UpdateConfig {
+        parallelism,
+        delay,
+        failure_action: FailureAction::Continue,
+        monitor,
+        max_failure_ratio: 0,
+        order,
+        canary: None,
+    }
 }
 
 /// Returns a random replica count from 0 to 3. Zero is rare.

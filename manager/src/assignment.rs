@@ -1,6 +1,7 @@
 //! Computes each node's assignments from the cluster state, and decides when a node may be asked to stop a task. Pure.
 
 mod affected_nodes;
+mod canary;
 mod drain_barrier;
 mod tracker;
 
@@ -246,6 +247,7 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         networks: Vec::new(),
         ports: Vec::new(),
         backends: Vec::new(),
+        canary: None,
         orphaned_addresses: Vec::new(),
         balancing: service.spec.balancing,
         version: service.meta.version,
@@ -290,16 +292,19 @@ fn endpoint(state: &State, service: &Service, node: NodeId) -> ServiceEndpoint {
         Some(backend)
     };
     let mut backends: Vec<Backend> = state.tasks_of(service.id).filter_map(backend).collect();
+    canary::isolate(state, service, &mut backends);
     let networks: Vec<EndpointNetwork> = networks.collect();
     // Traffic on macvlan and ipvlan networks does not pass through the mesh.
     if networks.is_empty() || networks.iter().any(|network| !network.bypasses_host) {
         avoid_broken_mesh(state, node, &mut backends);
     }
     avoid_down_nodes(state, &mut backends);
+    avoid(&mut backends, |backend| canary::is_switched_off(state, service, backend));
     ServiceEndpoint {
         networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
+        canary: service.traffic_split(),
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,
         ..metadata
@@ -329,7 +334,10 @@ fn avoid_broken_mesh(state: &State, node: NodeId, backends: &mut [Backend]) {
 /// Stops routing to the backends that `is_avoided` selects, unless no other backend serves.
 fn avoid(backends: &mut [Backend], is_avoided: impl Fn(&Backend) -> bool) {
     if backends.iter().any(|backend| backend.is_serving && !is_avoided(backend)) {
-        backends.iter_mut().filter(|backend| is_avoided(backend)).for_each(|backend| backend.is_serving = false);
+        backends
+            .iter_mut()
+            .filter(|backend| is_avoided(backend))
+            .for_each(|backend| (backend.is_serving, backend.is_canary) = (false, false));
     }
 }
 

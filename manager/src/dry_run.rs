@@ -138,6 +138,8 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
             monitor: Duration::ZERO,
             ..config
         };
+        // Predict the state after a promotion.
+        service.update.iter_mut().for_each(|update| update.canary = None);
         service.spec.update = service.spec.update.map(without_delays);
         service.spec.rollback = service.spec.rollback.map(without_delays);
     }

@@ -111,6 +111,7 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::ClusterFull { .. }
         | ApplyError::NoRelease { .. }
         | ApplyError::NoPreviousSpec { .. }
+        | ApplyError::Canary { .. }
         | ApplyError::LastManager { .. }
         | ApplyError::FeatureLevel { .. }
         | ApplyError::IsManager { .. }

@@ -86,6 +86,9 @@ pub struct ServiceEndpoint {
     pub ports: Vec<PortSpec>,
     /// The service's tasks that have a running container.
     pub backends: Vec<Backend>,
+    /// Set while a canary release is being evaluated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<crate::proxy::TrafficSplit>,
     /// The addresses of tasks that were orphaned when their nodes went down. These addresses are unreachable until the
     /// nodes reconnect.
     #[serde(default)]
@@ -111,11 +114,13 @@ impl ServiceEndpoint {
             networks,
             ports,
             backends,
+            canary,
             orphaned_addresses,
             balancing,
             version: _,
         } = self;
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
+            && *canary == other.canary
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)
             && (backends, orphaned_addresses) == (&other.backends, &other.orphaned_addresses)
     }
@@ -152,6 +157,9 @@ pub struct Backend {
     pub attachments: Vec<Attachment>,
     /// Whether the backend may receive traffic.
     pub is_serving: bool,
+    /// Whether the backend is a ready canary task. It is not serving, and receives requests only from the HTTP proxy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_canary: bool,
 }
 
 impl Backend {
@@ -170,6 +178,7 @@ impl Backend {
             node: task.node?,
             attachments: container.attachments.clone(),
             is_serving: task.spec.has_own_endpoint || task.status.is_serving() && !stopping,
+            is_canary: false,
         })
     }
 }

@@ -23,6 +23,9 @@ pub struct UpdateConfig {
     pub max_failure_ratio: u32,
     /// Whether the old task stops before the new one starts, or after.
     pub order: UpdateOrder,
+    /// If set, a new version must pass as a canary before it replaces any task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub canary: Option<crate::CanaryConfig>,
 }
 
 impl Default for UpdateConfig {
@@ -34,6 +37,7 @@ impl Default for UpdateConfig {
             monitor: Duration::from_secs(5),
             max_failure_ratio: 0,
             order: UpdateOrder::StopFirst,
+            canary: None,
         }
     }
 }
@@ -79,13 +83,16 @@ pub struct UpdateStatus {
     pub completed_at: Timestamp,
     /// A human-readable explanation of the state.
     pub message: String,
+    /// The canary release with which the update began. A rollback of the canary keeps it as evidence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub canary: Option<Box<crate::CanaryStatus>>,
 }
 
 impl UpdateStatus {
     /// Returns the status of an update or rollback that starts at `now`.
     pub fn started(state: UpdateState, now: Timestamp) -> Self {
         let message = if state == UpdateState::Updating { "update in progress" } else { "rollback in progress" };
-        Self { state, started_at: now, completed_at: Timestamp::NEVER, message: message.into() }
+        Self { state, started_at: now, completed_at: Timestamp::NEVER, message: message.into(), canary: None }
     }
 }
 

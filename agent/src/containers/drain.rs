@@ -54,8 +54,11 @@ impl ContainerManagerInner {
         let receives_traffic = || {
             let assigned = self.executor.networks().assignments();
             let endpoint = assigned.endpoints.get(&owner.service);
-            endpoint
-                .is_some_and(|it| it.backends.iter().any(|backend| backend.task == owner.task && backend.is_serving))
+            endpoint.is_some_and(|it| {
+                it.backends
+                    .iter()
+                    .any(|backend| backend.task == owner.task && (backend.is_serving || backend.is_canary))
+            })
         };
         if !receives_traffic() {
             return;

@@ -142,6 +142,9 @@ fn add_service(
     let backends = endpoint.backends.iter().filter(|backend| only_node.is_none_or(|node| backend.node == node));
     for (backend, address) in backends.flat_map(on_network) {
         add_host(zone, &backend.name, address);
+        if backend.is_canary {
+            continue;
+        }
         zone.add_task(key, address);
         zone.add_task(&endpoint.name, address);
         if backend.is_serving && !has_vip(Family::of(address)) {
@@ -165,7 +168,7 @@ fn add_task_hostnames(tables: &mut Tables, assigned: &model::Assignments) {
     let services = assigned.endpoints.values().filter(|endpoint| endpoint.mode != EndpointMode::Container);
     for (endpoint, on) in services.flat_map(|endpoint| endpoint.networks.iter().map(move |on| (endpoint, on))) {
         let Some(zone) = tables.zones.get_mut(&on.network) else { continue };
-        for backend in &endpoint.backends {
+        for backend in endpoint.backends.iter().filter(|backend| !backend.is_canary) {
             let Some(hostname) = backend.hostname.as_deref().filter(|name| is_free(name)) else { continue };
             addresses_on(backend, on.network).for_each(|address| zone.add(hostname, address));
         }

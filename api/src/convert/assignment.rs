@@ -96,6 +96,7 @@ impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
             networks,
             ports,
             backends,
+            canary,
             orphaned_addresses,
             balancing,
             version,
@@ -109,6 +110,7 @@ impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
             networks: to_wire_list(networks),
             ports: to_wire_list(ports),
             backends: to_wire_list(backends),
+            canary: canary.map(Into::into),
             orphaned_addresses: strings(orphaned_addresses),
             balancing: super::service::encode_balancing(balancing),
             version,
@@ -129,6 +131,7 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
             networks,
             ports,
             backends,
+            canary,
             orphaned_addresses,
             balancing,
             version,
@@ -142,6 +145,7 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
             networks: from_wire_list(networks)?,
             ports: from_wire_list(ports)?,
             backends: from_wire_list(backends)?,
+            canary: canary.map(TryInto::try_into).transpose()?,
             orphaned_addresses: parse_list("endpoint.orphaned_addresses", orphaned_addresses)?,
             balancing: balancing.unwrap_or_default().into(),
             version,
@@ -167,7 +171,7 @@ impl TryFrom<types::EndpointNetwork> for model::EndpointNetwork {
 }
 
 impl From<model::Backend> for types::Backend {
-    fn from(model::Backend { task, name, hostname, node, attachments, is_serving }: model::Backend) -> Self {
+    fn from(model::Backend { task, name, hostname, node, attachments, is_serving, is_canary }: model::Backend) -> Self {
         Self {
             task: task.to_string(),
             name,
@@ -175,6 +179,7 @@ impl From<model::Backend> for types::Backend {
             node: node.to_string(),
             attachments: to_wire_list(attachments),
             is_serving,
+            is_canary,
         }
     }
 }
@@ -183,9 +188,9 @@ impl TryFrom<types::Backend> for model::Backend {
     type Error = Error;
 
     fn try_from(backend: types::Backend) -> Result<Self, Error> {
-        let types::Backend { task, name, hostname, node, attachments, is_serving } = backend;
+        let types::Backend { task, name, hostname, node, attachments, is_serving, is_canary } = backend;
         let (task, node) = (parse_field("backend.task", task)?, parse_field("backend.node", node)?);
-        Ok(Self { task, name, hostname, node, attachments: from_wire_list(attachments)?, is_serving })
+        Ok(Self { task, name, hostname, node, attachments: from_wire_list(attachments)?, is_serving, is_canary })
     }
 }
 

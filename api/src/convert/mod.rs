@@ -10,10 +10,12 @@
 //! - `object`, `task`, `volume`, `assignment`: store objects and agent assignments
 //! - `cluster`, `user`: nodes, users and cluster settings
 //! - `audit`: the audit log and stack releases
+//! - `canary`: the settings, status and request counts of canary releases
 //! - `macros`: messages whose fields are identical on both sides
 
 mod assignment;
 mod audit;
+mod canary;
 mod cluster;
 mod container;
 mod limits;
@@ -162,6 +164,8 @@ enums! {
     Availability { Active, Pause, Drain }
     FailureAction { Pause, Continue, Rollback }
     UpdateOrder { StopFirst, StartFirst }
+    Promotion { Auto, Manual }
+    CanaryPhase { Starting, Observing, Waiting, Inconclusive, Promoted, Failed, Aborted }
     UpdateState { Updating, Paused, Completed, RollbackStarted, RollbackPaused, RollbackCompleted }
     ContainerPhase { Created, Running, Paused, Restarting, Exited, Removing, Dead }
 }

@@ -162,8 +162,14 @@ impl TryFrom<types::PreviousSpec> for model::PreviousSpec {
 }
 
 impl From<model::UpdateStatus> for types::UpdateStatus {
-    fn from(model::UpdateStatus { state, started_at, completed_at, message }: model::UpdateStatus) -> Self {
-        Self { state: state.number(), started_at: started_at.0, completed_at: completed_at.0, message }
+    fn from(model::UpdateStatus { state, started_at, completed_at, message, canary }: model::UpdateStatus) -> Self {
+        Self {
+            state: state.number(),
+            started_at: started_at.0,
+            completed_at: completed_at.0,
+            message,
+            canary: canary.map(|canary| (*canary).into()),
+        }
     }
 }
 
@@ -171,9 +177,15 @@ impl TryFrom<types::UpdateStatus> for model::UpdateStatus {
     type Error = Error;
 
     fn try_from(status: types::UpdateStatus) -> Result<Self, Error> {
-        let types::UpdateStatus { state, started_at, completed_at, message } = status;
+        let types::UpdateStatus { state, started_at, completed_at, message, canary } = status;
         let (started_at, completed_at) = (Timestamp(started_at), Timestamp(completed_at));
-        Ok(Self { state: WireEnum::from_number("update_status.state", state)?, started_at, completed_at, message })
+        Ok(Self {
+            state: WireEnum::from_number("update_status.state", state)?,
+            started_at,
+            completed_at,
+            message,
+            canary: canary.map(TryInto::try_into).transpose()?.map(Box::new),
+        })
     }
 }
 

@@ -195,10 +195,11 @@ impl TryFrom<types::Placement> for model::Placement {
 
 impl From<model::UpdateConfig> for types::UpdateConfig {
     fn from(config: model::UpdateConfig) -> Self {
-        let model::UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order } = config;
+        let model::UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order, canary } =
+            config;
         let (delay, monitor) = (nanos(delay), nanos(monitor));
         let (failure_action, order) = (failure_action.number(), order.number());
-        Self { parallelism, delay, failure_action, monitor, max_failure_ratio, order }
+        Self { parallelism, delay, failure_action, monitor, max_failure_ratio, order, canary: canary.map(Into::into) }
     }
 }
 
@@ -206,7 +207,8 @@ impl TryFrom<types::UpdateConfig> for model::UpdateConfig {
     type Error = Error;
 
     fn try_from(config: types::UpdateConfig) -> Result<Self, Error> {
-        let types::UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order } = config;
+        let types::UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order, canary } =
+            config;
         Ok(Self {
             parallelism,
             delay: Duration::from_nanos(delay),
@@ -214,6 +216,7 @@ impl TryFrom<types::UpdateConfig> for model::UpdateConfig {
             monitor: Duration::from_nanos(monitor),
             max_failure_ratio,
             order: WireEnum::from_number("update_config.order", order)?,
+            canary: canary.map(TryInto::try_into).transpose()?,
         })
     }
 }

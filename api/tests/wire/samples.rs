@@ -275,6 +275,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         claims: Vec::new(),
     };
     let backend = Backend {
+        is_canary: false,
         hostname: None,
         task: TaskId::from_random(24),
         name: text("shop-web-1"),
@@ -283,6 +284,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         is_serving: true,
     };
     let endpoint = ServiceEndpoint {
+        canary: None,
         service: ServiceId::from_random(26),
         name: text("shop-web"),
         labels: Default::default(),

@@ -94,7 +94,8 @@ impl AffectedNodes {
         for item in before.services.diff(&after.services) {
             let (old, new): (Option<&Service>, Option<&Service>) = old_and_new(item);
             affected.changes.services.extend(old.or(new).map(|service| service.id));
-            if spec_and_endpoint(old) != spec_and_endpoint(new) {
+            let canary = |it: &Service| it.unfinished_canary().map(|canary| (canary.release, canary.phase));
+            if spec_and_endpoint(old) != spec_and_endpoint(new) || old.and_then(canary) != new.and_then(canary) {
                 let both = old.into_iter().chain(new);
                 affected
                     .changes
@@ -195,6 +196,7 @@ impl AffectedNodes {
             task.into_iter().flat_map(move |task| orphaned_addresses(state, task))
         };
         if serves_as_before
+            && !new.is_some_and(Task::is_canary)
             && old.zip(new).is_none_or(|(old, new)| old.is_tied_to_node() == new.is_tied_to_node())
             && orphaned_ips(before, old).eq(orphaned_ips(after, new))
             && !old.into_iter().chain(new).any(addressed)

@@ -66,10 +66,11 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
 }
 
 pub async fn update(api: &ControlApi, request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
-    let UpdateServiceRequest { service, spec: wanted, expected_version, rollback } = request;
+    let UpdateServiceRequest { service, spec: wanted, expected_version, rollback, promote } = request;
     let service = parse(&service)?;
     let command = match rollback {
         true => Command::RollbackService { service, failed: None, expected_version },
+        false if promote => Command::PromoteService { service, expected_version },
         false => Command::UpdateService { service, spec: parse_spec(&api.store.snapshot(), wanted)?, expected_version },
     };
     let applied = api.propose(command).await?;

@@ -77,6 +77,7 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
         Command::CreateService { spec, .. } => confine(scope, spec),
         Command::UpdateService { service, spec, .. } => check_service(service).and_then(|()| confine(scope, spec)),
         Command::RollbackService { service, .. }
+        | Command::PromoteService { service, .. }
         | Command::RunJob { service, .. }
         | Command::PauseSchedule { service, .. }
         | Command::WithdrawService { service, .. }

@@ -74,6 +74,9 @@ impl Inbound<'_> {
                 Some(FromAgent::Description(description)) => {
                     description_tx.send_replace(Some(validate_description(&state, sender, description.try_into()?)?));
                 }
+                Some(FromAgent::CanaryReport(report)) => {
+                    self.shared.canaries.record(&self.shared.store, self.node, report)?
+                }
                 Some(FromAgent::Hello(_)) => {
                     return Err(Status::invalid_argument(
                         "protocol error: the agent sent a second hello message in one session",

@@ -5,9 +5,11 @@
 //! - `sessions`: keeps one live session per node
 //! - `status_batcher`: batches all agents' task statuses into one log entry
 //! - `acks`: tracks the acknowledgements that task shutdowns wait for
+//! - `canary`: stores the request counts of canary releases
 //! - `inbound`: validates and throttles messages from an agent
 
 mod acks;
+mod canary;
 mod inbound;
 mod session;
 mod sessions;
@@ -43,6 +45,7 @@ struct DispatcherState {
     status_batcher: StatusBatcher,
     node_proxy: Arc<NodeProxy>,
     throttle: Throttle,
+    canaries: canary::CanaryReports,
 }
 
 impl DispatcherApi {
@@ -58,6 +61,7 @@ impl DispatcherApi {
             status_batcher,
             node_proxy,
             throttle: Throttle::default(),
+            canaries: canary::CanaryReports::default(),
         });
         let notifier = shared.clone();
         tokio::spawn(async move { notifier.sessions.broadcast_changes(&notifier.store, &notifier.acks).await });

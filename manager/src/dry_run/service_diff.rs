@@ -70,6 +70,7 @@ pub fn diff_services(
         };
         let mut differences = old.map(|old| differences(before, declared, old, service)).unwrap_or_default();
         add_schedule_values(&mut differences, old, service);
+        differences.extend(canary_release(service).filter(|_| action == Action::Updated));
         let (was, is) = (newest_task_per_slot(before, *id), newest_task_per_slot(after, *id));
         let mut task_changes = Vec::new();
         let mut unchanged_tasks = 0;
@@ -113,10 +114,20 @@ fn add_schedule_values(differences: &mut Vec<FieldDiff>, old: Option<&Service>, 
     }
 }
 
+/// Describes the canary release that precedes the predicted task changes.
+fn canary_release(service: &Service) -> Option<FieldDiff> {
+    let config = service.stable().and(service.spec.canary())?;
+    let count = service.spec.canary_replicas();
+    let tasks = if count == 1 { "task" } else { "tasks" };
+    let duration = config.observation().map(|duration| format!(" for {duration:?}")).unwrap_or_default();
+    let first = format!("{count} extra {tasks} with {}% of requests{duration}", config.weight);
+    Some(FieldDiff { key: "canary", values: Some((first, format!("{} promotion", config.promote))) })
+}
+
 /// Returns the newest live task in each slot.
 fn newest_task_per_slot(state: &State, service: ServiceId) -> BTreeMap<SlotKey, &Task> {
     let mut places: BTreeMap<SlotKey, &Task> = BTreeMap::new();
-    for task in state.tasks_of(service).filter(|task| task.is_live()) {
+    for task in state.tasks_of(service).filter(|task| task.is_live() && !task.is_canary()) {
         let newest = places.entry(task.slot_key()).or_insert(task);
         if (task.meta.created_at, task.id) > (newest.meta.created_at, newest.id) {
             *newest = task;

@@ -69,14 +69,17 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
         };
     }
     let slots = other.spec.mode.slots();
-    let current = |task: &&Task| task.is_live() && task.spec_version == other.spec_version && other.has_slot(task.slot);
+    // An update that was deployed together with a canary waits for its promotion. Other tasks use the stable version.
+    let stable = other.stable().filter(|_| !service.is_released_with(other));
+    let version = stable.map_or(other.spec_version, |stable| stable.spec_version);
+    let current = |task: &&Task| task.is_live() && task.spec_version == version && other.has_slot(task.slot);
     // For a global service, one task is enough.
     let wanted = slots.unwrap_or(1) as usize;
     let tasks: Vec<&Task> = state.tasks_of(other.id).filter(current).collect();
     let mut outcome = DependencyStatus::Met;
     if tasks.len() < wanted {
         let is_paused = other.update.as_ref().is_some_and(|update| update.state.is_paused());
-        if is_paused {
+        if is_paused && other.stable().is_none() {
             return DependencyStatus::Failed(format!("the update of {key} is paused"));
         }
         outcome = DependencyStatus::Waiting(format!("waiting for {key}"));
@@ -138,7 +141,7 @@ fn failed_dependency_update(service: &Service, other: &Service, condition: Depen
     let waits =
         matches!(own.state, UpdateState::Updating | UpdateState::Paused) && other_update.started_at >= own.started_at;
     let description = match other_update.state {
-        state if state.is_paused() => "is paused",
+        state if state.is_paused() && other.stable().is_none() => "is paused",
         state if state.is_rollback() => "was rolled back",
         _ => return None,
     };

@@ -3,6 +3,7 @@
 //! Reconciling never fails, and repeated calls converge. After the commands are applied, another call returns only
 //! follow-up steps, such as replacing a deleted task or deleting a removed service's networks.
 
+mod canary;
 mod capacity;
 pub mod dependencies;
 pub mod jobs;
@@ -19,6 +20,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod update;
+mod verdict;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -88,7 +90,7 @@ pub fn reconcile_some(
                 _ if service.is_scheduled() => scheduled::reconcile(state, service, now, ids, &mut plan),
                 (false, _) => recreate::reconcile(state, service, now, ids, &mut plan),
                 (true, true) => jobs::reconcile(state, service, now, ids, &mut plan),
-                (true, false) => rolling::reconcile(state, service, now, ids, &mut plan),
+                (true, false) => canary::reconcile(state, service, now, ids, &mut plan),
             }
             reaper::reap(state, service, &mut plan);
             plan.wakes.insert(service.id, plan.wake_at);

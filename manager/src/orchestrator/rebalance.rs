@@ -49,5 +49,8 @@ fn is_busy(state: &State, service: &Service) -> bool {
     let is_updated = service.update.as_ref().is_some_and(|update| update.state.is_in_progress());
     let is_starting =
         |task: &model::Task| task.is_live() && task.node.is_some() && task.status.state < TaskState::Running;
-    is_updated || is_moving(state, service) || state.tasks_of(service.id).any(is_starting)
+    is_updated
+        || service.unfinished_canary().is_some()
+        || is_moving(state, service)
+        || state.tasks_of(service.id).any(is_starting)
 }

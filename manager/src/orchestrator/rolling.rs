@@ -37,12 +37,25 @@ impl Slot<'_> {
     }
 }
 
-/// Reconciles one service.
+/// Reconciles the replicas of one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
+    let slots = replica_slots(state, service, plan);
+    if service.removing {
+        return;
+    }
+    let dependency_status = dependencies::check_start(state, service);
+    // There is no budget if the service is about to be rolled back.
+    if let Some(budget) = update::advance(service, &slots, &dependency_status, now, plan) {
+        SlotReconciler { state, service, may_start: dependency_status.is_met(), now, ids, plan }.run(&slots, budget);
+    }
+}
+
+/// Returns the slots that should have a replica, and removes the replicas in other slots.
+pub fn replica_slots<'a>(state: &'a State, service: &Service, plan: &mut Plan) -> Vec<Slot<'a>> {
     let desired = DesiredSlots::new(state, service);
     let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
     let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> = desired.iter().map(|key| (key, Vec::new())).collect();
-    for task in state.tasks_of(service.id) {
+    for task in state.tasks_of(service.id).filter(|task| !task.is_canary() || service.removing) {
         if !desired.keeps(task.slot_key()) {
             let should_remove = task.desired < TaskState::Remove && may_stop;
             plan.commands.extend(should_remove.then(|| remove(task)));
@@ -51,27 +64,11 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         }
         // Tasks on paused or down nodes stay unchanged until the node is available again.
     }
-    if service.removing {
-        return;
-    }
-    let slots: Vec<Slot<'_>> =
-        tasks_by_slot.into_iter().map(|(key, tasks)| build_slot(state, service, key, &tasks)).collect();
-    let dependency_status = dependencies::check_start(state, service);
-    let mut budget = match update::advance(service, &slots, &dependency_status, now, plan) {
-        Some(budget) => budget,
-        // The service is about to be rolled back.
-        None => return,
-    };
-    let mut reconciler = SlotReconciler { state, service, may_start: dependency_status.is_met(), now, ids, plan };
-    for slot in &slots {
-        if reconciler.plan.is_full() {
-            return;
-        }
-        reconciler.reconcile_slot(slot, &mut budget);
-    }
+    tasks_by_slot.into_iter().map(|(key, tasks)| build_slot(state, service, key, &tasks)).collect()
 }
 
-fn build_slot<'a>(state: &State, service: &Service, key: SlotKey, tasks: &[&'a Task]) -> Slot<'a> {
+/// Classifies the tasks of one slot.
+pub fn build_slot<'a>(state: &State, service: &Service, key: SlotKey, tasks: &[&'a Task]) -> Slot<'a> {
     let is_up_to_date = |task: &&Task| task.spec_version == service.spec_version && !must_evict(state, service, task);
     let live = || tasks.iter().copied().filter(|task| task.is_live());
     let current = live().filter(is_up_to_date).max_by_key(|task| (task.meta.created_at, task.id));
@@ -102,17 +99,28 @@ pub fn order(service: &Service) -> UpdateOrder {
     update::active_config(service).order
 }
 
-struct SlotReconciler<'a, 'b> {
-    state: &'a State,
-    service: &'a Service,
+/// Creates, replaces and stops the tasks in a service's slots.
+pub struct SlotReconciler<'a, 'b> {
+    pub state: &'a State,
+    pub service: &'a Service,
     /// Whether the service's dependencies are met.
-    may_start: bool,
-    now: Timestamp,
-    ids: &'b mut IdSource,
-    plan: &'b mut Plan,
+    pub may_start: bool,
+    pub now: Timestamp,
+    pub ids: &'b mut IdSource,
+    pub plan: &'b mut Plan,
 }
 
 impl SlotReconciler<'_, '_> {
+    /// Reconciles `slots` until the plan is full. `budget` limits the number of outdated tasks that are replaced.
+    pub fn run(mut self, slots: &[Slot<'_>], mut budget: UpdateBudget) {
+        for slot in slots {
+            if self.plan.is_full() {
+                return;
+            }
+            self.reconcile_slot(slot, &mut budget);
+        }
+    }
+
     fn reconcile_slot(&mut self, slot: &Slot<'_>, budget: &mut UpdateBudget) {
         if self.relocate_while_paused(slot) {
             return;

@@ -202,7 +202,9 @@ pub fn new_task(
     let run = service.runs.in_state(RunState::Running).map(|run| run.number);
     let name = match (fixed_name(state, service).filter(|_| run.is_none()), pinned_node) {
         (Some(name), _) => name.clone(),
-        (None, None) if service.spec.uses_rolling_updates() => format!("{}.{slot}.{id}", service.spec.name),
+        (None, None) if service.spec.uses_rolling_updates() => {
+            format!("{}.{}.{id}", service.spec.name, model::slot_name(slot))
+        }
         (None, Some(node)) if service.spec.uses_rolling_updates() => format!("{}.{node}.{id}", service.spec.name),
         (None, _) => match run {
             Some(run) => service.spec.run_container_name(slot, run),

@@ -13,7 +13,7 @@ use crate::state::{Command, State};
 
 /// The number of additional tasks that may be replaced now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UpdateBudget(usize);
+pub struct UpdateBudget(pub usize);
 
 impl UpdateBudget {
     /// Uses one unit of the budget. Returns `false` if none is left.
@@ -31,7 +31,12 @@ const RATIO_SCALE: u128 = 1_000_000;
 pub fn active_config(service: &Service) -> UpdateConfig {
     let is_rollback = service.update.as_ref().is_some_and(|update| update.state.is_rollback());
     let config = if is_rollback { service.spec.rollback } else { service.spec.update };
-    config.unwrap_or_default()
+    let mut config = config.unwrap_or_default();
+    // A service with canaries can run two versions at once, so it never needs to give up capacity.
+    if service.spec.canary().is_some() {
+        config.order = model::UpdateOrder::StartFirst;
+    }
+    config
 }
 
 /// Returns whether the update should stop old tasks even if their replacements have failed.
@@ -142,7 +147,7 @@ fn is_in_progress(
 }
 
 /// Describes why a task failed.
-fn failure_reason(task: &Task) -> String {
+pub fn failure_reason(task: &Task) -> String {
     task.status.error.clone().unwrap_or_else(|| match &task.status.container {
         Some(container) if container.health == Health::Unhealthy => "its health check failed".into(),
         Some(container) if container.exit_code.is_some() => {

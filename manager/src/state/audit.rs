@@ -176,6 +176,8 @@ fn service(old: Option<&Service>, new: Option<&Service>, by_user: bool) -> Objec
     }
     let state = |service: &Service| service.update.as_ref().map_or("none", |update| update.state.as_str());
     changes.record("updatestate", state(old), state(new));
+    let canary = |service: &Service| service.canary().map_or("none", |canary| canary.phase.as_str());
+    changes.record("canary", canary(old), canary(new));
     (!changes.0.is_empty()).then_some(("update", name, changes))
 }
 

@@ -220,6 +220,10 @@ pub enum Command {
         /// The source of IDs for new objects.
         ids: IdSource,
     },
+    /// Promotes a service's canary at a user's request.
+    PromoteService { service: ServiceId, expected_version: u64 },
+    /// Records the cluster-wide request counts of a canary release.
+    RecordCanary(Box<model::proxy::CanaryStats>),
     /// Records the progress of a rolling update.
     SetUpdate { service: ServiceId, status: UpdateStatus, expected_version: u64 },
     /// Starts or stops moving a service's tasks to less loaded nodes.

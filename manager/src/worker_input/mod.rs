@@ -4,6 +4,7 @@
 //! session. Reports about objects that belong to another node are dropped or rejected.
 
 mod budget;
+mod canary;
 mod description;
 mod join;
 mod status;
@@ -18,6 +19,7 @@ use model::{NodeId, NodeRole};
 use crate::authz::Caller;
 use crate::state::State;
 pub use budget::{Account, Budgets};
+pub use canary::CanaryLedger;
 pub use description::validate_description;
 pub use join::{Join, assign_id, validate_address, validate_move};
 pub use status::validate_status;

@@ -165,6 +165,7 @@ fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &plan::
                 node,
                 attachments,
                 is_serving: true,
+                is_canary: false,
             })
         };
         complete.backends.retain(|backend| backend.node != node);

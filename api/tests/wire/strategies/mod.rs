@@ -2,6 +2,7 @@
 //! generated here. Strategies are boxed, because the value tree of a spec with 40 fields would overflow a test thread's
 //! stack.
 
+mod canary;
 mod container;
 mod object;
 mod route;

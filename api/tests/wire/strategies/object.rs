@@ -106,8 +106,9 @@ prop_compose! {
         started_at in timestamp(),
         completed_at in timestamp(),
         message in text(),
+        canary in proptest::option::of(super::canary::status().prop_map(Box::new).boxed()),
     ) -> UpdateStatus {
-        UpdateStatus { state, started_at, completed_at, message }
+        UpdateStatus { state, started_at, completed_at, message, canary }
     }
 }
 
@@ -332,8 +333,9 @@ prop_compose! {
         attachments in few(attachment()),
         is_serving in any::<bool>(),
         hostname in maybe(text()),
+        is_canary in any::<bool>(),
     ) -> Backend {
-        Backend { task, name, hostname, node, attachments, is_serving }
+        Backend { task, name, hostname, node, attachments, is_serving, is_canary }
     }
 }
 
@@ -350,8 +352,10 @@ prop_compose! {
         balancing in balancing(),
         version in any::<u64>(),
         labels in labels(),
+        canary in proptest::option::of(super::canary::split()),
     ) -> ServiceEndpoint {
         ServiceEndpoint {
+            canary,
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
         }
     }

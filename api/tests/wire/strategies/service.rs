@@ -135,10 +135,11 @@ prop_compose! {
         monitor in any::<u32>(),
         max_failure_ratio in any::<u32>(),
         order in one_of(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
+        canary in proptest::option::of(super::canary::config().boxed()),
     ) -> UpdateConfig {
         let seconds = |count: u32| std::time::Duration::from_secs(count.into());
         let (delay, monitor) = (seconds(delay), seconds(monitor));
-        UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order }
+        UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order, canary }
     }
 }
 

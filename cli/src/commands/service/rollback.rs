@@ -30,7 +30,8 @@ pub async fn rollback_service(client: &mut Client, name: &str, wait: &WaitFlags)
     let mut service = fetch(client, name).await?;
     let since = loop {
         let (id, expected_version) = (service.id.to_string(), service.meta.version);
-        let request = UpdateServiceRequest { service: id, spec: None, expected_version, rollback: true };
+        let request =
+            UpdateServiceRequest { service: id, spec: None, expected_version, rollback: true, promote: false };
         let status = match client.control.update_service(request).await {
             Ok(reply) => break reply.into_inner().version,
             Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => status,

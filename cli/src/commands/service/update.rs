@@ -30,7 +30,13 @@ pub async fn update_with_retry(
         let (id, expected_version) = (service.id.to_string(), service.meta.version);
         match client
             .control
-            .update_service(UpdateServiceRequest { service: id, spec, expected_version, rollback: false })
+            .update_service(UpdateServiceRequest {
+                service: id,
+                spec,
+                expected_version,
+                rollback: false,
+                promote: false,
+            })
             .await
         {
             Ok(reply) => return Ok((service, reply.into_inner().version)),

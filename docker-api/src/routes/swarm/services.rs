@@ -142,8 +142,13 @@ pub async fn update(
         }
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
     };
-    let request =
-        UpdateServiceRequest { service: current.id.to_string(), rollback: spec.is_none(), spec, expected_version };
+    let request = UpdateServiceRequest {
+        service: current.id.to_string(),
+        rollback: spec.is_none(),
+        promote: false,
+        spec,
+        expected_version,
+    };
     engine.control.update_service(request).await.map_err(rejected)?;
     Ok(Json(ServiceUpdateResponse { warnings }))
 }

@@ -42,6 +42,7 @@ impl Draft<'_> {
             return Err(ApplyError::JobRestarts { service: service() });
         }
         super::schedules::check_schedule(spec)?;
+        spec.validate_canary().map_err(|reason| super::canary::refusal(spec, reason))?;
         if let Some(reason) = singleton_violation(spec) {
             return Err(ApplyError::Singleton { service: service(), reason });
         }
@@ -110,6 +111,7 @@ impl Draft<'_> {
     /// that services can swap ports in one deployment.
     pub(super) fn check_conflicts(&self, name: &str) -> Result<(), ApplyError> {
         let Some(service) = self.state.service_named(name) else { return Ok(()) };
+        super::canary::check_compatible(service)?;
         self.check_ports(service)?;
         let addresses: BTreeSet<IpAddr> = self.held_addresses(service).collect();
         if addresses.is_empty() {

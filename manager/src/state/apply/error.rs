@@ -287,6 +287,9 @@ pub enum ApplyError {
     /// The service has no previous spec to roll back to.
     #[error("service {service} does not have a previous spec to roll back to")]
     NoPreviousSpec { service: String },
+    /// The service cannot have a canary release, or its release does not allow the request.
+    #[error("service {service}: {reason}")]
+    Canary { service: String, reason: String },
     /// A global service uses a setting that allows only one container.
     #[error("service {service} cannot be global because it has {why}")]
     CannotBeGlobal {

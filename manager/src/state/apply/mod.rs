@@ -1,6 +1,7 @@
 //! Applies log entries to the state. `apply(state, entry) -> events` is deterministic and atomic.
 
 mod addresses;
+mod canary;
 mod cluster;
 mod conflicts;
 mod error;
@@ -167,6 +168,8 @@ impl Draft<'_> {
             Command::WithdrawService { service, expected_version } => {
                 self.withdraw_service(*service, *expected_version)
             }
+            Command::PromoteService { service, expected_version } => self.promote_service(*service, *expected_version),
+            Command::RecordCanary(stats) => self.record_canary(stats),
             Command::SetUpdate { service, status, expected_version } => {
                 self.set_update(*service, status, *expected_version)
             }

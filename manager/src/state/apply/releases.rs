@@ -146,7 +146,9 @@ impl Draft<'_> {
         let is_paused =
             self.state.has_feature_level(2) && before.update.as_ref().is_some_and(|update| update.state.is_paused());
         if recreate || before.removing || before.spec != *spec || is_paused {
-            let after = self.with_new_spec(before, spec.clone(), recreate);
+            let mut after = self.with_new_spec(before, spec.clone(), recreate);
+            // A rollback never runs a canary.
+            after.update.iter_mut().for_each(|update| update.canary = None);
             self.put_service(Service { removing: false, ..after });
         }
         Ok(recreate.then_some(id))

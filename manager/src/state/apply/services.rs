@@ -61,6 +61,11 @@ impl Draft<'_> {
     /// Returns the service with a new spec. If `recreate` is set, increments the spec version, which causes the
     /// service's tasks to be replaced.
     pub(super) fn with_new_spec(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
+        let after = self.with_rolling_update(before.clone(), spec, recreate);
+        self.with_canary(&before, after)
+    }
+
+    fn with_rolling_update(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
         // The new version must be higher than that of every existing task, even after rollbacks.
         let newest = self.state.tasks_of(before.id).map(|task| task.spec_version).max().unwrap_or_default();
         let newest = newest.max(before.newest_version());
@@ -126,9 +131,12 @@ impl Draft<'_> {
         let Some(previous) = before.previous.clone().filter(|_| !before.removing) else {
             return Err(ApplyError::NoPreviousSpec { service: name });
         };
+        super::canary::check_rollback(&before)?;
+        let canary = super::canary::rolled_back(&before, failed);
         let backup = self.state.clone();
         let left = PreviousSpec { spec: before.spec.clone(), spec_version: before.spec_version };
         let mut update = self.start_update(id, UpdateState::RollbackStarted);
+        update.canary.clone_from(&canary);
         if let Some(reason) = failed {
             update.message = format!("rollback in progress: {reason}");
         }
@@ -152,7 +160,8 @@ impl Draft<'_> {
                 let message = format!("{reason}; the service cannot be rolled back: {error}");
                 let begun = before.update.clone();
                 let begun = begun.unwrap_or_else(|| UpdateStatus::started(UpdateState::Updating, self.now));
-                let update = Some(UpdateStatus { state: UpdateState::Paused, message, ..begun });
+                let canary = canary.or(begun.canary);
+                let update = Some(UpdateStatus { state: UpdateState::Paused, message, canary, ..begun });
                 self.put_service(Service { update, ..before });
                 Ok(())
             }

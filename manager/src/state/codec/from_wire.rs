@@ -259,6 +259,11 @@ impl TryFrom<wire::Command> for Command {
                 let (service, expected_version) = object(service)?;
                 Self::WithdrawService { service, expected_version }
             }
+            Wire::PromoteService(service) => {
+                let (service, expected_version) = object(service)?;
+                Self::PromoteService { service, expected_version }
+            }
+            Wire::RecordCanary(stats) => Self::RecordCanary(Box::new(stats.try_into()?)),
             Wire::SetUpdate(wire::SetUpdate { service, status }) => {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetUpdate { service, status: required(status, "status")?, expected_version }

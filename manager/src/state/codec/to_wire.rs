@@ -155,6 +155,10 @@ impl From<Command> for wire::Command {
                 service: Some(object(service, expected_version)),
                 spec: Some((*spec).into()),
             }),
+            Command::PromoteService { service, expected_version } => {
+                Wire::PromoteService(object(service, expected_version))
+            }
+            Command::RecordCanary(stats) => Wire::RecordCanary((*stats).into()),
             Command::RollbackService { service, failed, expected_version } => {
                 Wire::RollbackService(wire::RollbackService {
                     service: Some(object(service, expected_version)),

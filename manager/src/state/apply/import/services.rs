@@ -79,6 +79,10 @@ impl Draft<'_> {
         if let Some(update) = &mut own.update {
             update.started_at = self.imported_time(update.started_at);
             update.message = super::tasks::sanitize_text(&update.message);
+            if let Some(canary) = &mut update.canary {
+                canary.observed_since = self.imported_time(canary.observed_since);
+                canary.reason = super::tasks::sanitize_text(&canary.reason);
+            }
         }
         let requested: BTreeSet<&PortSpec> = service.spec.ports.iter().collect();
         let is_requested = |allocated: &PortSpec| {

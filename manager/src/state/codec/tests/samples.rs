@@ -401,6 +401,7 @@ pub fn mesh_state() -> State {
 fn rolling_spec() -> ServiceSpec {
     let nanos = std::time::Duration::from_nanos;
     let update = UpdateConfig {
+        canary: None,
         parallelism: 2,
         delay: nanos(3),
         failure_action: FailureAction::Rollback,
@@ -426,6 +427,7 @@ fn rolling_spec() -> ServiceSpec {
 
 fn update_status() -> UpdateStatus {
     UpdateStatus {
+        canary: None,
         state: UpdateState::RollbackPaused,
         started_at: Timestamp(27),
         completed_at: Timestamp(28),

@@ -1,0 +1,48 @@
+//! Strategies for canary releases.
+
+use std::time::Duration;
+
+use model::proxy::{RequestCounts, TrafficSplit};
+use model::{CanaryConfig, CanaryEvidence, CanaryPhase, CanaryStatus, Promotion, Timestamp};
+use proptest::prelude::*;
+
+use super::one_of;
+
+prop_compose! {
+    pub fn config()(
+        replicas in any::<Option<u32>>(),
+        weight in 0..=100u8,
+        duration in proptest::option::of(any::<u64>().prop_map(Duration::from_nanos)),
+        (max_error_rate, max_latency_increase, min_requests) in any::<(u32, u32, u32)>(),
+        start_timeout in any::<u64>().prop_map(Duration::from_nanos),
+        promote in one_of(&[Promotion::Auto, Promotion::Manual]),
+    ) -> CanaryConfig {
+        CanaryConfig {
+            replicas, weight, duration, max_error_rate, max_latency_increase, min_requests, start_timeout, promote,
+        }
+    }
+}
+
+fn counts() -> impl Strategy<Value = RequestCounts> {
+    any::<([u64; 5], [u64; 25], u64)>().prop_map(|(responses, latencies, latency_sum_micros)| RequestCounts {
+        responses,
+        latencies,
+        latency_sum_micros,
+    })
+}
+
+prop_compose! {
+    pub fn status()(
+        release in any::<u64>(),
+        phase in one_of(&[CanaryPhase::Starting, CanaryPhase::Inconclusive, CanaryPhase::Aborted]),
+        observed_since in any::<i64>().prop_map(Timestamp),
+        (stable, canary) in (counts(), counts()),
+        reason in "[a-z ]{0,12}",
+    ) -> CanaryStatus {
+        CanaryStatus { release, phase, observed_since, evidence: CanaryEvidence { stable, canary }, reason }
+    }
+}
+
+pub fn split() -> impl Strategy<Value = TrafficSplit> {
+    (any::<u64>(), 0..=100u8).prop_map(|(release, weight)| TrafficSplit { release, weight })
+}

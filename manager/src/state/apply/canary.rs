@@ -1,0 +1,131 @@
+//! Starts, promotes and aborts canary releases, and stores their evidence.
+
+use model::proxy::CanaryStats;
+use model::{
+    CanaryEvidence, CanaryPhase, CanaryStatus, PreviousSpec, RouteSpec, Service, ServiceId, ServiceSpec, UpdateState,
+};
+
+use super::{ApplyError, Draft};
+use crate::state::Event;
+
+pub(super) fn refusal(spec: &ServiceSpec, reason: impl Into<String>) -> ApplyError {
+    ApplyError::Canary { service: spec.name.clone(), reason: reason.into() }
+}
+
+impl Draft<'_> {
+    /// Starts, continues or ends a canary release. `after` is the changed service as a rolling update would leave it.
+    pub(super) fn with_canary(&self, before: &Service, mut after: Service) -> Service {
+        let is_new_version = after.spec_version != before.spec_version;
+        if let Some(stable) = before.stable()
+            && before.spec.needs_recreate(&after.spec)
+            && !stable.spec.needs_recreate(&after.spec)
+        {
+            // The stable version was deployed again, and its tasks are still running.
+            return Service { spec_version: stable.spec_version, ..after };
+        }
+        let Some(update) = &mut after.update else { return after };
+        if !is_new_version && before.stable().is_none() {
+            // A promotion that is resumed keeps its canary tasks.
+            update.canary = update.canary.take().or_else(|| before.unfinished_canary().cloned().map(Box::new));
+            return after;
+        }
+        let has_replicas = |spec: &ServiceSpec| spec.uses_rolling_updates() && spec.mode.slots() != Some(0);
+        let has_stable = before.stable().is_some() || has_replicas(&before.spec) && has_replicas(&after.spec);
+        if after.spec.canary().is_none() || !has_stable || before.removing {
+            if update.canary.take().is_some() {
+                update.message = "update in progress".into();
+            }
+            return after;
+        }
+        if update.canary.is_none() || before.spec.canary() != after.spec.canary() {
+            update.canary = Some(Box::new(CanaryStatus { release: self.version, ..CanaryStatus::default() }));
+            update.message = "canary starting".into();
+        }
+        // A promoted version is the new baseline, unless its rolling update has failed.
+        if before.canary().is_some_and(|canary| canary.phase == CanaryPhase::Promoted)
+            && before.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
+        {
+            after.previous =
+                Some(Box::new(PreviousSpec { spec: before.spec.clone(), spec_version: before.spec_version }));
+        }
+        after
+    }
+
+    pub(super) fn promote_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
+        let mut service = self.service_at_version(id, expected_version)?;
+        match service.unfinished_canary().filter(|_| !service.removing).map(|canary| canary.phase) {
+            Some(phase) if phase.is_observed() => {}
+            Some(CanaryPhase::Promoted) => return Ok(()),
+            Some(CanaryPhase::Starting) => {
+                let reason = format!("the canary is not ready yet: run `orca service wait {}`", service.spec.name);
+                return Err(refusal(&service.spec, reason));
+            }
+            _ => return Err(refusal(&service.spec, "there is no canary to promote")),
+        }
+        service.update = service.update.map(|it| it.with_canary_phase(CanaryPhase::Promoted, "requested by a user"));
+        self.put_service(service);
+        Ok(())
+    }
+
+    /// Stores newer counts of a running release. The service keeps its version, so that traffic does not invalidate a
+    /// concurrent update or a saved plan.
+    pub(super) fn record_canary(&mut self, stats: &CanaryStats) -> Result<(), ApplyError> {
+        let Some(mut service) = self.state.services.get(&stats.service).cloned() else { return Ok(()) };
+        let evidence = CanaryEvidence { stable: stats.stable, canary: stats.canary };
+        if let Some(canary) = service.update.as_mut().and_then(|update| update.canary.as_mut())
+            && canary.release == stats.release
+            && canary.phase.is_observed()
+            && evidence.requests() > canary.evidence.requests()
+        {
+            canary.evidence = evidence;
+            self.events.insert(Event::Service(service.id));
+            self.state.put_service(service);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the status of the service's canary after a rollback. `failed` is the reason of an automatic rollback.
+pub(super) fn rolled_back(service: &Service, failed: Option<&str>) -> Option<Box<CanaryStatus>> {
+    let canary = service.stable().and(service.canary())?.clone();
+    let phase = if failed.is_some() { CanaryPhase::Failed } else { CanaryPhase::Aborted };
+    Some(Box::new(CanaryStatus { phase, reason: failed.unwrap_or("requested by a user").into(), ..canary }))
+}
+
+/// Rejects a rollback to a rejected canary. A user who reacts just after the automatic rollback would otherwise deploy
+/// the bad version to every replica.
+pub(super) fn check_rollback(service: &Service) -> Result<(), ApplyError> {
+    let is_newer = service.previous.as_ref().is_some_and(|previous| previous.spec_version > service.spec_version);
+    if is_newer && service.canary().is_some_and(|canary| canary.phase.is_rejected()) {
+        let reason = "the canary was already rolled back. To try that version again, deploy it again";
+        return Err(refusal(&service.spec, reason));
+    }
+    Ok(())
+}
+
+/// Checks that the stable tasks keep working during the service's canary release, and that their routes fit the canary.
+pub(super) fn check_compatible(service: &Service) -> Result<(), ApplyError> {
+    let Some(reason) = service.stable().and_then(|stable| conflict(&stable.spec, &service.spec)) else { return Ok(()) };
+    Err(refusal(&service.spec, format!("{reason}. Deploy this change without a canary")))
+}
+
+fn conflict(stable: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    if let Some(reason) = stable.canary_blocker() {
+        return Some(reason.into());
+    }
+    let is_attached = |name: &str| new.network.attachments().iter().any(|on| on.network == name);
+    if let Some(on) = stable.network.attachments().iter().find(|on| !is_attached(&on.network)) {
+        return Some(format!("the stable tasks still need network {}", on.network));
+    }
+    if let Some(port) = stable.ports.iter().find(|port| !new.ports.contains(port)) {
+        return Some(format!("the stable tasks still need the published port with target {}", port.target));
+    }
+    let is_served = |old: &RouteSpec| {
+        old.redirect.is_some() || new.routes.iter().any(|it| (it.target, it.protocol) == (old.target, old.protocol))
+    };
+    let route = stable.routes.iter().find(|old| !is_served(old))?;
+    (!new.canary()?.is_blue_green()).then(|| {
+        let RouteSpec { host, path, target, .. } = route;
+        format!("the canary would receive requests for {host}{path} on port {target}, which its routes no longer use")
+    })
+}

@@ -1,0 +1,79 @@
+//! Canary releases, in which a new version runs alongside the stable one before it replaces it (ADR 71).
+
+mod config;
+mod status;
+
+pub use config::*;
+pub use status::*;
+
+use crate::proxy::TrafficSplit;
+use crate::{PreviousSpec, RouteSpec, Service, ServiceSpec, Task, UpdateState};
+
+/// Canary tasks occupy the slots above this number, which is far above the largest replica count.
+pub const CANARY_SLOT_BASE: u32 = 1_000_000;
+
+/// Returns a slot number as it appears in task names, such as `3` or `canary1`.
+pub fn slot_name(slot: u32) -> String {
+    match slot.saturating_sub(CANARY_SLOT_BASE) {
+        0 => slot.to_string(),
+        number => format!("canary{number}"),
+    }
+}
+
+impl Task {
+    /// Returns whether a canary release started the task in addition to the service's replicas.
+    pub fn is_canary(&self) -> bool {
+        self.slot > CANARY_SLOT_BASE
+    }
+}
+
+impl Service {
+    /// Returns the canary release of the current or most recent update.
+    pub fn canary(&self) -> Option<&CanaryStatus> {
+        self.update.as_ref()?.canary.as_deref()
+    }
+
+    /// Returns the canary release if its update has neither completed nor been rolled back.
+    pub fn unfinished_canary(&self) -> Option<&CanaryStatus> {
+        let state = self.update.as_ref()?.state;
+        self.canary().filter(|_| matches!(state, UpdateState::Updating | UpdateState::Paused))
+    }
+
+    /// Returns the version that the replicas must keep running, because its successor has not been promoted.
+    pub fn stable(&self) -> Option<&PreviousSpec> {
+        self.unfinished_canary().filter(|canary| canary.phase != CanaryPhase::Promoted).and(self.previous.as_deref())
+    }
+
+    /// Returns the spec that governs the tasks of `spec_version`. It differs from `spec` only for stable tasks.
+    pub fn spec_for(&self, spec_version: u64) -> &ServiceSpec {
+        self.stable().filter(|stable| stable.spec_version == spec_version).map_or(&self.spec, |stable| &stable.spec)
+    }
+
+    /// Returns whether the service has an update in progress that started no later than the update of `dependency`.
+    pub fn is_released_with(&self, dependency: &Self) -> bool {
+        let updates = self.update.as_ref().zip(dependency.update.as_ref());
+        updates.is_some_and(|(own, other)| own.state == UpdateState::Updating && own.started_at <= other.started_at)
+    }
+
+    /// Returns the routes that the proxies serve. The stable version's routes, if it has any, apply until promotion.
+    pub fn active_routes(&self) -> &[RouteSpec] {
+        let stable = self.stable().map(|stable| &stable.spec.routes);
+        stable.filter(|routes| !routes.is_empty()).unwrap_or(&self.spec.routes)
+    }
+
+    /// Returns the active routes, followed by the other routes that a promotion would activate.
+    pub fn claimed_routes(&self) -> impl Iterator<Item = &RouteSpec> {
+        let active = self.active_routes();
+        let declared = self.stable().into_iter().flat_map(|_| &self.spec.routes);
+        active.iter().chain(declared.filter(|route| !active.contains(route)))
+    }
+
+    /// Returns how proxies divide the requests. The canary gets its share once all of its tasks are ready.
+    pub fn traffic_split(&self) -> Option<TrafficSplit> {
+        let canary = self.stable().and(self.canary())?;
+        Some(match self.spec.canary().filter(|_| canary.phase.is_observed()) {
+            Some(config) => TrafficSplit { release: canary.release, weight: config.weight },
+            None => TrafficSplit { release: 0, weight: 0 },
+        })
+    }
+}
