@@ -153,7 +153,11 @@ fn parse_cron(text: &str) -> Result<Cron, String> {
         return parser.parse(text).map_err(|_| "the names are @hourly, @daily, @weekly, @monthly and @yearly".into());
     }
     match text.split_whitespace().count() {
-        5 | 6 => parser.parse(text).map_err(|error| error.to_string()),
+        5 | 6 => parser.parse(text).map_err(|error| {
+            let reason = error.to_string();
+            let reason = reason.trim_start_matches("Component error: ").trim_end_matches('.');
+            format!("{reason} (the fields are minute 0-59, hour 0-23, day 1-31, month 1-12 and weekday 0-7)")
+        }),
         count => Err(format!("expected the 5 fields MINUTE HOUR DAY MONTH WEEKDAY, found {count}")),
     }
 }

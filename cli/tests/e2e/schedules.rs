@@ -45,6 +45,8 @@ fn schedule_under_up_survives_a_daemon_restart_and_follows_stop_and_start() {
     let times = Vec::from_iter(stopped["Runs"].as_array().unwrap().iter().map(|run| run["ScheduledAt"].as_str()));
     assert!(times.is_sorted_by(|newer, older| newer > older), "{stopped}");
     assert!(node.ok(&["why", "app-tick"]).contains("The schedule is stopped"));
+    let containers = node.ok(&["container", "ls", "-aq"]);
+    assert!(node.fails(1, &["container", "start", containers.lines().next().unwrap()]).contains("orca service run"));
     assert!(compose(&node, &["logs"]).matches("tock").count() >= 2);
 
     compose(&node, &["start"]);

@@ -114,7 +114,8 @@ impl Job<'_> {
             return Some(RunStatus::new(RunState::Missed, "no task could start before the deadline"));
         }
         let end = time_after(run.started_at, self.schedule.timeout?, self.now, plan.limits.clock_stable_since);
-        self.has_passed(end, plan).then(|| RunStatus::new(RunState::TimedOut, ""))
+        let reason = if has_started { "" } else { "it was still waiting for a node or a dependency" };
+        self.has_passed(end, plan).then(|| RunStatus::new(RunState::TimedOut, reason))
     }
 
     /// Returns the result of a run whose tasks have all ended.

@@ -49,7 +49,11 @@ pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) ->
         let is_idle = |task: &Task| {
             let is_current =
                 view.services.iter().any(|it| it.id == task.service && it.spec_version == task.spec_version);
-            is_current && task.is_live() && (task.intent.stopped || task.status.state.is_terminal())
+            // Removing a finished container of a run in progress would cancel the run.
+            is_current
+                && task.run.is_none()
+                && task.is_live()
+                && (task.intent.stopped || task.status.state.is_terminal())
         };
         let idle: Vec<String> =
             view.tasks.iter().filter(|task| is_idle(task)).map(|task| task.id.to_string()).collect();

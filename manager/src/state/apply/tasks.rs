@@ -160,6 +160,10 @@ impl Draft<'_> {
                 IntentAction::Remove if rolls => {
                     return Err(ApplyError::TaskOfSwarmService { task: task.name });
                 }
+                IntentAction::Start | IntentAction::Restart if service.is_scheduled() => {
+                    let reason = "the containers of a scheduled job are not started again; use `orca service run`";
+                    return Err(ApplyError::CannotRun { service: service.spec.name.clone(), reason });
+                }
                 // As with `docker start`, an explicit start does not wait for the service's dependencies.
                 IntentAction::Start | IntentAction::Restart if !rolls && task.desired == TaskState::Ready => {
                     task.desired = TaskState::Running;
