@@ -115,7 +115,7 @@ fn placement(section: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
 }
 
 fn update_config(section: &Fields, diagnostics: &mut Diagnostics) -> UpdateConfig {
-    let mut config = UpdateConfig::default();
+    let mut config = UpdateConfig { canary: super::canary::read(section, diagnostics), ..UpdateConfig::default() };
     match section.integer("parallelism").map(u32::try_from) {
         None => {}
         Some(Ok(parallelism)) => config.parallelism = parallelism,

@@ -5,6 +5,7 @@
 
 mod api_socket;
 mod build;
+mod canary;
 mod container;
 mod deploy;
 mod diagnostics;
@@ -222,6 +223,7 @@ fn service_spec(
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");
     spec.singleton = singleton(&fields, diagnostics);
+    canary::check(&fields, &spec, diagnostics);
     fields.finish(diagnostics);
     labels::add_to_service(project, service, options, &mut spec);
     spec

@@ -1,0 +1,36 @@
+//! Translates `deploy.update_config.x-orca-canary`.
+
+use model::{CanaryConfig, ServiceSpec};
+
+use super::diagnostics::Diagnostics;
+use super::fields::Fields;
+
+const KEY: &str = "x-orca-canary";
+
+/// Reads the canary settings of `update_config`, if there are any.
+pub fn read(section: &Fields, diagnostics: &mut Diagnostics) -> Option<CanaryConfig> {
+    if section.take(KEY)?.as_map().is_none() {
+        section.invalid(KEY, "expected a mapping, such as {weight: 10, duration: 5m}", diagnostics);
+        return None;
+    }
+    let (fields, mut config, mut is_valid) = (section.nested(KEY)?, CanaryConfig::default(), true);
+    let known =
+        Vec::from_iter(CanaryConfig::KEYS.into_iter().filter_map(|key| Some((key, fields.take(key)?.scalar_text()))));
+    for (key, value) in known.into_iter().chain(fields.unread().into_iter().map(|key| (key, None))) {
+        if let Err(reason) = config.set(key, &value.unwrap_or_default()) {
+            fields.invalid(key, reason, diagnostics);
+            is_valid = false;
+        }
+    }
+    is_valid.then_some(config)
+}
+
+/// Checks the canary settings against the rest of the translated service.
+pub fn check(service: &Fields, spec: &ServiceSpec, diagnostics: &mut Diagnostics) {
+    let Err(reason) = spec.validate_canary() else { return };
+    let is_in_rollback = spec.rollback.is_some_and(|config| config.canary.is_some());
+    let key = if is_in_rollback { "rollback_config" } else { "update_config" };
+    if let Some(section) = service.nested("deploy").and_then(|deploy| deploy.nested(key)) {
+        section.invalid(KEY, reason, diagnostics);
+    }
+}
