@@ -35,6 +35,10 @@ pub fn run(mut data: &[u8]) {
             Body::Hello(hello) => hello.description.and_then(|description| leader.register(description)),
             Body::Description(description) => leader.register(description),
             Body::Statuses(statuses) => Some(leader.report(statuses.reports)),
+            Body::CanaryReport(report) => report.stats.into_iter().find_map(|stats| {
+                let mut ledger = manager::worker_input::CanaryLedger::default();
+                ledger.record(&leader.state, OTHER_NODE, &stats.try_into().ok()?, std::time::Duration::ZERO)
+            }),
             Body::Heartbeat(_) | Body::Acknowledge(_) => None,
         };
         let Some(command) = command else { continue };

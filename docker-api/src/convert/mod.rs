@@ -1,5 +1,6 @@
 //! Conversions from `api` and `model` values to Docker's JSON objects.
 
+mod canary;
 mod container;
 mod event;
 mod fields;

@@ -28,6 +28,7 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         update_status: service.update.as_ref().map(update_status),
         job_status: service.spec.mode.is_job().then_some(job_status),
         schedule: super::schedule::schedule(service),
+        canary: super::canary::canary(service),
         service_status: None,
     }
 }

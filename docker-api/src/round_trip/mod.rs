@@ -43,6 +43,7 @@ pub fn accept(
         let unchanged = service_spec(&shown, networks, &mut Vec::new()).unwrap_or_else(|_| current.clone());
         spec = merge::service(current.clone(), &unchanged, spec);
         spec.singleton = given.singleton.unwrap_or(current.singleton);
+        spec.update.iter_mut().for_each(|config| config.canary = current.canary());
     }
     spec.verbatim = verbatim::record(given, &convert::service_spec(&spec, networks));
     Ok(spec)

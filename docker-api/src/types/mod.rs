@@ -3,6 +3,7 @@
 //! Fields are serialized in declaration order, so reordering them changes the output. A field with
 //! `skip_serializing_if` is omitted when it has its default value. Any other `Option` is written as `null`.
 
+mod canary;
 mod container;
 mod container_request;
 mod container_response;
@@ -30,6 +31,7 @@ mod usage;
 mod version;
 mod volume;
 
+pub use canary::*;
 pub use container::*;
 pub use container_request::*;
 pub use container_response::*;

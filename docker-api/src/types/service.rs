@@ -26,6 +26,9 @@ pub struct Service {
     /// An Orca extension.
     #[serde(skip_serializing_if = "is_default")]
     pub schedule: Option<super::JobSchedule>,
+    /// An Orca extension.
+    #[serde(skip_serializing_if = "is_default")]
+    pub canary: Option<super::Canary>,
     /// Only in a list, on request.
     #[serde(skip_serializing_if = "is_default")]
     pub service_status: Option<ServiceStatus>,

@@ -107,7 +107,7 @@ async fn serving_tasks(client: &mut Client) -> Result<ServingTasks> {
     let mut serving = ServingTasks::new();
     for task in client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks {
         let task = Task::try_from(task)?;
-        if Backend::from_task(&task).is_some_and(|backend| backend.is_serving) {
+        if !task.is_canary() && Backend::from_task(&task).is_some_and(|backend| backend.is_serving) {
             serving.entry(task.service.to_string()).or_default().insert(task.id.to_string());
         }
     }

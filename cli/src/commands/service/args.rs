@@ -132,6 +132,9 @@ pub type Argv = Vec<String>;
 /// Flags that configure rolling updates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 pub struct UpdateFlags {
+    /// Try each new version as a canary first, such as weight=10,duration=5m,promote=auto ("none" to disable)
+    #[arg(long, value_name = "SETTINGS")]
+    pub update_canary: Option<String>,
     /// Delay between updates
     #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
     pub update_delay: Option<Duration>,

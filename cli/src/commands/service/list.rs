@@ -62,7 +62,8 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
     let nodes = nodes.into_iter().map(|node| Node::try_from(node).map(|node| (node.id, node)));
     let (nodes, now) = (nodes.collect::<Result<BTreeMap<_, _>, api::Error>>()?, crate::clock::now());
-    let is_running = |task: &&Task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now);
+    let is_running =
+        |task: &&Task| !task.is_canary() && task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now);
     let running = |service: &Service| tasks.iter().filter(|task| task.service == service.id).filter(is_running).count();
     let shown: Vec<&Service> = services.iter().filter(|service| select::service_matches(&filters, service)).collect();
     // Without a scheduled job, the output is the same as Docker's.
@@ -101,6 +102,11 @@ fn replicas(service: &Service, tasks: &[Task], running: usize) -> String {
     let status = convert::service_status(service, tasks.iter().filter(|task| task.service == service.id), running);
     let (desired, done, max) = (status.desired_tasks, status.completed_tasks, service.spec.placement.max_replicas);
     match service.spec.mode {
+        ServiceMode::Replicated { .. } if service.unfinished_canary().is_some() => {
+            let canaries = tasks.iter().filter(|task| task.service == service.id && task.is_canary() && task.is_live());
+            let ready = canaries.filter(|task| task.status.is_serving()).count();
+            format!("{running}/{desired} (canary {ready}/{})", service.spec.canary_replicas())
+        }
         ServiceMode::Replicated { .. } if max > 0 => format!("{running}/{desired} (max {max} per node)"),
         ServiceMode::Replicated { .. } | ServiceMode::Global => format!("{running}/{desired}"),
         ServiceMode::ReplicatedJob { total_completions, .. } => {

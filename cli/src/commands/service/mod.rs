@@ -7,6 +7,7 @@ mod list;
 mod logs;
 mod pretty;
 mod progress;
+mod promote;
 mod ps;
 mod rebalance;
 mod remove;
@@ -19,6 +20,7 @@ pub mod task;
 mod update;
 mod update_spec;
 mod wait;
+mod wait_command;
 
 use clap::Subcommand;
 
@@ -42,6 +44,8 @@ pub enum Command {
     /// List services
     #[command(alias = "list")]
     Ls(list::Args),
+    /// Promote the canary of a service, and update all replicas to its version
+    Promote(promote::Args),
     /// List the tasks of one or more services
     Ps(ps::Args),
     /// Move tasks to less loaded nodes
@@ -57,6 +61,8 @@ pub enum Command {
     Scale(scale::ScaleArgs),
     /// Update a service
     Update(Box<update_spec::UpdateArgs>),
+    /// Wait for the latest update of one or more services, and exit with its result
+    Wait(wait_command::Args),
 }
 
 impl Command {
@@ -68,6 +74,8 @@ impl Command {
             Self::Update(args) => Some(&args.common.wait),
             Self::Scale(args) => Some(&args.wait),
             Self::Rollback(args) => Some(&args.wait),
+            Self::Promote(args) => Some(&args.wait),
+            Self::Wait(args) => Some(&args.wait),
             Self::Rebalance(args) => Some(&args.wait),
             _ => None,
         }
@@ -81,6 +89,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Inspect(args) => inspect::inspect(host, args).await,
         Command::Logs(args) => logs::logs(host, args).await,
         Command::Ls(args) => list::list(host, args).await,
+        Command::Promote(args) => promote::promote(host, args).await,
         Command::Ps(args) => ps::list(host, args).await,
         Command::Rebalance(args) => rebalance::rebalance(host, args).await,
         Command::Rm(args) => remove::remove(host, args).await,
@@ -88,6 +97,7 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Run(args) => run_job::run(host, args).await,
         Command::Scale(args) => scale::scale(host, args).await,
         Command::Update(args) => update::update(host, *args).await,
+        Command::Wait(args) => wait_command::wait(host, args).await,
     }
 }
 

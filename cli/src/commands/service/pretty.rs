@@ -43,6 +43,7 @@ pub fn pretty(service: &Service) -> String {
             line(" Completed:\t", &human::ago(update.completed_at, clock::now()));
         }
         line(" Message:\t", &update.message);
+        crate::output::canary::report(service).iter().flat_map(|it| it.lines()).for_each(|text| line(" ", text));
     }
     line("Placement:", "");
     let placement = &spec.placement;
@@ -61,6 +62,9 @@ pub fn pretty(service: &Service) -> String {
         if let Some(config) = config.filter(|_| !spec.mode.is_job()) {
             line(title, "");
             update_config(config).iter().for_each(|words| line(" ", words));
+            if let Some(settings) = config.canary.and(crate::output::canary::settings(spec)) {
+                line(" Canary:\t", &settings);
+            }
         }
     }
     line("ContainerSpec:", "");

@@ -134,7 +134,7 @@ pub fn short_name(service: &Service, task: &Task) -> String {
     match (service.spec.uses_rolling_updates(), task.pinned_node) {
         (false, _) => task.name.clone(),
         (true, Some(node)) => format!("{}.{node}", service.spec.name),
-        (true, None) => format!("{}.{}", service.spec.name, task.slot),
+        (true, None) => format!("{}.{}", service.spec.name, model::slot_name(task.slot)),
     }
 }
 

@@ -26,12 +26,17 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
 }
 
 pub async fn rollback_service(client: &mut Client, name: &str, wait: &WaitFlags) -> Result<()> {
+    decide(client, name, Operation::Rollback, wait).await
+}
+
+/// Requests a rollback or a promotion of the service's current version, and waits for the service to converge.
+pub async fn decide(client: &mut Client, name: &str, operation: Operation, wait: &WaitFlags) -> Result<()> {
+    let (rollback, promote) = (operation == Operation::Rollback, operation == Operation::Promote);
     let mut retries = 0;
     let mut service = fetch(client, name).await?;
     let since = loop {
         let (id, expected_version) = (service.id.to_string(), service.meta.version);
-        let request =
-            UpdateServiceRequest { service: id, spec: None, expected_version, rollback: true, promote: false };
+        let request = UpdateServiceRequest { service: id, spec: None, expected_version, rollback, promote };
         let status = match client.control.update_service(request).await {
             Ok(reply) => break reply.into_inner().version,
             Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => status,
@@ -46,5 +51,5 @@ pub async fn rollback_service(client: &mut Client, name: &str, wait: &WaitFlags)
         (retries, service) = (retries + 1, now);
     };
     format::write(&format!("{name}\n"))?;
-    progress::wait(client, service.id, since, Operation::Rollback, wait).await
+    progress::wait(client, service.id, since, operation, wait).await
 }

@@ -29,6 +29,10 @@ impl CommonFlags {
             Some(_) if spec.mode.is_job() => Some("jobs do not support rolling updates: each change starts a new run"),
             Some(update) => {
                 self.update.apply(update);
+                if let Some(settings) = &self.update.update_canary {
+                    update.canary = edit_canary(update.canary, settings)
+                        .map_err(|reason| invalid("--update-canary", settings)(reason.into()))?;
+                }
                 self.rollback.apply(spec.rollback.get_or_insert_default());
                 None
             }
@@ -122,6 +126,19 @@ impl UpdateFlags {
         set_if_given(&mut config.order, self.update_order);
         set_if_given(&mut config.parallelism, self.update_parallelism);
     }
+}
+
+/// Applies the value of `--update-canary`. Settings that it does not name are unchanged.
+fn edit_canary(current: Option<model::CanaryConfig>, settings: &str) -> Result<Option<model::CanaryConfig>, String> {
+    if settings == "none" {
+        return Ok(None);
+    }
+    let mut config = current.unwrap_or_default();
+    for setting in settings.split(',') {
+        let (key, value) = setting.split_once('=').ok_or("expected KEY=VALUE pairs, such as weight=10, or none")?;
+        config.set(&key.trim().replace('-', "_"), value.trim()).map_err(|reason| format!("{key}: {reason}"))?;
+    }
+    Ok(Some(config))
 }
 
 impl RollbackFlags {

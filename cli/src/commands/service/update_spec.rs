@@ -396,6 +396,7 @@ mod tests {
             failure_action: FailureAction::Continue,
             monitor: Duration::from_secs(4),
             max_failure_ratio: 250_000,
+            canary: None,
             order: UpdateOrder::StartFirst,
         };
         let rolling = || ServiceSpec { update: Some(UpdateConfig::default()), ..ServiceSpec::default() };

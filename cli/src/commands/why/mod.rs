@@ -81,7 +81,7 @@ impl ClusterView {
         let mut tasks: Vec<&Task> =
             self.tasks.iter().filter(|task| task.service == service.id && task.is_live()).collect();
         tasks.sort_by_key(|task| (task.slot_key(), task.meta.created_at));
-        let serving = tasks.iter().filter(|task| task.status.is_serving()).count();
+        let serving = tasks.iter().filter(|task| !task.is_canary() && task.status.is_serving()).count();
         let desired = spec.mode.slots().map_or_else(|| "one per eligible node".to_owned(), |slots| slots.to_string());
         let mut text = format!(
             "Service {} ({}) has a desired task count of {desired}; {serving} serve traffic.\n",
@@ -110,11 +110,18 @@ impl ClusterView {
             let _ =
                 writeln!(text, "Update status ({}): {}.", human::ago(at, clock::now()).to_lowercase(), update.message);
         }
+        if let Some(report) = crate::output::canary::report(service) {
+            let _ = writeln!(text, "Latest release: {report}");
+        }
         for conflict in crate::output::ports::conflicts(service, &self.nodes) {
             let _ = writeln!(text, "The {conflict}.");
         }
         for task in tasks {
-            let old = if task.spec_version == service.spec_version { "" } else { " (outdated spec)" };
+            let old = match service.stable() {
+                _ if task.spec_version == service.spec_version => "",
+                Some(stable) if task.spec_version == stable.spec_version => " (stable version)",
+                _ => " (outdated spec)",
+            };
             let _ = writeln!(text, "- {}{old}", self.explain_task(task));
         }
         text

@@ -46,7 +46,7 @@ async fn statuses(engine: &mut Engine, services: &[model::Service]) -> Result<Ve
     let status = |service: &model::Service| {
         let tasks = tasks.remove(&service.id).unwrap_or_default();
         let running = tasks.iter().filter(|task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now));
-        convert::service_status(service, tasks.iter(), running.count())
+        convert::service_status(service, tasks.iter(), running.filter(|task| !task.is_canary()).count())
     };
     Ok(services.iter().map(status).collect())
 }

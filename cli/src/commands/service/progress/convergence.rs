@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use compose::ProjectState;
-use model::{Availability, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState, Timestamp, UpdateState};
+use model::{
+    Availability, CanaryPhase, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState, Timestamp, UpdateState,
+};
 
 use super::task::{TaskCriteria, TaskProgress};
 use crate::commands::service::wait::WaitError;
+use crate::output::canary;
 
 /// The convergence status of a task or a set of services.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +112,7 @@ impl ConvergenceTracker {
         let Some(service) = view.services.iter().find(|service| service.id == id && !service.removing) else {
             return Convergence::failed("the service was removed".into());
         };
-        if service.is_scheduled() {
+        if service.is_scheduled() || super::canary::awaits_promotion(view, service) {
             return Convergence::Converged;
         }
         if let Some(convergence) = self.check_update(service) {
@@ -129,6 +132,7 @@ impl ConvergenceTracker {
     fn check_update(&mut self, service: &Service) -> Option<Convergence> {
         let update = service.update.as_ref()?;
         let name = &service.spec.name;
+        let phase = service.canary().map(|canary| canary.phase);
         match update.state {
             UpdateState::Updating => Some(Convergence::Pending(None)),
             UpdateState::RollbackStarted => {
@@ -137,7 +141,8 @@ impl ConvergenceTracker {
                 Some(Convergence::Pending(None))
             }
             UpdateState::Paused | UpdateState::RollbackPaused => {
-                Some(Convergence::failed(format!("service {name}: {}", update.message)))
+                let report = canary::report(service).filter(|_| phase == Some(CanaryPhase::Inconclusive));
+                Some(Convergence::failed(format!("service {name}: {}", report.as_ref().unwrap_or(&update.message))))
             }
             // A rollback that finished before this change is not a failure of this change.
             UpdateState::RollbackCompleted
@@ -145,8 +150,10 @@ impl ConvergenceTracker {
                     && service.meta.version > self.since
                     && self.finished_updates.get(&service.id) != Some(&update.completed_at) =>
             {
-                let why =
-                    self.rollback_reasons.get(&service.id).map(|reason| format!(": {reason}")).unwrap_or_default();
+                let why = canary::report(service)
+                    .or_else(|| self.rollback_reasons.get(&service.id).cloned())
+                    .map(|reason| format!(": {reason}"))
+                    .unwrap_or_default();
                 let message = format!("service {name}: the update failed and was rolled back{why}");
                 Some(Convergence::Failed(WaitError::RolledBack(message)))
             }

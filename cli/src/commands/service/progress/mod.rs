@@ -1,5 +1,6 @@
 //! Waits for services to converge and displays their progress.
 
+mod canary;
 mod convergence;
 mod task;
 
@@ -31,6 +32,10 @@ pub enum Operation {
     Scale,
     /// A rollback to the previous spec.
     Rollback,
+    /// The promotion of a canary.
+    Promote,
+    /// The latest change, whoever made it.
+    Wait,
 }
 
 /// Waits for a service to converge and displays its progress.
@@ -62,7 +67,7 @@ pub async fn wait_for_services(
     let converging = converge(client, ids, (since, operation), flags.shows_progress(), &mut view);
     let Some(error) = flags.wait_for(converging).await else {
         if flags.shows_progress() {
-            view.services.iter().for_each(report_converged);
+            view.services.iter().for_each(|service| report_outcome(&view, service, since));
         }
         return Ok(());
     };
@@ -111,7 +116,10 @@ async fn converge(
     let mut watch =
         StateWatch::services(&reporter::session(client), ids.iter().map(ToString::to_string).collect()).await?;
     *view = watch.next().await?;
-    let before = earlier_rollbacks(view, &audit_events(client, since).await?);
+    let before = match operation {
+        Operation::Wait => BTreeMap::new(),
+        _ => earlier_rollbacks(view, &audit_events(client, since).await?),
+    };
     let nodes = match view.services.iter().any(|service| service.spec.mode.is_global()) {
         true => nodes(client).await,
         false => Vec::new(),
@@ -139,6 +147,9 @@ async fn converge(
     if outcome.is_none() && view.services.iter().any(|service| !service.spec.ports.is_empty()) {
         let nodes = self::nodes(client).await;
         view.services.iter().flat_map(|service| ports::conflicts(service, &nodes)).for_each(|it| options::warn(&it));
+    }
+    if operation == Operation::Wait {
+        return Ok(outcome);
     }
     Ok(match audit_events(client, since).await?.iter().find_map(|event| conflicting_change(event, ids, operation)) {
         Some(change) => Some(superseded_error(&change, outcome)),
@@ -224,7 +235,7 @@ fn superseded_error(change: &str, outcome: Option<WaitError>) -> WaitError {
 fn counts(view: &ProjectState, service: &Service) -> (usize, usize) {
     let tasks = || view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
     let is_done = |task: &&Task| {
-        let current = task.spec_version == service.spec_version;
+        let current = task.spec_version == service.spec_version && !task.is_canary();
         current && (task.status.is_serving() || task.status.state == TaskState::Complete)
     };
     let all = service.spec.mode.slots().map_or_else(|| tasks().count(), |slots| slots as usize);
@@ -249,13 +260,18 @@ fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut 
         let prefix = if is_rollback { "rollback progress" } else { "overall progress" };
         let kind = if service.spec.mode.is_job() { "job tasks complete" } else { "tasks" };
         let summary = format!("{done} out of {all} {kind}");
+        let (prefix, (summary, key)) = match canary::progress_line(service) {
+            Some(line) => ("canary progress", line),
+            None if service.stable().is_some() => continue,
+            None => (prefix, (summary.clone(), summary)),
+        };
         let line = format!("{prefix}: {}: {summary}", service.spec.name);
         if options::style() == Style::Tty {
             // Show the reason on the service's line, because task lines are truncated on a terminal.
             let why = pending_reason(view, service).map(|why| format!(": {why}")).unwrap_or_default();
             progress.set_note(&service.spec.name, format!("{line}{why}"));
-        } else if reported.get(&service.id) != Some(&summary) {
-            reported.insert(service.id, summary.clone());
+        } else if reported.get(&service.id) != Some(&key) {
+            reported.insert(service.id, key);
             changed.push((&service.spec.name, summary, line));
         }
     }
@@ -267,6 +283,18 @@ fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut 
             Style::Quiet => {}
             _ => eprintln!("{line}"),
         }
+    }
+}
+
+/// Reports the end of a successful wait. A canary is left out if it ended before the state version `since`.
+fn report_outcome(view: &ProjectState, service: &Service, since: u64) {
+    if service.stable().is_some() || service.meta.version > since {
+        canary::report(service);
+    }
+    if !canary::awaits_promotion(view, service) {
+        report_converged(service);
+    } else if service.stable().is_none() {
+        progress::report("Service", &service.spec.name, "Waiting for the promotion of a dependency", true);
     }
 }
 

@@ -1,0 +1,58 @@
+//! The convergence and the progress of services with a canary release.
+
+use std::collections::BTreeSet;
+
+use compose::ProjectState;
+use model::{CanaryPhase, DependencyCondition, Service, Task, TaskState};
+
+use crate::output::options::{self, Style};
+use crate::output::{canary, progress};
+
+/// Returns whether the service makes no more progress until a user promotes its canary, or that of a dependency.
+pub fn awaits_promotion(view: &ProjectState, service: &Service) -> bool {
+    let (mut pending, mut seen) = (vec![service], BTreeSet::new());
+    while let Some(service) = pending.pop() {
+        let tasks = || view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
+        if service.canary().is_some_and(|canary| canary.phase == CanaryPhase::Waiting) {
+            let is_starting = |task: &Task| {
+                task.node.is_some() && task.desired == TaskState::Running && task.status.state < TaskState::Running
+            };
+            let replicas = tasks().filter(|task| !task.is_canary()).count();
+            return replicas >= service.spec.mode.slots().unwrap_or(0) as usize && !tasks().any(is_starting);
+        }
+        if !tasks().any(|task| task.spec_version == service.spec_version && task.desired == TaskState::Running) {
+            pending.extend(view.services.iter().filter(|other| is_held_by(service, other) && seen.insert(other.id)));
+        }
+    }
+    false
+}
+
+/// Returns whether the new tasks of `service` start only once all replicas of `other` are up to date.
+fn is_held_by(service: &Service, other: &Service) -> bool {
+    let stacks = service.spec.stack.as_ref().zip(other.spec.stack.as_ref());
+    let dependency = service.spec.depends_on.get(other.spec.key());
+    stacks.is_some_and(|(own, other)| own.stack == other.stack)
+        && dependency.is_some_and(|on| on.required || on.condition != DependencyCondition::ServiceStarted)
+        && (other.stable().is_none() || service.is_released_with(other))
+}
+
+/// Returns the progress line of a canary that has no verdict yet, and a key that changes when the line is worth
+/// printing again: with the phase, and whenever the number of requests doubles.
+pub fn progress_line(service: &Service) -> Option<(String, String)> {
+    let status = service.canary().filter(|it| matches!(it.phase, CanaryPhase::Starting | CanaryPhase::Observing))?;
+    let phase = canary::phase(service)?;
+    Some(match status.evidence.requests().checked_ilog2() {
+        Some(magnitude) => (format!("{phase}: {}", canary::brief(&status.evidence)), format!("{phase} {magnitude}")),
+        None => (phase.clone(), phase),
+    })
+}
+
+/// Prints the verdict and the evidence of a canary that has not failed.
+pub fn report(service: &Service) {
+    let Some(text) = canary::report(service) else { return };
+    match options::style() {
+        Style::Json => progress::report("Service", &service.spec.name, &text, true),
+        Style::Quiet => {}
+        _ => eprintln!("service {}: {text}", service.spec.name),
+    }
+}
