@@ -58,7 +58,7 @@ impl Users {
         }
         let _waiting = source.waiting_logins.enter();
         let _login = source.login.lock().await;
-        // A browser sends many requests with the same password at once.
+        // A browser sends many concurrent requests with the same password.
         if let Some(user) = cached() {
             return Ok(user);
         }

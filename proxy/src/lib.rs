@@ -6,6 +6,7 @@
 //! 2. `handler` finds the route in `table` and applies its rules.
 //! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
 //! 4. `exchange` streams the response, and counts and logs the request.
+#![forbid(unsafe_code)]
 
 mod access_log;
 mod auth;

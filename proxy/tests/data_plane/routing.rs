@@ -49,8 +49,8 @@ async fn path_variants_cannot_bypass_a_restricted_route() {
     let mut site = Fixture::new().await;
     site.add("a.test", "/admin", 1).allow = vec!["10.0.0.0/8".parse().unwrap()];
     site.apply();
-    let paths = r"/x/../admin /./admin /x/%2e%2E/admin /x/..;/admin /x%2f..%2fadmin //admin /%61dmin /admin%2fx /%2fadmin
-        /admin;x /;x/admin /;a%2fb/admin /admin\x /admin%5cx /admin%00 /ADMIN /admin/.. *";
+    let paths = r"/x/../admin /./admin /x/%2e%2E/admin /x/..;/admin /x%2f..%2fadmin //admin /%61dmin /admin%2fx
+        /%2fadmin /admin;x /;x/admin /;a%2fb/admin /admin\x /admin%5cx /admin%00 /ADMIN /admin/.. *";
     for path in paths.split_whitespace() {
         assert_eq!(site.get(path).await.status, 400, "{path}");
     }
