@@ -1,5 +1,6 @@
 //! Deliberate bugs for mutation testing. The simulator must detect each one, which shows that its checks are effective.
 
+pub mod canary;
 pub mod placement;
 pub mod schedules;
 
@@ -85,6 +86,8 @@ pub enum Mutant {
     MovesStartFirst,
     /// A placement rule is broken. [`crate::placement`] has a scenario for each rule.
     Breaks(placement::Rule),
+    /// A bug in canary releases.
+    Canary(canary::Bug),
     /// A bug in scheduled jobs.
     Schedule(schedules::Bug),
     /// The agent treats a successful exit as a failure.
@@ -224,6 +227,7 @@ impl Mutant {
             }
             Self::NeverRetriesStarts => drop_retries(state, commands),
             Self::MovesStartFirst => start_moved_tasks(state, commands),
+            Self::Canary(bug) => bug.break_plan(state, commands),
             Self::Schedule(bug) => bug.break_plan(state, commands),
             Self::Breaks(rule) => rule.break_plan(state, commands),
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),

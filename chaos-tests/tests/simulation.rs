@@ -91,6 +91,23 @@ fn each_occurrence_of_a_schedule_runs_once() {
 }
 
 #[test]
+fn canaries_replace_no_task_before_their_promotion() {
+    use chaos_tests::mutant::canary::Bug;
+
+    let run = |seed, mutant| chaos_tests::canary::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(60, |seed| run(seed, None)));
+    for (bug, reason) in [
+        (Bug::ReplacesWithNewVersion, "was not promoted"),
+        (Bug::StopsStableTasks, "stopped for no reason"),
+        (Bug::PromotesWithoutTraffic, "without enough requests"),
+        (Bug::IgnoresErrors, "despite its errors"),
+    ] {
+        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::Canary(bug))));
+        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
+    }
+}
+
+#[test]
 fn revoked_and_expired_certificates_are_never_accepted() {
     let run = |seed, mutant| chaos_tests::access::run(RunConfig { seed, nodes: None, mutant }).err();
     assert_eq!(parallel_filter_map(10, |seed| run(seed, None)).first(), None);

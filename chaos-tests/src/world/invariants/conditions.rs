@@ -51,7 +51,12 @@ fn check_backends(state: &State, from: NodeId, endpoint: &ServiceEndpoint) -> Re
     let is_up = |backend: &Backend| state.nodes.get(&backend.node).is_some_and(|node| node.state != NodeState::Down);
     let could_serve = |backend: &&Backend| {
         backend.is_serving
-            || state.tasks.get(&backend.task).and_then(|task| Backend::from_task(task)).is_some_and(|it| it.is_serving)
+            || state
+                .tasks
+                .get(&backend.task)
+                .filter(|task| !is_withheld(state, task))
+                .and_then(|task| Backend::from_task(task))
+                .is_some_and(|it| it.is_serving)
     };
     let (used, unused): (Vec<&Backend>, Vec<&Backend>) =
         endpoint.backends.iter().filter(could_serve).partition(|backend| backend.is_serving);
@@ -63,5 +68,15 @@ fn check_backends(state: &State, from: NodeId, endpoint: &ServiceEndpoint) -> Re
             Err(format!("node {from} routes to {} through a broken mesh", backend.name))
         }
         _ => Ok(()),
+    }
+}
+
+/// Returns whether a canary release may keep traffic away from the task.
+fn is_withheld(state: &State, task: &Task) -> bool {
+    let Some(service) = state.services.get(&task.service) else { return false };
+    let is_old = task.spec_version != service.spec_version;
+    match service.stable() {
+        Some(_) => task.is_canary(),
+        None => is_old && (task.is_canary() || service.spec.canary().is_some_and(|it| it.is_blue_green())),
     }
 }

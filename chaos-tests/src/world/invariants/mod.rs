@@ -4,6 +4,7 @@
 
 mod access;
 mod addresses;
+mod canary;
 mod conditions;
 mod dependencies;
 mod drained_before_stop;
@@ -49,6 +50,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(durability::Durability::default()),
         Box::new(access::Access::default()),
         Box::new(addresses::Addresses::default()),
+        Box::new(canary::Canary),
         Box::new(conditions::Conditions),
         Box::new(dependencies::Dependencies::default()),
         Box::new(placement::Placement),

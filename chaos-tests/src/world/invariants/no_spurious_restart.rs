@@ -65,10 +65,10 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
     task.is_live()
         && task.status.state == TaskState::Running
         && health != Health::Unhealthy
-        && task.spec_version == service.spec_version
+        && task.spec_version == service.stable().map_or(service.spec_version, |stable| stable.spec_version)
         && !service.removing
-// The `schedules` invariant covers the tasks of runs.
-&& task.run.is_none()
+        // The `schedules` invariant covers the tasks of runs.
+        && task.run.is_none()
         && is_desired
         && may_stay
         && task.volumes.keys().all(|name| state.move_of(name, node.id).is_none_or(|it| is_still_copying(state, it)))

@@ -16,7 +16,8 @@ impl Invariant for PausedDrain {
             let Some(service) = state.services.get(&task.service).filter(|it| !it.removing) else { continue };
             let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
             let stays = task.is_live() && task.status.state == TaskState::Running;
-            if is_paused && stays && task.spec_version != service.spec_version {
+            // During a canary release, a stable task stays until its replacement is serving.
+            if is_paused && service.stable().is_none() && stays && task.spec_version != service.spec_version {
                 return Err(format!("a paused update keeps {} on a drained node", task.name));
             }
         }

@@ -1,5 +1,6 @@
 //! Orchestrator tests, run in a closed loop with simulated agents.
 
+mod canary;
 mod compose;
 mod depends;
 mod eviction;
