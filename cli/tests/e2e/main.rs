@@ -9,6 +9,7 @@ mod build;
 mod build_debian;
 mod build_platforms;
 mod build_remote;
+mod canary;
 mod cdi;
 mod cgroup_v2;
 mod cluster;

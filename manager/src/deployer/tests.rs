@@ -261,6 +261,21 @@ fn privileged_spec_of_an_admin_cannot_be_kept_restored_or_reconfigured() {
 }
 
 #[test]
+fn deployer_promotes_only_canaries_of_its_own_stacks() {
+    let canary = Some(model::CanaryConfig { weight: 0, promote: model::Promotion::Manual, ..Default::default() });
+    let mut world = TestCluster::new(1);
+    for force_update in [0, 1] {
+        let update = Some(model::UpdateConfig { canary, ..Default::default() });
+        deploy(&mut world, stack([ServiceSpec { update, force_update, ..web(|_| ()) }])).unwrap();
+        world.finish();
+    }
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let promote = Command::PromoteService { service, expected_version };
+    assert!(admit(&world.state, &Scope(["blog".into()].into()), &mut [promote.clone()], world.now).is_err());
+    run(&mut world, promote).unwrap();
+}
+
+#[test]
 fn spec_with_foreign_objects_cannot_become_the_rollback_target() {
     let cases: &[Case<ServiceSpec>] = &[
         ("roll back to secret shop_eu_key", |it| it.container.secrets = vec![secret_file("shop_eu_key")]),

@@ -38,6 +38,19 @@ fn secret_and_config_updates_round_trip_with_stable_numbers() {
     assert_eq!(Vec::from_iter(samples::label_commands().into_iter().map(number_of)), [76, 77]);
 }
 
+#[test]
+fn canary_commands_round_trip_with_stable_numbers() {
+    use crate::state::Command::{PromoteService, RecordCanary};
+
+    let service = model::ServiceId::from_random(1);
+    let canary = model::proxy::RequestCounts { responses: [1, 2, 3, 4, 5], latencies: [6; 25], latency_sum_micros: 7 };
+    let stats = model::proxy::CanaryStats { service, release: 8, stable: Default::default(), canary };
+    let entry =
+        Entry::new(Timestamp(7), vec![PromoteService { service, expected_version: 9 }, RecordCanary(Box::new(stats))]);
+    assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
+    assert_eq!(Vec::from_iter(entry.commands.into_iter().map(number_of)), [46, 47]);
+}
+
 /// Returns a command's field number in `log.proto`.
 fn number_of(command: crate::state::Command) -> u32 {
     let bytes = wire::Command::from(command).encode_to_vec();
