@@ -13,6 +13,6 @@ pub use body::Body;
 pub use client::{
     CopyEndpoint, Credentials, DIGEST_PARAM, Document, Error, Event, InsecureRegistry, LayerState, NAMESPACE_PARAM,
     Peer, Proxies, PullRequest, PushRequest, Registries, RemoteImage, RemoteRef, Reporter, Resolved, Result,
-    SINCE_PARAM, SearchResult, Settings, TransferResult, TunnelDialer, WebFile, artifact, credentials, endpoint, login,
-    lookup, masked_proxy_env,
+    SINCE_PARAM, SearchResult, Settings, TransferResult, TunnelDialer, WebClient, WebFile, artifact, credentials,
+    endpoint, login, lookup, masked_proxy_env,
 };

@@ -28,7 +28,7 @@ use crate::body::{Body, empty, full};
 type Https = Client<HttpsConnector<Connector>, Body>;
 
 /// Timeout for connecting to a registry.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting to another node of the cluster.
 const NODE_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of redirects to follow.
@@ -355,7 +355,7 @@ fn tls_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Erro
 }
 
 /// Formats an error and its causes on one line.
-fn error_chain(error: &(dyn StdError + 'static)) -> String {
+pub fn error_chain(error: &(dyn StdError + 'static)) -> String {
     let mut texts: Vec<String> = Vec::new();
     let mut next = Some(error);
     while let Some(error) = next {

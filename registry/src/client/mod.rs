@@ -10,7 +10,7 @@
 //! | `dns`, `proxy`, `tls`, `http` | I/O | DNS, proxies, certificates, requests with timeouts and size limits |
 //! | `auth`, `repository` | I/O | tokens; the manifests, blobs, tags and uploads of one repository |
 //! | [`artifact`] | I/O | OCI artifacts |
-//! | `download` | I/O | plain HTTP downloads |
+//! | `download`, `web` | I/O | plain HTTP downloads; requests to other HTTPS servers |
 //! | [`inspect`] | I/O | inspecting an image without pulling it, and search |
 //! | `copy` | I/O | copies between registries, nodes, directories and archives, without unpacking |
 //! | [`resume`], `upload` | I/O | resuming interrupted downloads and uploads |
@@ -55,6 +55,7 @@ mod throughput;
 mod tls;
 mod transfer;
 mod upload;
+mod web;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -76,6 +77,7 @@ pub use proxy::{Proxies, TunnelDialer, masked_proxy_env};
 pub use pull::PullRequest;
 pub use push::PushRequest;
 pub use repository::{DIGEST_PARAM, Document, NAMESPACE_PARAM, SINCE_PARAM};
+pub use web::WebClient;
 
 use image::Digest;
 use image::manifest::{Manifest, Platform, platforms};

@@ -37,7 +37,8 @@ pub fn config(host: &str, insecure: bool, dirs: &[PathBuf]) -> Result<ClientConf
     }
 }
 
-fn roots(host_certs: Vec<CertificateDer<'static>>) -> RootCertStore {
+/// Returns the system's CAs and `host_certs`.
+pub fn roots(host_certs: Vec<CertificateDer<'static>>) -> RootCertStore {
     let mut roots = RootCertStore::empty();
     // Unreadable system certificates are ignored. If there are none at all, every registry fails as untrusted.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
