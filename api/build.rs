@@ -62,6 +62,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orca.types.v1.RootCa",
         "orca.types.v1.RootRotation",
         "orca.log.v1.UserCa",
+        "orca.log.v1.PrivateKey",
         "orca.swarm.v1.JoinRequest",
         "orca.swarm.v1.RestoreHeader",
         "orca.swarm.v1.UnlockRequest",
@@ -73,6 +74,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Use `Bytes` for stream data, so that it is forwarded without copying.
     let streams = [".orca.node.v1.StreamOutput", ".orca.node.v1.AttachInput", ".orca.node.v1.ExecInput"];
     let build = streams.into_iter().fold(tonic_prost_build::configure(), |build, path| build.bytes(path));
-    build.btree_map(".").skip_debug(secret).compile_fds(descriptors)?;
+    build
+        .btree_map(".")
+        .boxed(".orca.log.v1.CertificateChange.change.put")
+        .skip_debug(secret)
+        .compile_fds(descriptors)?;
     Ok(())
 }

@@ -20,8 +20,9 @@ use crate::ca;
 
 use crate::autolock::Autolock;
 use crate::ca::external::OptionalSigner;
+use crate::certificates;
 use crate::control::ControlApi;
-use crate::dispatcher::DispatcherApi;
+use crate::dispatcher::{AckTracker, DispatcherApi};
 use crate::error::Error;
 use crate::import::PendingImports;
 use crate::leader::{self, NodeMonitor};
@@ -51,6 +52,8 @@ pub struct ManagerConfig {
     pub unlock: Option<UnlockKey>,
     /// The client for an external CA.
     pub signers: OptionalSigner,
+    /// Creates the HTTPS client for an ACME server.
+    pub acme: Option<certificates::Connect>,
 }
 
 /// A running manager.
@@ -59,6 +62,7 @@ pub struct Manager {
     nodes: Arc<NodeMonitor>,
     peers: PeerConfig,
     node_proxy: Arc<NodeProxy>,
+    acks: Arc<AckTracker>,
     leader: Mutex<Option<JoinHandle<()>>>,
     autolock: Autolock,
     imports: Arc<PendingImports>,
@@ -72,10 +76,15 @@ impl Manager {
     /// # Errors
     /// Fails with the file's name if a file cannot be read or written. Returns [`Error::NotReady`] on timeout.
     pub async fn start(config: ManagerConfig) -> Result<Self, Error> {
-        let ManagerConfig { data_dir, node, peers, joins, unlock, signers } = config;
+        let ManagerConfig { data_dir, node, peers, joins, unlock, signers, acme } = config;
         let store = Arc::new(Store::open(&data_dir, node, peers.clone(), joins, unlock.clone()).await?);
         let nodes = Arc::new(NodeMonitor::default());
-        let leader = tokio::spawn(leader::run(store.clone(), nodes.clone()));
+        let acks = Arc::new(AckTracker::default());
+        let certificates = certificates::run(store.clone(), acks.clone(), acme);
+        let loops = leader::run(store.clone(), nodes.clone());
+        let leader = tokio::spawn(async move {
+            tokio::join!(loops, certificates);
+        });
         let autolock = Autolock::start(store.clone(), unlock);
         let node_proxy = Arc::new(NodeProxy::new(store.clone()));
         let manager = Self {
@@ -83,6 +92,7 @@ impl Manager {
             nodes,
             peers,
             node_proxy,
+            acks,
             leader: Mutex::new(Some(leader)),
             autolock,
             imports: Arc::default(),
@@ -196,7 +206,8 @@ impl Manager {
 
     /// Returns the gRPC service for agents. Requires a tokio runtime.
     pub fn dispatcher_service(&self) -> DispatcherServer<DispatcherApi> {
-        let dispatcher = DispatcherApi::new(self.store.clone(), self.nodes.clone(), self.node_proxy.clone());
+        let dispatcher =
+            DispatcherApi::new(self.store.clone(), self.nodes.clone(), self.node_proxy.clone(), self.acks.clone());
         DispatcherServer::new(dispatcher).max_decoding_message_size(api::version::AGENT_MESSAGE_MAX)
     }
 

@@ -11,6 +11,7 @@ pub fn metrics(store: &Store) -> Vec<Metric> {
     let mut metrics = raft_metrics(&store.raft().view());
     metrics.extend(store.proposals().metrics());
     metrics.extend(schedule_metrics(&store.snapshot()));
+    metrics.extend(certificate_metrics(&store.snapshot()));
     metrics.extend(state_metrics(&store.snapshot()));
     metrics
 }
@@ -38,6 +39,30 @@ fn raft_metrics(view: &RaftStatus) -> Vec<Metric> {
         metrics.push(unreachable.with_value(view.unreachable));
     }
     metrics
+}
+
+fn certificate_metrics(state: &State) -> [Metric; 2] {
+    let hosts = state.route_hosts();
+    let hosts = Vec::from_iter(hosts.filter_map(|host| Some((host, state.certificate_status(host)?))));
+    let per_host = |metric: Metric, value: fn(&model::CertificateStatus) -> u64| {
+        metric.with_labeled_values("host", hosts.iter().map(|(host, status)| ((*host).to_owned(), value(status))))
+    };
+    [
+        per_host(
+            Metric::gauge(
+                "orca_route_certificate_expiry_timestamp_seconds",
+                "When a host's certificate expires, or 0.",
+            ),
+            |status| u64::try_from(status.expires_at.unix_seconds()).unwrap_or_default(),
+        ),
+        per_host(
+            Metric::gauge(
+                "orca_route_certificate_error",
+                "Whether a host's last order failed or its secrets are unusable.",
+            ),
+            |status| u64::from(!status.error.is_empty()),
+        ),
+    ]
 }
 
 const NODE_STATES: [(NodeState, &str); 3] =

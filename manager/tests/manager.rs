@@ -45,6 +45,7 @@ impl TestManager {
             joins: None,
             unlock: None,
             signers: None,
+            acme: None,
         };
         let manager = Manager::start(config).await.unwrap();
         let socket: PathBuf = dir.path().join("orca.sock");

@@ -16,6 +16,7 @@
 mod assignment;
 mod audit;
 mod canary;
+mod certificate;
 mod cluster;
 mod container;
 mod limits;

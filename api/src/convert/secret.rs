@@ -61,6 +61,7 @@ macro_rules! redact_debug {
 
 redact_debug!(
     crate::log::UserCa,
+    crate::log::PrivateKey,
     crate::swarm::RestoreHeader,
     crate::swarm::UnlockRequest,
     crate::control::BackupRequest,

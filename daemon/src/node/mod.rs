@@ -7,12 +7,14 @@
 //! - `address`: listen and advertise addresses
 //! - `certificate`: first issue and renewal of the node certificate
 //! - `cfssl`: the client for an external CA
+//! - `acme`: the client for an ACME server
 //! - `role`: transitions between standalone node, worker and manager
 //! - `recover`: recovery from a backup or from one manager's state
 //! - `removal`: stops a node that was removed from its cluster
 //! - `service`: the gRPC service that the CLI calls
 //! - `reconcile`: applies the state that the managers request
 
+mod acme;
 mod address;
 mod certificate;
 mod cfssl;
@@ -285,6 +287,7 @@ impl ClusterNode {
             joins: membership.map(|membership| membership.cluster),
             unlock,
             signers: self.signers(None),
+            acme: Some(acme::connect),
         };
         Manager::start(config).await
     }

@@ -60,6 +60,10 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/CreateUser", ADMIN),
     ("/orca.control.v1.Control/ListUsers", ADMIN),
     ("/orca.control.v1.Control/RevokeUser", ADMIN),
+    ("/orca.control.v1.Control/UpdateAcme", ADMIN),
+    ("/orca.control.v1.Control/RenewCertificate", ADMIN),
+    ("/orca.control.v1.Control/GetCertificate", VIEWER),
+    ("/orca.control.v1.Control/GetLocalCa", VIEWER),
     ("/orca.control.v1.Control/UnlockKey", ADMIN),
     ("/orca.control.v1.Control/Backup", ADMIN),
     // Containers, images and volumes of a node.

@@ -116,7 +116,7 @@ impl DrainBarrier {
     }
 
     /// Returns whether `node` has applied every change up to `version` that affects it.
-    fn has_applied(&mut self, node: NodeId, version: u64) -> bool {
+    pub fn has_applied(&mut self, node: NodeId, version: u64) -> bool {
         let NodeAcks { applied_version, affected_version, .. } = *self.nodes.entry(node).or_default();
         applied_version >= version
             || applied_version > 0

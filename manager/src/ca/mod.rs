@@ -1,7 +1,9 @@
 //! The cluster's certificate authority (CA). Its key is in the replicated state, so every manager can issue
 //! certificates. [`external`] supports a CA whose key is outside the cluster. [`users`] is a separate CA for clients.
+//! [`local`] is a separate CA for routes.
 
 pub mod external;
+pub mod local;
 pub mod users;
 
 use std::time::Duration;

@@ -10,10 +10,12 @@ use crate::state::{Command, State};
 use crate::store::now;
 
 impl ControlApi {
-    /// Applies the rules for deployers to `commands`, if the caller is a deployer.
+    /// Applies the rules for deployers to `commands`, if the caller is a deployer, and checks their certificates.
     pub(super) fn admit(&self, state: &State, commands: &mut [Command]) -> Result<(), Status> {
-        let Some(scope) = &self.scope else { return Ok(()) };
-        Ok(deployer::admit(state, scope, commands, now())?)
+        if let Some(scope) = &self.scope {
+            deployer::admit(state, scope, commands, now())?;
+        }
+        super::certificates::check_user_certificates(state, commands)
     }
 
     /// Proposes `commands` as one change. No other user's change is applied between the check of a deployer's change
@@ -36,8 +38,8 @@ impl ControlApi {
                 if api.is_already_applied() {
                     commands.clear();
                 }
-                api.admit(&api.store.snapshot(), &mut commands)?;
             }
+            api.admit(&api.store.snapshot(), &mut commands)?;
             api.store.propose_for(&api.request_meta, commands).await.map_err(|error| to_status(&error))
         });
         proposal.await.unwrap_or_else(|_| Err(Status::unavailable("this manager has stopped")))
@@ -81,6 +83,7 @@ mod tests {
             joins: None,
             unlock: None,
             signers: None,
+            acme: None,
         };
         let manager = Manager::start(config).await.unwrap();
         let client = ControlClient::new(manager.control_service());

@@ -4,6 +4,7 @@
 mod admission;
 mod audit;
 mod backup;
+mod certificates;
 mod imports;
 mod jobs;
 mod locate;
@@ -48,6 +49,10 @@ use api::control::{
 use api::control::{
     CreateUserRequest, CreateUserResponse, ListUsersRequest, ListUsersResponse, RevokeUserRequest, RevokeUserResponse,
 };
+use api::control::{
+    GetCertificateRequest, GetCertificateResponse, GetLocalCaRequest, GetLocalCaResponse, RenewCertificateRequest,
+    RenewCertificateResponse, UpdateAcmeRequest, UpdateAcmeResponse,
+};
 use api::control::{ListImportsRequest, ListImportsResponse, SetImportApprovalRequest, SetImportApprovalResponse};
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
@@ -61,6 +66,7 @@ use crate::error::Error;
 use crate::import::PendingImports;
 use crate::leader::NodeMonitor;
 use crate::middleware::{Actor, RequestId};
+use crate::state::certificates::CertificateChange;
 use crate::state::{Command, IntentAction, State};
 use crate::store::{RequestMeta, Store, id_source};
 
@@ -246,6 +252,32 @@ impl Control for ControlApi {
 
     async fn revoke_user(&self, request: Request<RevokeUserRequest>) -> Result<Response<RevokeUserResponse>, Status> {
         users::revoke(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn update_acme(&self, request: Request<UpdateAcmeRequest>) -> Result<Response<UpdateAcmeResponse>, Status> {
+        self.for_request(&request).propose(certificates::update_command(request.into_inner())?).await?;
+        Ok(Response::new(UpdateAcmeResponse {}))
+    }
+
+    async fn renew_certificate(
+        &self,
+        request: Request<RenewCertificateRequest>,
+    ) -> Result<Response<RenewCertificateResponse>, Status> {
+        let renew = CertificateChange::Renew(request.get_ref().host.clone());
+        self.for_request(&request).propose(Command::ChangeCertificates(renew)).await?;
+        Ok(Response::new(RenewCertificateResponse {}))
+    }
+
+    async fn get_certificate(
+        &self,
+        request: Request<GetCertificateRequest>,
+    ) -> Result<Response<GetCertificateResponse>, Status> {
+        certificates::get(&self.store.snapshot(), &request.get_ref().host).map(Response::new)
+    }
+
+    async fn get_local_ca(&self, _: Request<GetLocalCaRequest>) -> Result<Response<GetLocalCaResponse>, Status> {
+        let ca = crate::certificates::local_ca(&self.store).await.map_err(|error| to_status(&error))?;
+        Ok(Response::new(GetLocalCaResponse { certificate: ca.chain.clone() }))
     }
 
     async fn list_imports(

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use model::{Assignments, NodeId};
+use model::{Assignments, NodeId, NodeState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::assignment::{AffectedNodes, DrainBarrier, Event};
 use crate::state::State;
+use crate::store::Store;
 
 /// Thread-safe tracker of the agents' acknowledgements.
 pub struct AckTracker {
@@ -50,6 +51,16 @@ impl AckTracker {
     /// Returns a receiver that is notified when a node's acknowledged version may have advanced.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
+    }
+
+    /// Waits until every node that is not down has applied the state up to `version`.
+    pub async fn wait_until_applied(&self, store: &Store, version: u64) {
+        let mut changes = self.watch();
+        let is_applied = |state: &State| {
+            let mut nodes = state.nodes.values().filter(|node| node.state != NodeState::Down);
+            nodes.all(|node| self.term.lock().1.has_applied(node.id, version))
+        };
+        while !is_applied(&store.snapshot()) && changes.changed().await.is_ok() {}
     }
 
     /// Delays task shutdowns in a node's assignments while load balancers may still route to those tasks. Returns the

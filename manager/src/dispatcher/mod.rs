@@ -26,7 +26,7 @@ use crate::leader::NodeMonitor;
 use crate::node_proxy::{NodeProxy, TunnelStream};
 use crate::store::Store;
 use crate::throttle::Throttle;
-use acks::AckTracker;
+pub(crate) use acks::AckTracker;
 use session::ManagerStream;
 use sessions::Sessions;
 use status_batcher::StatusBatcher;
@@ -41,7 +41,7 @@ struct DispatcherState {
     store: Arc<Store>,
     nodes: Arc<NodeMonitor>,
     sessions: Sessions,
-    acks: AckTracker,
+    acks: Arc<AckTracker>,
     status_batcher: StatusBatcher,
     node_proxy: Arc<NodeProxy>,
     throttle: Throttle,
@@ -50,9 +50,14 @@ struct DispatcherState {
 
 impl DispatcherApi {
     /// Creates the service. It reports heartbeats to `nodes` and registers connected agents with `node_proxy`.
-    pub(crate) fn new(store: Arc<Store>, nodes: Arc<NodeMonitor>, node_proxy: Arc<NodeProxy>) -> Self {
+    pub(crate) fn new(
+        store: Arc<Store>,
+        nodes: Arc<NodeMonitor>,
+        node_proxy: Arc<NodeProxy>,
+        acks: Arc<AckTracker>,
+    ) -> Self {
         let status_batcher = StatusBatcher::start(store.clone());
-        let (sessions, acks) = (Sessions::default(), AckTracker::default());
+        let sessions = Sessions::default();
         let shared = Arc::new(DispatcherState {
             store,
             nodes,

@@ -55,7 +55,7 @@ impl Service<Request<Body>> for FlakyLeader {
 async fn start(dir: &std::path::Path) -> Manager {
     let node = NodeId::from_random(1);
     let (data_dir, peers) = (dir.to_owned(), PeerConfig::standalone());
-    let config = ManagerConfig { data_dir, node, peers, joins: None, unlock: None, signers: None };
+    let config = ManagerConfig { data_dir, node, peers, joins: None, unlock: None, signers: None, acme: None };
     Manager::start(config).await.unwrap()
 }
 

@@ -88,6 +88,8 @@ pub fn derive_events(
             Event::Task(_) => return None,
             Event::VolumesAbandoned(id) => ("volume", id.to_string(), abandoned_volumes(before, after, *id)),
             Event::Move(id) => ("volume", id.to_string(), volume_move(after, *id)),
+            Event::Certificates if actor.is_empty() => return None,
+            Event::Certificates => ("certificate", String::new(), certificates(before, after)),
             Event::Network(id) => {
                 let spec = |state: &State| state.networks.get(id).map(|network| network.spec.clone());
                 ("network", id.to_string(), simple_change(spec(before), spec(after), |spec| spec.name.clone()))
@@ -116,6 +118,21 @@ pub fn derive_events(
         Some(AuditEvent { version: after.version, at: now, actor, kind, action, id, name, attributes })
     };
     events.iter().filter_map(note).collect()
+}
+
+/// Describes a user's request for a renewal or change of the ACME settings.
+fn certificates(before: &State, after: &State) -> ObjectChange {
+    let (old, new, mut changes) = (&before.certificates.acme, &after.certificates.acme, Changes::default());
+    if old == new {
+        let (host, _) = after.certificates.hosts.iter().find(|(_, record)| record.version == after.version)?;
+        return Some(("renew", host.clone(), changes));
+    }
+    changes.record("directory", old.directory_url(), new.directory_url());
+    changes.record("email", &old.email, &new.email);
+    if old.ca != new.ca {
+        changes.record_names(&["ca"]);
+    }
+    Some(("update", "acme".into(), changes))
 }
 
 /// Classifies the change to an object as a create, remove or update, without listing attributes.

@@ -251,6 +251,8 @@ pub enum Command {
     RevokeUser { name: String },
     /// Deletes all users and their CA.
     RevokeAllUsers,
+    /// Changes the certificates of routes or the ACME settings.
+    ChangeCertificates(super::certificates::CertificateChange),
     /// Approves an import for one use, or revokes the approval.
     SetImportApproval {
         /// The import ID, as computed by [`import_id`](super::codec::import_id).

@@ -6,6 +6,7 @@
 mod apply;
 mod approval;
 mod audit;
+pub mod certificates;
 pub mod codec;
 mod command;
 mod dedup;
@@ -67,6 +68,7 @@ pub struct State {
     /// Approvals of `swarm join --import`, by import id.
     pub import_approvals: OrdMap<String, ImportApproval>,
     pub users: Users,
+    pub certificates: certificates::Certificates,
     index: Index,
 }
 
@@ -91,6 +93,8 @@ pub enum Event {
     VolumesAbandoned(NodeId),
     /// A volume move has started or changed its phase.
     Move(MoveId),
+    /// The certificates of routes or the ACME settings changed.
+    Certificates,
 }
 
 impl State {

@@ -23,6 +23,7 @@ pub use canary::CanaryLedger;
 pub use description::validate_description;
 pub use join::{Join, assign_id, validate_address, validate_move};
 pub use status::validate_status;
+pub(crate) use text::sanitize_line;
 
 /// The authenticated node that sent a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@ pub(super) fn is_control(character: char) -> bool {
 }
 
 /// Returns at most `max_bytes` of `text`, with `?` in place of each control character.
-pub(super) fn sanitize_line(text: &str, max_bytes: usize) -> String {
+pub(crate) fn sanitize_line(text: &str, max_bytes: usize) -> String {
     sanitize(text, max_bytes, is_control)
 }
 

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod canary;
+mod certificates;
 mod cluster;
 mod conflicts;
 mod error;
@@ -190,6 +191,7 @@ impl Draft<'_> {
             Command::CreateUser { user, ca } => self.create_user(user, ca),
             Command::RevokeUser { name } => self.revoke_user(name),
             Command::RevokeAllUsers => self.revoke_all_users(),
+            Command::ChangeCertificates(change) => self.change_certificates(change),
             Command::SetUnlockKey { key } => self.set_unlock_key(key),
         }
     }

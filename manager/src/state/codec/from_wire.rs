@@ -200,6 +200,7 @@ impl TryFrom<wire::Command> for Command {
             },
             Wire::RevokeUser(name) => Self::RevokeUser { name },
             Wire::RevokeAllUsers(_) => Self::RevokeAllUsers,
+            Wire::ChangeCertificates(change) => Self::ChangeCertificates(change.try_into()?),
             Wire::PutMove(next) => Self::PutMove(Box::new(next.try_into()?)),
             Wire::AbandonVolume(wire::AbandonVolume { name, node }) => Self::AbandonVolume { name, node: parse(node)? },
             Wire::SetManager(wire::SetManager { node, manager }) => {
@@ -380,6 +381,7 @@ impl TryFrom<wire::State> for State {
             moves,
             users,
             user_ca,
+            certificates,
         } = state;
         check_format(format)?;
         let cluster = cluster.map(model::Cluster::try_from).transpose()?.map(Into::into);
@@ -409,6 +411,7 @@ impl TryFrom<wire::State> for State {
         for volume in volumes {
             state.volumes.insert(volume.try_into()?);
         }
+        state.certificates = certificates.unwrap_or_default().into();
         state.users.ca = user_ca.map(|ca| Arc::new(ca.into()));
         for user in users {
             state.users.by_name.insert(user.name.clone(), Arc::new(user.try_into()?));

@@ -117,6 +117,7 @@ impl From<Command> for wire::Command {
             }
             Command::RevokeUser { name } => Wire::RevokeUser(name),
             Command::RevokeAllUsers => Wire::RevokeAllUsers(true),
+            Command::ChangeCertificates(change) => Wire::ChangeCertificates(change.into()),
             Command::PutMove(next) => Wire::PutMove((*next).into()),
             Command::AbandonVolume { name, node } => {
                 Wire::AbandonVolume(wire::AbandonVolume { name, node: node.to_string() })
@@ -314,6 +315,7 @@ impl From<State> for wire::State {
             volumes,
             moves,
             users,
+            certificates,
             index: _,
         } = state;
         let approval = |(id, approval): (String, crate::state::ImportApproval)| wire::ImportApproval {
@@ -339,6 +341,8 @@ impl From<State> for wire::State {
             releases: releases.map(|release| (*release).clone().into()).collect(),
             users: users.by_name.values().map(|user| model::ApiUser::clone(user).into()).collect(),
             user_ca: users.ca.as_deref().cloned().map(Into::into),
+            // Older feature levels reject the field even if it is empty.
+            certificates: (certificates != Default::default()).then(|| certificates.into()),
             requests: requests.ids().collect(),
             import_approvals: import_approvals.into_iter().map(approval).collect(),
         }

@@ -1,0 +1,128 @@
+//! Obtains and renews the certificates of routes. Only the leader does this (ADR 70).
+//!
+//! - [`plan`]: what is due, and when to retry. Pure
+//! - `order`: one attempt to complete an ACME order
+//! - `account`: the cluster's ACME account
+//! - `challenge`: the responses to challenges
+//! - `client`: the HTTP client for `instant-acme`
+//! - `failure`: the classification of errors
+
+mod account;
+mod challenge;
+mod client;
+mod failure;
+mod order;
+pub mod plan;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::proxy::KeyedCertificate;
+use tokio::task::JoinSet;
+
+use crate::ca;
+use crate::dispatcher::AckTracker;
+use crate::error::Error;
+use crate::raft::Leadership;
+use crate::state::certificates::{CertificateChange, HostCertificate};
+use crate::state::{Command, State};
+use crate::store::{Store, now};
+pub use client::{Connect, Transport};
+use plan::Plan;
+
+/// The longest sleep, which bounds the delay after a clock jump or a suspend.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The minimum interval between two plans.
+const COALESCE_INTERVAL: Duration = Duration::from_millis(20);
+/// The delay after a change could not be committed.
+const STORE_RETRY: Duration = Duration::from_secs(2);
+
+/// The handles that all orders share.
+struct Context {
+    store: Arc<Store>,
+    acks: Arc<AckTracker>,
+    connect: Option<Connect>,
+    /// Keeps concurrent orders from registering an account each.
+    registration: tokio::sync::Mutex<()>,
+}
+
+/// Manages certificates whenever this manager is the leader. Returns when Raft stops.
+pub(crate) async fn run(store: Arc<Store>, acks: Arc<AckTracker>, connect: Option<Connect>) {
+    let mut leadership = store.leadership();
+    let context = Arc::new(Context { store, acks, connect, registration: Default::default() });
+    loop {
+        let is_leader = match *leadership.borrow_and_update() {
+            Leadership::Leader { .. } => true,
+            Leadership::Follower { .. } => false,
+            Leadership::Stopped { .. } => return,
+        };
+        tokio::select! {
+            () = lead(&context), if is_leader => {}
+            changed = leadership.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Executes plans until the ACME settings change. Returning cancels the attempts that use the old settings.
+async fn lead(context: &Arc<Context>) {
+    let store = &*context.store;
+    let (mut attempts, mut active) = (JoinSet::new(), BTreeSet::new());
+    let mut state = store.snapshot();
+    let settings = state.certificates.acme.version;
+    while state.certificates.acme.version == settings {
+        let plan = plan::plan(&state, &active, now());
+        for host in &plan.order {
+            active.insert(host.clone());
+            attempts.spawn(order::attempt(context.clone(), state.clone(), host.clone()));
+        }
+        let mut delay = plan.wake_at.map_or(RECHECK_INTERVAL, |at| at.since(now()).min(RECHECK_INTERVAL));
+        if let Err(error) = issue_and_delete(store, &state, plan).await {
+            tracing::warn!(%error, "failed to update the certificates of routes");
+            delay = STORE_RETRY;
+        }
+        tokio::time::sleep(COALESCE_INTERVAL).await;
+        tokio::select! {
+            Some(Ok(host)) = attempts.join_next() => { active.remove(&host); }
+            () = relevant_change(store, &state) => {}
+            () = tokio::time::sleep(delay) => {}
+        }
+        state = store.snapshot();
+    }
+}
+
+/// Waits until the inputs of a plan differ from those in `before`.
+async fn relevant_change(store: &Store, before: &State) {
+    let mut changes = store.watch();
+    let is_same = |state: &State| {
+        state.services.ptr_eq(&before.services)
+            && state.certificates.hosts.ptr_eq(&before.certificates.hosts)
+            && state.certificates.acme.version == before.certificates.acme.version
+    };
+    while is_same(&store.snapshot()) && changes.changed().await.is_ok() {}
+}
+
+async fn issue_and_delete(store: &Store, state: &State, plan: Plan) -> Result<(), Error> {
+    let put =
+        |host, record| Command::ChangeCertificates(CertificateChange::Put { host, record, based_on: state.version });
+    let mut commands = Vec::from_iter(plan.delete.into_iter().map(|host| put(host, None)));
+    for host in plan.issue {
+        let issued = Some(ca::local::issue(&*local_ca(store).await?, &host, now())?);
+        commands.push(put(host, Some(Box::new(HostCertificate { issued, ..HostCertificate::default() }))));
+        tokio::task::yield_now().await;
+    }
+    if !commands.is_empty() {
+        store.propose(commands).await?;
+    }
+    Ok(())
+}
+
+/// Returns the local CA, and creates it if the cluster has none.
+pub(crate) async fn local_ca(store: &Store) -> Result<Arc<KeyedCertificate>, Error> {
+    if let Some(ca) = &store.snapshot().certificates.local_ca {
+        return Ok(ca.clone());
+    }
+    let create = CertificateChange::CreateLocalCa(ca::local::new_ca(now())?);
+    let applied = store.propose(vec![Command::ChangeCertificates(create)]).await?;
+    applied.after.certificates.local_ca.clone().ok_or_else(|| Error::Ca { reason: "the local CA is missing".into() })
+}

@@ -1,0 +1,157 @@
+//! One attempt to complete the ACME order of a host (RFC 8555, section 7.4).
+//!
+//! The order's URL and the certificate's key are committed before the order is finalized. An attempt can therefore be
+//! cancelled at any point: the next one continues from the status that the server reports.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use instant_acme::{Account, Identifier, NewOrder, Order, OrderStatus, RetryPolicy};
+use model::SecretData;
+use model::proxy::{AcmeChallenge, KeyedCertificate};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+
+use super::failure::Failure;
+use super::plan::{FailureKind, after_failure, after_success};
+use super::{Context, STORE_RETRY, account, challenge};
+use crate::error::Error;
+use crate::state::certificates::{AcmeOrder, AcmeSettings, CertificateChange, HostCertificate, Issued, inspect};
+use crate::state::{Command, State};
+use crate::store::now;
+
+/// How long validation waits for the nodes to acknowledge a challenge. One faulty node must not prevent renewals.
+const ACK_TIMEOUT: Duration = Duration::from_secs(30);
+const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
+const URL_MAX: usize = 2048;
+
+struct Attempt {
+    context: Arc<Context>,
+    host: String,
+    settings: Arc<AcmeSettings>,
+    record: HostCertificate,
+    /// The state version from which `record` and `settings` were read.
+    based_on: u64,
+}
+
+/// Starts or resumes the order for `host`, and stores the certificate or the failure. Returns `host`.
+pub(super) async fn attempt(context: Arc<Context>, state: Arc<State>, host: String) -> String {
+    let record = state.certificates.hosts.get(&host).map(|it| HostCertificate::clone(it)).unwrap_or_default();
+    let mut attempt =
+        Attempt { context, host, settings: state.certificates.acme.clone(), record, based_on: state.version };
+    drop(state);
+    if let Err(error) = attempt.run().await {
+        tracing::warn!(host = attempt.host, %error, "failed to store the progress of a certificate order");
+        // Without a writable log there is no replicated backoff.
+        let is_stale = matches!(error, Error::Rejected(_));
+        tokio::time::sleep(if is_stale { STORE_RETRY } else { Duration::from_secs(60) }).await;
+    }
+    attempt.host
+}
+
+impl Attempt {
+    async fn run(&mut self) -> Result<(), Error> {
+        let (kind, reason) = match self.obtain().await {
+            Ok(issued) => {
+                tracing::info!(host = self.host, issuer = issued.issuer, "obtained a certificate");
+                return self.save(after_success(&self.record, issued)).await;
+            }
+            Err(Failure::Store(error)) => return Err(*error),
+            Err(Failure::Acme(kind, reason)) => (kind, reason),
+            Err(lost @ Failure::AccountLost) => {
+                (FailureKind::Unavailable { retry_after: Duration::ZERO }, lost.to_string())
+            }
+        };
+        let record = after_failure(&self.record, kind, &reason, now());
+        if let Some(failure) = &record.failure {
+            let retry_at = failure.retry_at.to_rfc3339();
+            tracing::warn!(host = self.host, reason = failure.reason, retry_at, "failed to obtain a certificate");
+        }
+        self.save(record).await
+    }
+
+    async fn save(&mut self, record: HostCertificate) -> Result<(), Error> {
+        let (host, based_on) = (self.host.clone(), self.based_on);
+        let put = CertificateChange::Put { host, record: Some(Box::new(record.clone())), based_on };
+        let applied = self.context.store.propose(vec![Command::ChangeCertificates(put)]).await?;
+        (self.record, self.based_on) = (record, applied.after.version);
+        Ok(())
+    }
+
+    async fn obtain(&mut self) -> Result<Issued, Failure> {
+        let account = account::open(&self.context, &self.settings).await?;
+        let result = self.complete_order(&account).await;
+        if matches!(result, Err(Failure::AccountLost)) {
+            let forget = CertificateChange::ForgetAccount(account.id().to_owned());
+            self.context.store.propose(vec![Command::ChangeCertificates(forget)]).await?;
+            self.record.order = None;
+        }
+        result
+    }
+
+    async fn complete_order(&mut self, account: &Account) -> Result<Issued, Failure> {
+        let (mut order, stored) = match self.record.order.clone().filter(|order| order.account == account.id()) {
+            Some(stored) => (account.order(stored.url.clone()).await?, stored),
+            None => self.create_order(account).await?,
+        };
+        if matches!(order.state().status, OrderStatus::Pending | OrderStatus::Invalid) {
+            self.validate(&mut order, stored.challenge.as_ref()).await?;
+        }
+        if order.state().status == OrderStatus::Ready {
+            order.finalize_csr(&signing_request(&self.host, &stored.key)?).await?;
+        }
+        let chain = api::tls::certificates_only(&order.poll_certificate(&POLLING).await?);
+        self.accept(KeyedCertificate { chain, key: stored.key })
+    }
+
+    async fn create_order(&mut self, account: &Account) -> Result<(Order, AcmeOrder), Failure> {
+        let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(self.host.clone())])).await?;
+        if order.url().len().max(account.id().len()) > URL_MAX {
+            return Err(Failure::rejected("the ACME server returned a URL that is too long"));
+        }
+        let challenge = challenge::prepare(&mut order, &self.host, self.record.prefers_tls_alpn).await?;
+        let key = SecretData::new(KeyPair::generate()?.serialize_pem().into_bytes());
+        let stored = AcmeOrder { account: account.id().to_owned(), url: order.url().to_owned(), key, challenge };
+        self.save(HostCertificate { order: Some(stored.clone()), ..self.record.clone() }).await?;
+        Ok((order, stored))
+    }
+
+    /// Has the server validate the challenge, and waits until the order is ready to be finalized.
+    async fn validate(&self, order: &mut Order, response: Option<&AcmeChallenge>) -> Result<(), Failure> {
+        let status = async {
+            if let Some(response) = response {
+                let applied = self.context.acks.wait_until_applied(&self.context.store, self.based_on);
+                if tokio::time::timeout(ACK_TIMEOUT, applied).await.is_err() {
+                    tracing::warn!(host = self.host, "some nodes have not acknowledged the ACME challenge");
+                }
+                challenge::start(order, response).await?;
+            }
+            order.poll_ready(&POLLING).await
+        };
+        let failure = match status.await {
+            Ok(OrderStatus::Ready) => return Ok(()),
+            Ok(_) => Failure::rejected("the ACME server marked the order as invalid"),
+            Err(error @ (instant_acme::Error::Api(_) | instant_acme::Error::Timeout(_))) => error.into(),
+            Err(error) => return Err(error.into()),
+        };
+        challenge::check_result(order).await?;
+        Err(failure)
+    }
+
+    /// Checks the server's certificate, so that an unusable one never replaces the one in service.
+    fn accept(&self, pair: KeyedCertificate) -> Result<Issued, Failure> {
+        let (issuer, expires_at) = inspect(&pair, &self.host)
+            .map_err(|error| Failure::rejected(format!("the ACME server returned an unusable certificate: {error}")))?;
+        let issued_at = now();
+        if expires_at <= issued_at {
+            return Err(Failure::rejected("the new certificate has already expired: check the leader's clock"));
+        }
+        Ok(Issued { pair, directory: Some(self.settings.directory_url().to_owned()), issuer, issued_at, expires_at })
+    }
+}
+
+fn signing_request(host: &str, key: &SecretData) -> Result<Vec<u8>, rcgen::Error> {
+    let key = KeyPair::from_pem(&String::from_utf8_lossy(key.reveal()))?;
+    let mut params = CertificateParams::new([host.to_owned()])?;
+    params.distinguished_name = DistinguishedName::new();
+    Ok(params.serialize_request(&key)?.der().to_vec())
+}

@@ -1,0 +1,100 @@
+//! Handlers for the certificates of routes and the ACME settings.
+
+use api::control::{GetCertificateResponse, UpdateAcmeRequest};
+use http::Uri;
+use model::{RouteTls, ServiceSpec};
+use tonic::Status;
+
+use crate::certificates::plan::is_renewing;
+use crate::state::certificates::{CertificateChange, inspect};
+use crate::state::{Command, Entry, State, next_state};
+use crate::store::now;
+
+const CA_MAX: usize = 256 << 10;
+
+/// Validates new ACME settings.
+pub fn update_command(UpdateAcmeRequest { directory, email, ca }: UpdateAcmeRequest) -> Result<Command, Status> {
+    let check = |value: &Option<String>, is_valid: fn(&str) -> bool, message: &str| match value {
+        Some(text) if !text.is_empty() && !is_valid(text) => Err(Status::invalid_argument(message)),
+        _ => Ok(()),
+    };
+    check(&directory, is_directory, "the ACME directory must be an https:// URL without a username or password")?;
+    check(&email, is_email, "the ACME email must be one address, such as admin@example.com")?;
+    check(&ca, is_bundle, "the ACME CA file must contain PEM certificates and be at most 256 KiB")?;
+    let ca = ca.as_deref().map(api::tls::certificates_only);
+    Ok(Command::ChangeCertificates(CertificateChange::SetAcme { directory, email, ca }))
+}
+
+fn is_directory(text: &str) -> bool {
+    let is_https =
+        |url: Uri| url.scheme_str() == Some("https") && url.authority().is_some_and(|it| !it.as_str().contains('@'));
+    text.len() <= 2048 && text.parse().is_ok_and(is_https)
+}
+
+fn is_email(text: &str) -> bool {
+    let is_part =
+        |part: &str| !part.is_empty() && part.chars().all(|it| it.is_ascii_graphic() && !"@,?:<>".contains(it));
+    text.len() <= 254 && text.split_once('@').is_some_and(|(user, domain)| is_part(user) && is_part(domain))
+}
+
+fn is_bundle(text: &str) -> bool {
+    let first = || api::identity::certificate(&api::tls::certificates_only(text));
+    text.len() <= CA_MAX && first().is_ok_and(|first| api::identity::not_after(&first).is_some())
+}
+
+pub fn get(state: &State, host: &str) -> Result<GetCertificateResponse, Status> {
+    let status =
+        state.certificate_status(host).ok_or_else(|| Status::not_found(format!("no such HTTPS host: {host}")))?;
+    let is_renewing = state.certificates.hosts.get(host).is_some_and(|record| is_renewing(record));
+    Ok(GetCertificateResponse { status: Some(status.into()), is_renewing })
+}
+
+/// Checks the certificates from secrets in the routes that `commands` declare. `apply` does not check them, because
+/// managers with different versions of the TLS library could disagree.
+pub fn check_user_certificates(state: &State, commands: &[Command]) -> Result<(), Status> {
+    let has_secrets = |spec: &&ServiceSpec| spec.routes.iter().any(|it| matches!(it.tls, RouteTls::Secrets { .. }));
+    let specs = Vec::from_iter(commands.iter().flat_map(declared_services).filter(has_secrets));
+    if specs.is_empty() {
+        return Ok(());
+    }
+    // The proposal reports any other error.
+    let Ok(Some((after, _))) = next_state(state, &Entry::new(now(), commands.to_vec())) else { return Ok(()) };
+    for spec in specs {
+        for route in &spec.routes {
+            let RouteTls::Secrets { certificate, key } = &route.tls else { continue };
+            if let Err(error) = after.user_certificate(certificate, key).and_then(|pair| inspect(&pair, &route.host)) {
+                let (service, host) = (&spec.name, &route.host);
+                return Err(Status::invalid_argument(format!(
+                    "service {service}: route {host} cannot use the secrets {certificate} and {key}: {error}"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn declared_services(command: &Command) -> &[ServiceSpec] {
+    match command {
+        Command::ApplyStack(apply) => &apply.stack.services,
+        Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => std::slice::from_ref(&**spec),
+        _ => &[],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_acme_settings_are_rejected() {
+        let accepts = |values: [&str; 3]| {
+            let [directory, email, ca] = values.map(|value| Some(value.to_owned()));
+            update_command(UpdateAcmeRequest { directory, email, ca }).is_ok()
+        };
+        assert!(accepts(["https://ca:14000/dir", "a+b@example.com", ""]) && accepts(["", "", ""]));
+        for directory in ["http://ca/dir", "ca", "https://a b", "https://user:password@ca/"] {
+            assert!(!accepts([directory, "", ""]), "{directory}");
+        }
+        assert!(!accepts(["", "a@b,c@d", ""]) && !accepts(["", "admin", ""]) && !accepts(["", "", "garbage"]));
+    }
+}

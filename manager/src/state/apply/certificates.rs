@@ -1,0 +1,92 @@
+//! Applies changes to the certificates of routes.
+
+use std::sync::Arc;
+
+use model::CertificateSource;
+
+use super::{ApplyError, Draft};
+use crate::state::Event;
+use crate::state::certificates::{AcmeSettings, CertificateChange, HostCertificate};
+
+impl Draft<'_> {
+    pub(super) fn change_certificates(&mut self, change: &CertificateChange) -> Result<(), ApplyError> {
+        let certificates = &mut self.state.certificates;
+        match change {
+            CertificateChange::SetAcme { directory, email, ca } => {
+                let old = &*certificates.acme;
+                let new = AcmeSettings {
+                    version: old.version,
+                    directory: directory.as_ref().unwrap_or(&old.directory).clone(),
+                    email: email.as_ref().unwrap_or(&old.email).clone(),
+                    ca: ca.as_ref().unwrap_or(&old.ca).clone(),
+                };
+                if new == *old {
+                    return Ok(());
+                }
+                self.set_acme(new);
+            }
+            CertificateChange::SetAccount(account) => certificates.account = Some(Arc::new(account.clone())),
+            CertificateChange::ForgetAccount(url) => drop(certificates.account.take_if(|account| account.url == *url)),
+            CertificateChange::CreateLocalCa(_) if certificates.local_ca.is_some() => return Ok(()),
+            CertificateChange::CreateLocalCa(ca) => certificates.local_ca = Some(Arc::new(ca.clone())),
+            CertificateChange::Put { host, record, based_on } => {
+                self.put_certificate(host, record.as_deref(), *based_on)?
+            }
+            CertificateChange::Renew(host) => self.request_renewal(host)?,
+        }
+        self.events.insert(Event::Certificates);
+        Ok(())
+    }
+
+    fn set_acme(&mut self, settings: AcmeSettings) {
+        let is_same_server = settings.directory_url() == self.state.certificates.acme.directory_url();
+        self.state.certificates.acme = Arc::new(AcmeSettings { version: self.version, ..settings });
+        let hosts = self.state.certificates.hosts.clone();
+        for (host, _) in hosts.iter().filter(|(_, record)| record.failure.is_some() || record.order.is_some()) {
+            let record = self.edit_certificate(host);
+            record.failure = None;
+            record.order.take_if(|_| !is_same_server);
+        }
+    }
+
+    fn put_certificate(
+        &mut self,
+        host: &str,
+        record: Option<&HostCertificate>,
+        based_on: u64,
+    ) -> Result<(), ApplyError> {
+        let certificates = &mut self.state.certificates;
+        let current_version = certificates.hosts.get(host).map_or(0, |it| it.version).max(certificates.acme.version);
+        if current_version > based_on {
+            let id = host.to_owned();
+            return Err(ApplyError::Stale { kind: "certificate", id, expected_version: based_on, current_version });
+        }
+        match record.map(|record| HostCertificate { version: self.version, ..record.clone() }) {
+            Some(record) => certificates.hosts.insert(host.to_owned(), Arc::new(record)),
+            None => certificates.hosts.remove(host),
+        };
+        Ok(())
+    }
+
+    fn request_renewal(&mut self, host: &str) -> Result<(), ApplyError> {
+        match self.state.certificate_source(host) {
+            None => Err(ApplyError::NotFound { kind: "HTTPS host", name: host.to_owned() }),
+            Some(CertificateSource::Secrets) => Err(ApplyError::Invalid {
+                kind: "host",
+                name: host.to_owned(),
+                reason: "its certificate comes from secrets; deploy the route with new secrets to replace it".into(),
+            }),
+            Some(CertificateSource::Acme | CertificateSource::Local) => {
+                let record = self.edit_certificate(host);
+                (record.is_renewal_requested, record.failure) = (true, None);
+                Ok(())
+            }
+        }
+    }
+
+    fn edit_certificate(&mut self, host: &str) -> &mut HostCertificate {
+        let record = Arc::make_mut(self.state.certificates.hosts.entry(host.to_owned()).or_default());
+        record.version = self.version;
+        record
+    }
+}

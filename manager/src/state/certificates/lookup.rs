@@ -1,0 +1,67 @@
+//! Finds the credentials and the certificate status of a host.
+
+use model::proxy::{HostCredentials, KeyedCertificate};
+use model::{CertificateSource, CertificateStatus, RouteSpec, RouteTls};
+
+use super::{CertificateError, inspect};
+use crate::state::State;
+
+impl State {
+    /// Returns the route that selects the certificate of `host`.
+    fn tls_route<'a>(&'a self, host: &'a str) -> Option<&'a RouteSpec> {
+        self.routes_of_host(host).map(|(_, route)| route).find(|route| route.tls != RouteTls::Off)
+    }
+
+    /// Returns the source of the certificate of `host`, or `None` if the host has no route with TLS.
+    pub fn certificate_source(&self, host: &str) -> Option<CertificateSource> {
+        self.tls_route(host).and_then(CertificateSource::of)
+    }
+
+    /// Returns the secret material with which proxies serve `host`.
+    pub fn host_credentials(&self, host: &str) -> HostCredentials {
+        let files = self.routes_of_host(host).filter_map(|(_, route)| self.secret_named(route.basic_auth.as_ref()?));
+        let htpasswd = files.map(|secret| (secret.spec.name.clone(), secret.spec.data.clone())).collect();
+        let (certificate, challenge) = match (self.tls_route(host).map(|it| &it.tls), self.certificates.hosts.get(host))
+        {
+            (Some(RouteTls::Secrets { certificate, key }), _) => (self.user_certificate(certificate, key).ok(), None),
+            (Some(_), Some(record)) => (
+                record.issued.as_ref().map(|issued| issued.pair.clone()),
+                record.order.as_ref().and_then(|order| order.challenge.clone()),
+            ),
+            _ => (None, None),
+        };
+        HostCredentials { certificate, challenge, htpasswd }
+    }
+
+    /// Returns the state of the certificate of `host`, or `None` if the host has no route with TLS.
+    pub fn certificate_status(&self, host: &str) -> Option<CertificateStatus> {
+        let route = self.tls_route(host)?;
+        let mut status = CertificateStatus { source: CertificateSource::of(route)?, ..CertificateStatus::default() };
+        if let RouteTls::Secrets { certificate, key } = &route.tls {
+            match self.user_certificate(certificate, key).and_then(|pair| inspect(&pair, host)) {
+                Ok(found) => (status.issuer, status.expires_at) = found,
+                Err(error) => status.error = error.to_string(),
+            }
+        } else if let Some(record) = self.certificates.hosts.get(host) {
+            if let Some(issued) = &record.issued {
+                status.issuer.clone_from(&issued.issuer);
+                (status.expires_at, status.next_attempt) = (issued.expires_at, issued.renew_at());
+            }
+            if let Some(failure) = &record.failure {
+                (status.error, status.next_attempt) = (failure.reason.clone(), failure.retry_at);
+            }
+        }
+        Some(status)
+    }
+
+    /// Reads a certificate chain and its key from the secrets with these names.
+    ///
+    /// # Errors
+    /// Fails if a secret does not exist.
+    pub fn user_certificate(&self, certificate: &str, key: &str) -> Result<KeyedCertificate, CertificateError> {
+        let find = |name: &str| self.secret_named(name).ok_or_else(|| CertificateError::MissingSecret(name.to_owned()));
+        // One file may hold both the chain and the key, and the chain is not treated as a secret.
+        let chain = api::tls::certificates_only(&String::from_utf8_lossy(find(certificate)?.spec.data.reveal()));
+        Ok(KeyedCertificate { chain, key: find(key)?.spec.data.clone() })
+    }
+}

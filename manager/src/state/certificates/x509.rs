@@ -1,0 +1,58 @@
+//! Checks that a certificate and a key can serve a host.
+
+use model::Timestamp;
+use model::proxy::KeyedCertificate;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+/// The largest chain or key, in bytes. Every node receives both.
+const PEM_MAX: usize = 64 << 10;
+
+/// The reason why a certificate is unusable. The messages never quote the input, which may be any secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CertificateError {
+    #[error("secret {0} does not exist")]
+    MissingSecret(String),
+    #[error("the certificate chain or the key is larger than 64 KiB")]
+    TooLarge,
+    #[error("the certificate is not an X.509 version 3 certificate in PEM format")]
+    Certificate,
+    #[error("the key is not an unencrypted RSA (2048 to 4096 bits), P-256, P-384 or Ed25519 key in PEM format")]
+    Key,
+    #[error("the key does not match the first certificate of the chain")]
+    KeyMismatch,
+    #[error("the certificate is not valid for {host}: its subject alternative names are [{names}]")]
+    WrongName { host: String, names: String },
+}
+
+/// Returns the name of the certificate's issuer and its expiry time.
+///
+/// # Errors
+/// Fails if a proxy could not serve `host` with `pair`. The validity period and the signatures are not checked.
+pub fn inspect(pair: &KeyedCertificate, host: &str) -> Result<(String, Timestamp), CertificateError> {
+    if pair.chain.len().max(pair.key.reveal().len()) > PEM_MAX {
+        return Err(CertificateError::TooLarge);
+    }
+    let leaf = CertificateDer::from_pem_slice(pair.chain.as_bytes()).map_err(|_| CertificateError::Certificate)?;
+    let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).map_err(|_| CertificateError::Certificate)?;
+    let key = PrivateKeyDer::from_pem_slice(pair.key.reveal()).map_err(|_| CertificateError::Key)?;
+    let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(|_| CertificateError::Key)?;
+    CertifiedKey::new(vec![leaf.clone()], key).keys_match().map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => CertificateError::KeyMismatch,
+        _ => CertificateError::Certificate,
+    })?;
+    let mut names = api::tls::dns_names(&leaf);
+    if !names.iter().any(|name| covers(&name.to_ascii_lowercase(), host)) {
+        names.truncate(10);
+        return Err(CertificateError::WrongName { host: host.to_owned(), names: names.join(", ") });
+    }
+    let issuer = parsed.issuer().iter_organization().chain(parsed.issuer().iter_common_name());
+    let issuer = Vec::from_iter(issuer.filter_map(|part| part.as_str().ok())).join(" ");
+    let issuer = issuer.chars().filter(|character| !character.is_control()).take(100).collect();
+    Ok((issuer, api::identity::not_after(&leaf).ok_or(CertificateError::Certificate)?))
+}
+
+fn covers(name: &str, host: &str) -> bool {
+    name == host || host.split_once('.').is_some_and(|(_, parent)| name.strip_prefix("*.") == Some(parent))
+}

@@ -1,0 +1,212 @@
+//! Conversions for the certificates of routes.
+
+use std::sync::Arc;
+
+use api::control::UpdateAcmeRequest;
+use api::log as wire;
+use api::log::acme_order::Challenge;
+use api::log::certificate_change::Change;
+use model::proxy::{AcmeChallenge, KeyedCertificate};
+use model::{SecretData, Timestamp};
+
+use crate::state::certificates::{
+    AcmeAccount, AcmeOrder, AcmeSettings, CertificateChange, Certificates, HostCertificate, Issued, OrderFailure,
+};
+
+fn encode_key(key: &SecretData) -> wire::PrivateKey {
+    wire::PrivateKey { data: key.reveal().to_vec() }
+}
+
+fn decode_key(key: Option<wire::PrivateKey>) -> SecretData {
+    SecretData::new(key.unwrap_or_default().data)
+}
+
+fn encode_pair(KeyedCertificate { chain, key }: KeyedCertificate) -> wire::KeyPair {
+    wire::KeyPair { chain, key: Some(encode_key(&key)) }
+}
+
+fn decode_pair(wire::KeyPair { chain, key }: wire::KeyPair) -> KeyedCertificate {
+    KeyedCertificate { chain, key: decode_key(key) }
+}
+
+fn encode_challenge(challenge: AcmeChallenge) -> Challenge {
+    match challenge {
+        AcmeChallenge::Http { token, key_authorization } => {
+            Challenge::Http(wire::HttpChallenge { token, key_authorization })
+        }
+        AcmeChallenge::TlsAlpn(pair) => Challenge::TlsAlpn(encode_pair(pair)),
+    }
+}
+
+fn decode_challenge(challenge: Challenge) -> AcmeChallenge {
+    match challenge {
+        Challenge::Http(wire::HttpChallenge { token, key_authorization }) => {
+            AcmeChallenge::Http { token, key_authorization }
+        }
+        Challenge::TlsAlpn(pair) => AcmeChallenge::TlsAlpn(decode_pair(pair)),
+    }
+}
+
+impl From<AcmeSettings> for wire::AcmeSettings {
+    fn from(value: AcmeSettings) -> Self {
+        let AcmeSettings { version, directory, email, ca } = value;
+        Self { version, directory, email, ca }
+    }
+}
+
+impl From<wire::AcmeSettings> for AcmeSettings {
+    fn from(value: wire::AcmeSettings) -> Self {
+        let wire::AcmeSettings { version, directory, email, ca } = value;
+        Self { version, directory, email, ca }
+    }
+}
+
+impl From<AcmeAccount> for wire::AcmeAccount {
+    fn from(value: AcmeAccount) -> Self {
+        let AcmeAccount { directory, url, email, key } = value;
+        Self { directory, url, email, key: Some(encode_key(&key)) }
+    }
+}
+
+impl From<wire::AcmeAccount> for AcmeAccount {
+    fn from(value: wire::AcmeAccount) -> Self {
+        let wire::AcmeAccount { directory, url, email, key } = value;
+        Self { directory, url, email, key: decode_key(key) }
+    }
+}
+
+impl From<Issued> for wire::IssuedCertificate {
+    fn from(value: Issued) -> Self {
+        let Issued { pair, directory, issuer, issued_at, expires_at } = value;
+        Self { pair: Some(encode_pair(pair)), directory, issuer, issued_at: issued_at.0, expires_at: expires_at.0 }
+    }
+}
+
+impl From<wire::IssuedCertificate> for Issued {
+    fn from(value: wire::IssuedCertificate) -> Self {
+        let wire::IssuedCertificate { pair, directory, issuer, issued_at, expires_at } = value;
+        Self {
+            pair: decode_pair(pair.unwrap_or_default()),
+            directory,
+            issuer,
+            issued_at: Timestamp(issued_at),
+            expires_at: Timestamp(expires_at),
+        }
+    }
+}
+
+impl From<AcmeOrder> for wire::AcmeOrder {
+    fn from(value: AcmeOrder) -> Self {
+        let AcmeOrder { account, url, key, challenge } = value;
+        Self { account, url, key: Some(encode_key(&key)), challenge: challenge.map(encode_challenge) }
+    }
+}
+
+impl From<wire::AcmeOrder> for AcmeOrder {
+    fn from(value: wire::AcmeOrder) -> Self {
+        let wire::AcmeOrder { account, url, key, challenge } = value;
+        Self { account, url, key: decode_key(key), challenge: challenge.map(decode_challenge) }
+    }
+}
+
+impl From<OrderFailure> for wire::OrderFailure {
+    fn from(value: OrderFailure) -> Self {
+        let OrderFailure { count, validations, reason, retry_at } = value;
+        Self { count, validations, reason, retry_at: retry_at.0 }
+    }
+}
+
+impl From<wire::OrderFailure> for OrderFailure {
+    fn from(value: wire::OrderFailure) -> Self {
+        let wire::OrderFailure { count, validations, reason, retry_at } = value;
+        Self { count, validations, reason, retry_at: Timestamp(retry_at) }
+    }
+}
+
+impl From<HostCertificate> for wire::HostCertificate {
+    fn from(value: HostCertificate) -> Self {
+        let HostCertificate { version, issued, order, failure, prefers_tls_alpn, is_renewal_requested } = value;
+        Self {
+            version,
+            issued: issued.map(Into::into),
+            order: order.map(Into::into),
+            failure: failure.map(Into::into),
+            prefers_tls_alpn,
+            is_renewal_requested,
+        }
+    }
+}
+
+impl From<wire::HostCertificate> for HostCertificate {
+    fn from(value: wire::HostCertificate) -> Self {
+        let wire::HostCertificate { version, issued, order, failure, prefers_tls_alpn, is_renewal_requested } = value;
+        Self {
+            version,
+            issued: issued.map(Into::into),
+            order: order.map(Into::into),
+            failure: failure.map(Into::into),
+            prefers_tls_alpn,
+            is_renewal_requested,
+        }
+    }
+}
+
+impl From<Certificates> for wire::Certificates {
+    fn from(value: Certificates) -> Self {
+        let Certificates { acme, account, local_ca, hosts } = value;
+        Self {
+            acme: Some(Arc::unwrap_or_clone(acme).into()),
+            account: account.map(|account| Arc::unwrap_or_clone(account).into()),
+            local_ca: local_ca.map(Arc::unwrap_or_clone).map(encode_pair),
+            hosts: hosts.into_iter().map(|(host, record)| (host, Arc::unwrap_or_clone(record).into())).collect(),
+        }
+    }
+}
+
+impl From<wire::Certificates> for Certificates {
+    fn from(value: wire::Certificates) -> Self {
+        let wire::Certificates { acme, account, local_ca, hosts } = value;
+        Self {
+            acme: Arc::new(acme.unwrap_or_default().into()),
+            account: account.map(|account| Arc::new(account.into())),
+            local_ca: local_ca.map(decode_pair).map(Arc::new),
+            hosts: hosts.into_iter().map(|(host, record)| (host, Arc::new(HostCertificate::from(record)))).collect(),
+        }
+    }
+}
+
+impl From<CertificateChange> for wire::CertificateChange {
+    fn from(change: CertificateChange) -> Self {
+        let change = match change {
+            CertificateChange::SetAcme { directory, email, ca } => {
+                Change::SetAcme(UpdateAcmeRequest { directory, email, ca })
+            }
+            CertificateChange::SetAccount(account) => Change::SetAccount(account.into()),
+            CertificateChange::ForgetAccount(url) => Change::ForgetAccount(url),
+            CertificateChange::CreateLocalCa(ca) => Change::CreateLocalCa(encode_pair(ca)),
+            CertificateChange::Put { host, record, based_on } => {
+                Change::Put(Box::new(wire::PutCertificate { host, record: record.map(|it| (*it).into()), based_on }))
+            }
+            CertificateChange::Renew(host) => Change::Renew(host),
+        };
+        Self { change: Some(change) }
+    }
+}
+
+impl TryFrom<wire::CertificateChange> for CertificateChange {
+    type Error = api::Error;
+
+    fn try_from(wire::CertificateChange { change }: wire::CertificateChange) -> Result<Self, api::Error> {
+        Ok(match change.ok_or(api::Error::Missing("change"))? {
+            Change::SetAcme(UpdateAcmeRequest { directory, email, ca }) => Self::SetAcme { directory, email, ca },
+            Change::SetAccount(account) => Self::SetAccount(account.into()),
+            Change::ForgetAccount(url) => Self::ForgetAccount(url),
+            Change::CreateLocalCa(ca) => Self::CreateLocalCa(decode_pair(ca)),
+            Change::Put(put) => {
+                let wire::PutCertificate { host, record, based_on } = *put;
+                Self::Put { host, record: record.map(|record| Box::new(record.into())), based_on }
+            }
+            Change::Renew(host) => Self::Renew(host),
+        })
+    }
+}
