@@ -21,6 +21,10 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
     container::check(container, stack)?;
     network::check_mode(network)?;
     template::check(spec)?;
+    // Browsers that trust the local CA would accept its certificate for any public site.
+    let is_forged =
+        |route: &model::RouteSpec| route.tls == model::RouteTls::Local && !model::is_local_name(&route.host);
+    forbid([(spec.routes.iter().any(is_forged), "`tls: local` for a public host name")])?;
     check_labels(labels, stack)?;
     forbid([(update.is_none() || placement.node.is_some(), "a Compose project (`orca up`) in place of a stack")])
 }
