@@ -1,5 +1,7 @@
 //! `orca route`: shows the HTTP routes of services and manages their certificates.
 
+mod certificates;
+
 use clap::Subcommand;
 
 use crate::client::DaemonTarget;
@@ -7,9 +9,17 @@ use crate::error::Result;
 
 /// Manage HTTP routes and their certificates
 #[derive(Debug, Subcommand)]
-pub enum RouteCommand {}
+pub enum RouteCommand {
+    /// Print the root certificate of the local CA, which certifies names such as shop.localhost
+    Ca,
+    /// Replace the certificate of a host now, even if earlier attempts have failed
+    Renew(certificates::RenewArgs),
+}
 
 /// Runs an `orca route` subcommand.
 pub async fn run(host: &DaemonTarget, command: RouteCommand) -> Result<()> {
-    match command {}
+    match command {
+        RouteCommand::Ca => certificates::print_ca(host).await,
+        RouteCommand::Renew(args) => certificates::renew(host, args).await,
+    }
 }

@@ -1,5 +1,6 @@
 //! `orca swarm ca|import|init|join|join-token|leave|update|unlock|unlock-key|backup|restore|verify`.
 
+mod acme;
 mod backup;
 mod ca;
 mod external_ca;

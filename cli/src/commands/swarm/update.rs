@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::control::{GetClusterRequest, UnlockKeyChange, UpdateClusterRequest};
 use model::{AddressPool, Cluster, ClusterSpec, IpSubnet};
 
+use super::acme::AcmeFlags;
 use super::ca::start_rotation;
 use super::external_ca::ExternalCa;
 use super::unlock_key;
@@ -38,6 +39,8 @@ pub struct Settings {
 /// Arguments of `orca swarm update`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
+    #[command(flatten)]
+    acme: AcmeFlags,
     /// Change manager autolocking setting, which requires an unlock key to start a manager (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
@@ -121,6 +124,7 @@ fn with_full_spec(changes: UpdateClusterRequest, before: ClusterSpec) -> Result<
 pub async fn update(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     update_cluster(&mut client, args.settings.changes()).await?;
+    args.acme.apply(&mut client).await?;
     if args.external_ca.is_some() {
         start_rotation(&mut client, args.external_ca.as_ref()).await?;
     }

@@ -1,0 +1,57 @@
+//! `orca route ca` and `orca route renew`.
+
+use std::time::Duration;
+
+use api::control::{GetCertificateRequest, GetLocalCaRequest, RenewCertificateRequest};
+use model::{CertificateStatus, Timestamp};
+
+use crate::client::{Client, DaemonTarget};
+use crate::error::{Error, Result};
+use crate::output::format;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Arguments of `orca route renew`.
+#[derive(Debug, clap::Args)]
+pub struct RenewArgs {
+    /// Exit immediately instead of waiting for the certificate
+    #[arg(short, long)]
+    detach: bool,
+    /// Host of a route, as shown by `orca route ls`
+    #[arg(value_name = "HOST")]
+    name: String,
+}
+
+/// Prints the root certificate of the local CA in PEM format.
+pub async fn print_ca(daemon: &DaemonTarget) -> Result<()> {
+    let mut client = Client::connect(daemon).await?;
+    format::write(&client.control.get_local_ca(GetLocalCaRequest {}).await?.into_inner().certificate)
+}
+
+/// Requests a new certificate, and waits for the result of the first attempt.
+pub async fn renew(daemon: &DaemonTarget, args: RenewArgs) -> Result<()> {
+    let mut client = Client::connect(daemon).await?;
+    let host = args.name.trim_end_matches('.').to_ascii_lowercase();
+    client.control.renew_certificate(RenewCertificateRequest { host: host.clone() }).await?;
+    if args.detach {
+        return format::write(&format!("{host}\n"));
+    }
+    let CertificateStatus { issuer, expires_at, error, next_attempt, .. } = loop {
+        let reply = client.control.get_certificate(GetCertificateRequest { host: host.clone() }).await?.into_inner();
+        if !reply.is_renewing {
+            break CertificateStatus::try_from(reply.status.unwrap_or_default())?;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    let time = |at: Timestamp| at.to_utc().strftime("%Y-%m-%d %H:%M:%S UTC").to_string();
+    if !error.is_empty() {
+        let retry = time(next_attempt);
+        return Err(Error::NotConverged(format!(
+            "cannot renew the certificate of {host}: {error}; next attempt at {retry}"
+        )));
+    }
+    format::write(&format!(
+        "Renewed the certificate of {host}: issued by {issuer}, valid until {}.\n",
+        time(expires_at)
+    ))
+}
