@@ -1,10 +1,36 @@
 //! The HTTP routes of a service (`x-orca-routes`).
 
+mod parse;
+#[cfg(test)]
+mod tests;
+mod validate;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::IpSubnet;
+use crate::cluster::string_enum;
+use crate::proxy::ProxyPorts;
+use crate::{IpSubnet, ServiceSpec};
+pub use validate::MAX_CLUSTER_ROUTES;
+
+/// The Compose attribute that holds a service's routes.
+pub const ROUTES_ATTRIBUTE: &str = "x-orca-routes";
+
+/// An invalid setting of a route.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct RouteError {
+    /// The key of the long form that is invalid. Empty if the error concerns the whole route.
+    pub key: &'static str,
+    pub reason: String,
+}
+
+impl RouteError {
+    fn new(key: &'static str, reason: impl ToString) -> Self {
+        Self { key, reason: reason.to_string() }
+    }
+}
 
 /// A rule that sends the HTTP requests for a host and path prefix to a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,4 +88,51 @@ pub enum RouteTls {
     Off,
     /// The names of the secrets that hold the PEM certificate chain and private key.
     Secrets { certificate: String, key: String },
+}
+
+string_enum!(BackendProtocol, "http or h2c", Http = "http", H2c = "h2c");
+
+impl RouteTls {
+    /// Returns the name used in output.
+    pub const fn as_str(&self) -> &'static str {
+        match self {
+            Self::Auto => "auto",
+            Self::Local => "local",
+            Self::Off => "off",
+            Self::Secrets { .. } => "secrets",
+        }
+    }
+}
+
+impl RouteSpec {
+    /// Returns `HOST[/PATH]`, which identifies the route in the cluster.
+    pub fn name(&self) -> String {
+        format!("{}{}", self.host, self.path)
+    }
+
+    /// Returns the URL at which clients reach the route. A default port is omitted.
+    pub fn url(&self, ports: ProxyPorts) -> String {
+        let (scheme, port, default) = match self.tls {
+            RouteTls::Off => ("http", ports.http, 80),
+            _ => ("https", ports.https, 443),
+        };
+        let port = if port == default { String::new() } else { format!(":{port}") };
+        format!("{scheme}://{}{port}{}", self.host, self.path)
+    }
+
+    /// Returns the names of the secrets that the proxy needs for the route.
+    pub fn secrets(&self) -> impl Iterator<Item = &String> {
+        let pair = match &self.tls {
+            RouteTls::Secrets { certificate, key } => Some([certificate, key]),
+            _ => None,
+        };
+        pair.into_iter().flatten().chain(&self.basic_auth)
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the names of the secrets that the routes use. A route always uses the current secret of that name.
+    pub fn route_secrets(&self) -> impl Iterator<Item = &String> {
+        self.routes.iter().flat_map(RouteSpec::secrets)
+    }
 }

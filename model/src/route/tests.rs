@@ -1,0 +1,107 @@
+//! Tests for the syntax and validation of routes.
+
+use super::*;
+use crate::{NetworkMode, ServiceMode};
+
+fn route(text: &str) -> RouteSpec {
+    text.parse().unwrap()
+}
+
+#[test]
+fn short_form_is_normalized() {
+    let parsed = route("Shop.Example.com./Api/:8000");
+    assert_eq!((parsed.name().as_str(), parsed.target), ("shop.example.com/Api", 8000));
+    assert_eq!(route("*.localhost/:80").name(), "*.localhost");
+    assert_eq!(route("a.org/x=1:y:80").path, "/x=1:y");
+}
+
+#[test]
+fn long_form_sets_every_field() {
+    let parsed = route(
+        "host=*.a.org,path=/api,strip-path,target=81,protocol=h2c,key=k,certificate=c,allow-http=true,basic_auth=u,\
+         allow=10.0.0.0/8,allow=::1,sticky-cookie,connect-timeout=2s,response-timeout=0,max-body-size=1k",
+    );
+    let expected = RouteSpec {
+        host: "*.a.org".into(),
+        path: "/api".into(),
+        strip_path: true,
+        target: 81,
+        protocol: BackendProtocol::H2c,
+        redirect: None,
+        tls: RouteTls::Secrets { certificate: "c".into(), key: "k".into() },
+        allow_http: true,
+        basic_auth: Some("u".into()),
+        allow: vec!["10.0.0.0/8".parse().unwrap(), "::1/128".parse().unwrap()],
+        sticky_cookie: Some("orca_backend".into()),
+        connect_timeout: Some(Duration::from_secs(2)),
+        response_timeout: Some(Duration::ZERO),
+        max_body_size: Some(1024),
+    };
+    assert_eq!(parsed, expected);
+    assert_eq!(Vec::from_iter(parsed.secrets()), ["c", "k", "u"]);
+    assert_eq!(route("host=a.org,redirect=https://b.org:8/").redirect.unwrap(), "https://b.org:8");
+}
+
+#[test]
+fn invalid_routes_are_rejected_with_a_reason() {
+    for (text, reason) in [
+        ("a.org", "expected HOST"),
+        ("https://a.org:80", "expected HOST"),
+        ("a.org:0", "a port from 1"),
+        ("a.org:65536", "a port from 1"),
+        (":80", "needs a host"),
+        ("a_b.org:80", "DNS name"),
+        ("-a.org:80", "DNS name"),
+        ("a..org:80", "DNS name"),
+        ("é.org:80", "Punycode"),
+        ("10.0.0.1:80", "IP address"),
+        ("a.*.org:80", "first label"),
+        ("*.com:80", "top-level"),
+        ("*.a.org:80", "DNS challenge"),
+        ("a.org/x/../y:80", "segment"),
+        ("a.org//x:80", "segment"),
+        ("a.org/x/*:80", "prefix"),
+        ("a.org/x%2f:80", "use only"),
+        ("host=a.org", "needs a target"),
+        ("host=a.org,host=b.org", "twice"),
+        ("host=a.org,port=80", "unknown key"),
+        ("host=a.org,target=80,strip-path", "needs a path"),
+        ("host=a.org,target=80,key=k", "both a certificate"),
+        ("host=a.org,target=80,key=k,certificate=c,tls=off", "combined"),
+        ("host=a.org,target=80,basic-auth=", "secret name"),
+        ("host=a.org,target=80,allow=", "subnet"),
+        ("host=a.org,target=80,sticky-cookie=a;b", "cookie name"),
+        ("host=a.org,target=80,connect-timeout=0", "1ms"),
+        ("host=a.org,target=80,response-timeout=25h", "24h"),
+        ("host=a.org,target=80,redirect=https://b.org", "both a target"),
+        ("host=a.org,redirect=https://b.org/\r\nx", "URL"),
+        ("host=a.org,redirect=https://a.org/", "itself"),
+    ] {
+        let error = text.parse::<RouteSpec>().unwrap_err();
+        assert!(error.reason.contains(reason), "{text}: {error}");
+    }
+}
+
+#[test]
+fn url_omits_default_ports() {
+    let ports = ProxyPorts { http: 8080, https: 443 };
+    assert_eq!(route("a.org/x:1").url(ports), "https://a.org/x");
+    assert_eq!(route("host=a.org,target=1,tls=off").url(ports), "http://a.org:8080");
+}
+
+#[test]
+fn routes_must_agree_with_each_other_and_the_service() {
+    let first_invalid = |change: fn(&mut ServiceSpec)| {
+        let routes = vec![route("a.org:80"), route("a.org/x:81")];
+        let mut spec = ServiceSpec { routes, network: NetworkMode::Networks(Vec::new()), ..ServiceSpec::default() };
+        change(&mut spec);
+        spec.validate_routes().err().map(|(index, _)| index)
+    };
+    assert_eq!(first_invalid(|_| ()), None);
+    assert_eq!(first_invalid(|it| it.routes[1].path.clear()), Some(1));
+    assert_eq!(first_invalid(|it| it.routes[1].tls = RouteTls::Off), Some(1));
+    assert_eq!(first_invalid(|it| it.routes[1].host = "A.org".into()), Some(1));
+    assert_eq!(first_invalid(|it| it.mode = ServiceMode::GlobalJob), Some(0));
+    assert_eq!(first_invalid(|it| it.network = NetworkMode::None), Some(0));
+    assert_eq!(first_invalid(|it| it.routes.extend((0..999).map(|n| route(&format!("a.org/{n}:1"))))), Some(1000));
+}
