@@ -45,6 +45,7 @@ mod profiles;
 mod project;
 pub mod publish;
 mod references;
+mod routes;
 mod schema;
 mod service;
 mod suggest;

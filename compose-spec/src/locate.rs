@@ -60,6 +60,7 @@ impl Project {
         let objects = match path {
             "secrets" => &self.secrets,
             "configs" => &self.configs,
+            model::ROUTES_ATTRIBUTE => return crate::routes::name(item).is_some_and(|name| name == value),
             _ => {
                 return item.as_str().is_some_and(|text| text.contains(value))
                     || has(item, "source")

@@ -5,10 +5,13 @@
 pub mod reset;
 pub mod unicity;
 
+use std::collections::HashSet;
+
 use crate::canonical::names_to_mapping;
 use crate::error::Error;
 use crate::key_path::KeyPath;
 use crate::node::{Map, Node, Value};
+use crate::routes;
 
 enum Rule {
     Plain,
@@ -26,6 +29,8 @@ enum Rule {
     },
     Logging,
     IpamConfig,
+    /// Appends, but a later route replaces an earlier one with the same host and path.
+    Routes,
 }
 
 /// Returns the merge rule for the value at `path`.
@@ -46,6 +51,7 @@ fn rule(path: &[&str]) -> Rule {
             ["depends_on"] => Rule::Names { dependency: true },
             ["networks" | "models"] => Rule::Names { dependency: false },
             ["logging"] => Rule::Logging,
+            [model::ROUTES_ATTRIBUTE] => Rule::Routes,
             _ => Rule::Plain,
         },
         _ => Rule::Plain,
@@ -72,6 +78,7 @@ pub fn merge(earlier: Node, later: Node, path: &KeyPath) -> Result<Node, Error> 
         Rule::Names { dependency } => (names_to_mapping(earlier, dependency), names_to_mapping(later, dependency)),
         Rule::Logging if !same_driver(&earlier, &later) => return Ok(later),
         Rule::IpamConfig => return ipam_config(earlier, later, path),
+        Rule::Routes => (without_replaced_routes(earlier, &later), later),
         Rule::Plain | Rule::Logging => (earlier, later),
     };
     if later.is_null() {
@@ -109,6 +116,14 @@ pub fn merge_maps(mut into: Map, from: Map, path: &KeyPath) -> Result<Map, Error
         into.insert(key, merged);
     }
     Ok(into)
+}
+
+fn without_replaced_routes(mut earlier: Node, later: &Node) -> Node {
+    let replaced: HashSet<String> = later.as_list().unwrap_or_default().iter().filter_map(routes::name).collect();
+    if let Some(items) = earlier.as_list_mut() {
+        items.retain(|item| routes::name(item).is_none_or(|name| !replaced.contains(&name)));
+    }
+    earlier
 }
 
 fn append(earlier: Node, later: Node) -> Node {

@@ -40,6 +40,27 @@ pub fn declare(
     }
 }
 
+/// Adds the secrets of routes that [`declare`] has not stored. The proxy gets them from the managers, also under `up`.
+/// Call this after [`mount`], so that a container that uses the same file keeps its bind mount.
+pub fn declare_route_secrets(
+    project: &Project,
+    options: &TranslateOptions,
+    files: &dyn Files,
+    stack: &mut Stack,
+    diagnostics: &mut Diagnostics,
+) {
+    let options = &TranslateOptions { is_stack: true, ..options.clone() };
+    let reader = ObjectReader { project, options, files, section: "secrets", max_size: SecretSpec::MAX_SIZE };
+    let used: BTreeSet<&str> = project.services.values().flat_map(crate::routes::secrets).map(|(key, _)| key).collect();
+    for (key, node) in project.secrets.iter().filter(|(key, _)| used.contains(key.as_str())) {
+        let Some(StoredObject { name, labels, data, template }) = reader.read(key, node, diagnostics) else { continue };
+        if stack.secrets.iter().all(|secret| secret.name != name) {
+            let owner = Some(project.name.clone());
+            stack.secrets.push(SecretSpec { name, labels, stack: owner, data: SecretData::new(data), template });
+        }
+    }
+}
+
 /// A secret or config that the managers store.
 struct StoredObject {
     name: String,

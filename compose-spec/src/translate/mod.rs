@@ -22,6 +22,7 @@ mod pre_start;
 mod providers;
 mod report;
 mod resources;
+mod routes;
 mod schedule;
 mod swarm;
 #[cfg(test)]
@@ -160,6 +161,7 @@ fn build_stack(
             stack.services.push(spec);
         }
     }
+    file_objects::declare_route_secrets(project, options, files, &mut stack, diagnostics);
     if options.is_stack {
         stack.external_networks.retain(|name| name != "host");
         labels::add_stack_namespace(&mut stack);
@@ -219,6 +221,7 @@ fn service_spec(
             diagnostics,
         );
     }
+    routes::apply(project, &fields, &mut spec, diagnostics);
     schedule::check_dependencies(project, &fields, &spec, diagnostics);
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");

@@ -10,6 +10,7 @@ use crate::{Errors, FileError, Files, LoadOptions, Project, load};
 mod api_socket;
 mod canary;
 mod compose;
+mod routes;
 mod schedule;
 mod swarm;
 

@@ -100,7 +100,7 @@ fn check_references(project: &Project, requested: &[String], service: Service, e
         let (at, service, name) = (node.key_span.into(), service.name.to_owned(), name.to_owned());
         errors.push(Error::Undefined { at, service, relation, name, hint });
     };
-    let resources: [(&Map, &str, &'static str, References); 6] = [
+    let resources: [(&Map, &str, &'static str, References); 7] = [
         (&project.networks, "networks", "refers to undefined network", service.networks().collect()),
         (&project.volumes, "volumes", "refers to undefined volume", service.volumes().collect()),
         (&project.secrets, "secrets", "refers to undefined secret", service.sources(&["secrets"]).collect()),
@@ -110,6 +110,7 @@ fn check_references(project: &Project, requested: &[String], service: Service, e
             "refers to undefined build secret",
             service.sources(&["build", "secrets"]).collect(),
         ),
+        (&project.secrets, "secrets", "refers to undefined secret", crate::routes::secrets(service.node).collect()),
         (&project.configs, "configs", "refers to undefined config", service.sources(&["configs"]).collect()),
         (&project.models, "models", "refers to undefined model", service.map("models").collect()),
     ];

@@ -1,0 +1,65 @@
+//! Tests for `x-orca-routes`.
+
+use super::*;
+
+#[test]
+fn route_secrets_are_stored_and_leave_containers_unchanged() {
+    let text = "
+services:
+  web:
+    image: x
+    secrets: [users]
+    x-orca-routes:
+      - {host: a.org, target: '80', basic_auth: users, tls: {certificate: crt, key: key}, allow: [10.0.0.0/8]}
+secrets: {users: {file: key.txt}, crt: {file: key.txt}, key: {external: true}}
+";
+    let Stack { services, secrets, .. } = stack(text);
+    let expected = "host=a.org,target=80,basic-auth=p_users,certificate=p_crt,key=key,allow=10.0.0.0/8";
+    assert_eq!(services[0].routes, [expected.parse::<RouteSpec>().unwrap()]);
+    assert_eq!((secrets.len(), services[0].container.secrets.len(), services[0].container.mounts.len()), (2, 0, 1));
+    assert_eq!(stack_of(text, &as_stack()).unwrap().secrets.len(), 2);
+}
+
+#[test]
+fn later_route_replaces_one_with_the_same_host_and_path() {
+    let text = "
+services:
+  base: {image: x, profiles: [never], x-orca-routes: ['a.org:1', 'a.org/x:2']}
+  web: {extends: base, profiles: !reset [], x-orca-routes: [{host: A.org, path: /x/, target: 3}, 'b.org:4']}
+";
+    assert_eq!(Vec::from_iter(stack(text).services[0].routes.iter().map(|route| route.target)), [1, 3, 4]);
+}
+
+#[test]
+fn invalid_routes_are_reported_with_their_line() {
+    let text = "services:
+  a:
+    image: x
+    x-orca-routes:
+      - a_b.org:80
+      - {host: a.org, target: 80, basic-auth: users}
+      - {host: a.org, target: 80, allow: []}
+      - {host: a.org, target: 80, basic_auth: }
+      - {host: a.org, target: 80, tls: {}}
+      - {host: '*.a.org', target: 80}
+  b: {image: x, x-orca-routes: ['a.org:1', 'a.org:2']}
+  c: {image: x, x-orca-routes: 'a.org:1'}
+";
+    let reasons = [
+        "invalid host",
+        "did you mean",
+        "one range",
+        "single value",
+        "single value",
+        "wildcard",
+        "same host",
+        "a list",
+    ];
+    for found in [translation_errors(text), stack_errors(text)] {
+        for (line, reason) in (5..).zip(reasons) {
+            assert!(found.iter().any(|it| it.contains(&format!("yaml:{line}:")) && it.contains(reason)), "{found:#?}");
+        }
+    }
+    let undefined = "services: {a: {image: x, x-orca-routes: [{host: a.org, target: 1, basic_auth: users}]}}";
+    assert!(translation_errors(undefined)[0].contains("undefined secret"));
+}
