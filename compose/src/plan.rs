@@ -55,6 +55,7 @@ impl From<PlanStep> for DryRunStep {
             PlanKind::Network => "Network",
             PlanKind::Secret => "Secret",
             PlanKind::Config => "Config",
+            PlanKind::Route => "Route",
             PlanKind::Container => "Container",
         };
         let action = match step.action() {

@@ -38,6 +38,7 @@ pub enum ObjectKind {
     Network,
     Secret,
     Config,
+    Route,
     /// The container of a task.
     Container,
 }
@@ -90,6 +91,7 @@ pub fn dry_run(
     let mut steps = Vec::new();
     let events = apply(&mut draft, &Entry::new(now, vec![command]))?;
     let declared = draft.clone();
+    compare(ObjectKind::Route, &routes(state, stack), &routes(&declared, stack), &mut steps);
     let touched = service_diff::affected_services(&declared, &events);
     skip_update_delays(&mut draft, &touched);
     pause_schedules(&mut draft);
@@ -143,6 +145,12 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
         service.spec.update = service.spec.update.map(without_delays);
         service.spec.rollback = service.spec.rollback.map(without_delays);
     }
+}
+
+/// Returns the stack's routes by name, each with its service.
+fn routes<'a>(state: &'a State, stack: &str) -> BTreeMap<String, (ServiceId, &'a model::RouteSpec)> {
+    let services = state.services_of_stack(stack).filter(|service| !service.removing);
+    services.flat_map(|it| it.spec.routes.iter().map(|route| (route.name(), (it.id, route)))).collect()
 }
 
 /// Appends steps for the stack's objects that were created, updated or removed.

@@ -1,5 +1,6 @@
 //! Converts errors to gRPC statuses. The messages are shown to the user.
 
+use api::rejected_setting::RejectedSetting;
 use tonic::{Code, Status};
 
 use crate::authz::Denial;
@@ -44,7 +45,14 @@ impl From<Rejection> for Status {
 
 /// Converts `error` to a gRPC status with the same message.
 pub fn to_status(error: &Error) -> Status {
-    Status::new(code(error), error.to_string())
+    let mut status = Status::new(code(error), error.to_string());
+    let (service, attribute, value) = match error {
+        Error::Rejected(ApplyError::Route { service, route, .. }) => (service, model::ROUTES_ATTRIBUTE, route.clone()),
+        Error::Rejected(ApplyError::ProxyPort { service, port, .. }) => (service, "ports", port.to_string()),
+        _ => return status,
+    };
+    RejectedSetting { service, attribute, value: &value }.attach(&mut status);
+    status
 }
 
 fn code(error: &Error) -> Code {
@@ -123,6 +131,8 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::OwnedByStack { .. }
         | ApplyError::NetworkInUse { .. }
         | ApplyError::PortInUse { .. }
+        | ApplyError::Route { .. }
+        | ApplyError::ProxyPort { .. }
         | ApplyError::AddressInUse { .. }
         | ApplyError::AddressUnavailable { .. }
         | ApplyError::SubnetOverlap { .. }

@@ -9,6 +9,7 @@ use api::swarm::{InitRequest, InitResponse, JoinRequest, JoinResponse, LeaveRequ
 use manager::raft::Leadership;
 use manager::state::InitSwarm;
 use manager::{Manager, control};
+use model::proxy::ProxyPorts;
 use model::{AddressPool, Availability, ClusterSpec, JoinToken, LocalState, NodeRole, RaftMember, UnlockKey};
 use tonic::{Code, Status};
 
@@ -104,7 +105,7 @@ impl ClusterNode {
         let addresses = address_flags.resolve(&[], None)?;
         let warning = addresses.check_advertised()?;
         let advertised = addresses.advertised;
-        let spec = request.spec.map(ClusterSpec::try_from).transpose()?.unwrap_or_default();
+        let spec = initial_spec(request.spec, manager.store().snapshot().proxy_ports())?;
         control::validate_cluster_spec(&spec)?;
         let pools: Result<Vec<AddressPool>, api::Error> =
             request.address_pools.into_iter().map(AddressPool::try_from).collect();
@@ -404,4 +405,12 @@ impl ClusterNode {
         }
         Ok(())
     }
+}
+
+/// Returns the settings of a new swarm. A proxy port that is absent or 0 keeps the value of the standalone node.
+fn initial_spec(given: Option<api::types::ClusterSpec>, current: ProxyPorts) -> Result<ClusterSpec, api::Error> {
+    let ProxyPorts { http, https } = given.and_then(|spec| spec.proxy_ports).unwrap_or_default().try_into()?;
+    let or = |port, current| if port == 0 { current } else { port };
+    let proxy_ports = ProxyPorts { http: or(http, current.http), https: or(https, current.https) };
+    Ok(ClusterSpec { proxy_ports, ..given.map(ClusterSpec::try_from).transpose()?.unwrap_or_default() })
 }

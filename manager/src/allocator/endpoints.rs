@@ -27,6 +27,7 @@ struct InUse {
 impl InUse {
     fn from_state(state: &State) -> Self {
         let services = || state.services.values();
+        let proxy = state.has_routes().then(|| state.proxy_ports()).into_iter().flat_map(|it| [it.http, it.https]);
         Self {
             fixed_addresses: fixed_addresses(state).collect(),
             addresses: services().flat_map(|service| &service.endpoint.vips).map(|vip| vip.address).collect(),
@@ -34,6 +35,7 @@ impl InUse {
                 .filter(|service| service.wants_containers())
                 .flat_map(|service| &service.spec.ports)
                 .filter_map(port_key)
+                .chain(proxy.map(|port| (Protocol::Tcp, port)))
                 .collect(),
             ports: services().flat_map(|service| &service.endpoint.ports).filter_map(port_key).collect(),
             search_start: BTreeMap::new(),

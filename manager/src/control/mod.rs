@@ -14,6 +14,7 @@ mod pending_reason;
 mod plan;
 mod rebalance;
 mod releases;
+mod routes;
 mod saved_plan;
 mod secrets;
 mod services;
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use api::control::control_server::Control;
 use api::control::{
     AbandonVolumeRequest, AbandonVolumeResponse, CancelVolumeMoveRequest, CancelVolumeMoveResponse,
-    ListClusterVolumesRequest, ListClusterVolumesResponse, MoveVolumeRequest,
+    ListClusterVolumesRequest, ListClusterVolumesResponse, ListRoutesRequest, ListRoutesResponse, MoveVolumeRequest,
 };
 use api::control::{
     ApplyPlanRequest, ApplyPlanResponse, ApplyStackRequest, ApplyStackResponse, BackupRequest, ControlTasksRequest,
@@ -212,6 +213,10 @@ impl Control for ControlApi {
 
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<RemoveNodeResponse>, Status> {
         nodes::remove_node(&self.for_request(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn list_routes(&self, request: Request<ListRoutesRequest>) -> Result<Response<ListRoutesResponse>, Status> {
+        Ok(Response::new(routes::list(&self.store.snapshot(), request.into_inner())))
     }
 
     async fn list_cluster_volumes(

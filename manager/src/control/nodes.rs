@@ -94,6 +94,10 @@ pub fn validate_cluster_spec(spec: &ClusterSpec) -> Result<(), Status> {
     if spec.heartbeat < HEARTBEAT_MIN {
         return Err(Status::invalid_argument("the dispatcher heartbeat must be at least 500 ms"));
     }
+    let model::proxy::ProxyPorts { http, https } = spec.proxy_ports;
+    if http == 0 || https == 0 || http == https {
+        return Err(Status::invalid_argument("the proxy needs two different ports from 1 to 65535 for HTTP and HTTPS"));
+    }
     if spec.certificate_expiry < ca::EXPIRY_MIN {
         return Err(Status::invalid_argument("the certificate expiry must be at least one hour"));
     }

@@ -70,6 +70,7 @@ fn step_to_proto(step: Step) -> PlanStep {
         ObjectKind::Network => PlanKind::Network,
         ObjectKind::Secret => PlanKind::Secret,
         ObjectKind::Config => PlanKind::Config,
+        ObjectKind::Route => PlanKind::Route,
         ObjectKind::Container => PlanKind::Container,
     };
     PlanStep { kind: kind.into(), name, action: action_to_proto(done) }

@@ -61,6 +61,9 @@ fn check_objects(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), R
         let found = [file.id.and_then(|id| state.secret(id)), state.secret_named(&file.secret)];
         found.into_iter().flatten().try_for_each(|secret| secret.spec.check_usable_by(stack))?;
     }
+    spec.route_secrets()
+        .filter_map(|name| state.secret_named(name))
+        .try_for_each(|it| it.spec.check_usable_by(stack))?;
     for file in &spec.container.configs {
         let found = [file.id.and_then(|id| state.config(id)), state.config_named(&file.config)];
         found.into_iter().flatten().try_for_each(|config| config.spec.check_usable_by(stack))?;

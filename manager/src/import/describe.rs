@@ -91,8 +91,9 @@ fn service(spec: &ServiceSpec, allocated: &[PortSpec]) -> Block {
         ("privileges", privileges(container)),
         ("mounts", container.mounts.iter().map(mount).collect()),
         ("ports", to_strings(ports)),
+        ("routes", spec.routes.iter().map(model::RouteSpec::name).collect()),
         ("networks", networks),
-        ("secrets", to_strings(container.secrets.iter().map(|file| &file.secret))),
+        ("secrets", to_strings(container.secrets.iter().map(|file| &file.secret).chain(spec.route_secrets()))),
         ("configs", to_strings(container.configs.iter().map(|file| &file.config))),
         ("placement", to_strings(&spec.placement.constraints)),
     ];

@@ -24,6 +24,7 @@ pub(super) fn prune(projects: &mut LocalState) {
     let is_complete = |spec: &ServiceSpec| {
         spec.network.attachments().iter().all(|on| on.local || networks.contains(on.network.as_str()))
             && spec.container.secrets.iter().all(|file| secrets.contains(file.secret.as_str()))
+            && spec.route_secrets().all(|name| secrets.contains(name.as_str()))
             && spec.container.configs.iter().all(|file| configs.contains(file.config.as_str()))
     };
     for service in services {

@@ -267,6 +267,8 @@ fn cluster(old: Option<&Cluster>, new: Option<&Cluster>) -> ObjectChange {
     let expiry = |cluster: &Cluster| format!("{}h", cluster.spec.certificate_expiry.as_secs() / 3600);
     changes.record("cert-expiry", expiry(old), expiry(new));
     changes.record("rebalance", old.spec.rebalance, new.spec.rebalance);
+    changes.record("proxy-http-port", old.spec.proxy_ports.http, new.spec.proxy_ports.http);
+    changes.record("proxy-https-port", old.spec.proxy_ports.https, new.spec.proxy_ports.https);
     firewall(&old.firewall, &new.firewall, &mut changes);
     match (&old.identity, &new.identity) {
         (Some(old), Some(new)) => changes.record_names(&identity(old, new)),

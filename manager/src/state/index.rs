@@ -26,7 +26,7 @@ pub struct Index {
     pub services_by_network: OrdMap<String, OrdSet<ServiceId>>,
     /// Services by the sharing key of each local volume that they mount.
     pub services_by_volume: OrdMap<String, OrdSet<ServiceId>>,
-    /// Services by the host of each of their routes. A wildcard host is a key of its own.
+    /// Services by the host of each of their routes. A service that is being removed holds no host.
     pub services_by_host: OrdMap<String, OrdSet<ServiceId>>,
     /// Services that have routes.
     pub routed: OrdSet<ServiceId>,
@@ -207,8 +207,10 @@ impl Index {
         for volume in SlotVolume::all(service, &service.spec.container, 1) {
             self.services_by_volume.entry(volume.sharing_key()).or_default().insert(id);
         }
-        for route in &service.spec.routes {
-            self.services_by_host.entry(route.host.clone()).or_default().insert(id);
+        for route in service.claimed_routes() {
+            if !service.removing {
+                self.services_by_host.entry(route.host.clone()).or_default().insert(id);
+            }
             self.routed.insert(id);
         }
         if uses_routing_mesh(service) {
@@ -228,7 +230,7 @@ impl Index {
         for volume in SlotVolume::all(service, &service.spec.container, 1) {
             remove(&mut self.services_by_volume, &volume.sharing_key(), &id);
         }
-        for route in &service.spec.routes {
+        for route in service.claimed_routes() {
             remove(&mut self.services_by_host, &route.host, &id);
         }
         self.routed.remove(&id);

@@ -21,11 +21,31 @@ impl State {
         self.index.routed.iter().filter_map(|id| self.services.get(id))
     }
 
+    /// Returns whether any route exists, so that the proxy needs its ports.
+    pub fn has_routes(&self) -> bool {
+        !self.index.services_by_host.is_empty()
+    }
+
+    /// Returns the routes that can match the same requests as `host`, directly or through a wildcard.
+    pub fn routes_overlapping<'a>(&'a self, host: &'a str) -> impl Iterator<Item = (&'a Service, &'a RouteSpec)> {
+        let hosts: Vec<&str> = match host.split_once('.') {
+            Some(("*", parent)) => {
+                self.route_hosts().filter(|it| it.split_once('.').is_some_and(|(_, rest)| rest == parent)).collect()
+            }
+            Some((_, parent)) => {
+                let wildcard = self.index.services_by_host.get_key_value(&format!("*.{parent}"));
+                [host].into_iter().chain(wildcard.map(|(name, _)| name.as_str())).collect()
+            }
+            None => vec![host],
+        };
+        hosts.into_iter().flat_map(|host| self.routes_of_host(host))
+    }
+
     /// Returns the routes whose host is exactly `host`, each with its service.
     pub fn routes_of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = (&'a Service, &'a RouteSpec)> {
         let services =
             self.index.services_by_host.get(host).into_iter().flatten().filter_map(|id| self.services.get(id));
-        let routes = services.flat_map(|service| service.spec.routes.iter().map(move |route| (service, route)));
+        let routes = services.flat_map(|service| service.claimed_routes().map(move |route| (service, route)));
         routes.filter(move |(_, route)| route.host == host)
     }
 }

@@ -12,7 +12,7 @@ use crate::output::human::{self, display_name};
 use crate::output::plan_summary::{action_name, changes};
 use crate::output::table::printable;
 
-/// Returns the planned changes to networks, secrets and configs.
+/// Returns the planned changes to networks, secrets, configs and routes.
 pub fn object_changes(reply: &PlanResponse) -> impl Iterator<Item = &PlanStep> {
     reply.steps.iter().filter(|step| step.kind() != PlanKind::Container)
 }
@@ -62,6 +62,7 @@ fn kind(kind: PlanKind) -> &'static str {
         PlanKind::Network => "network",
         PlanKind::Secret => "secret",
         PlanKind::Config => "config",
+        PlanKind::Route => "route",
         PlanKind::Container => "container",
     }
 }

@@ -99,15 +99,16 @@ impl Draft<'_> {
             known.unwrap_or_else(|| Node::new(node, self.new_meta(), NodeDescription::default(), NodeState::Unknown));
         let spec = NodeSpec { role: NodeRole::Manager, availability, ..known.spec.clone() };
         self.put_node(Node { spec, key, manager: Some(manager), address, ..known });
-        Ok(())
+        self.check_proxy_ports()
     }
 
     pub(super) fn update_cluster(&mut self, spec: ClusterSpec) -> Result<(), ApplyError> {
         let cluster = self.cluster()?;
+        let moves_proxy = cluster.spec.proxy_ports != spec.proxy_ports;
         if cluster.spec != spec {
             self.put_cluster(Cluster { spec, ..cluster });
         }
-        Ok(())
+        if moves_proxy { self.check_proxy_ports() } else { Ok(()) }
     }
 
     pub(super) fn set_firewall_rule(

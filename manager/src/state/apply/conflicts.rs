@@ -57,6 +57,7 @@ impl Draft<'_> {
         model::check_port_count(spec.ports.len()).map_err(too_many)?;
         self.check_attachments(spec)?;
         self.check_ports_reachable(spec)?;
+        self.check_routes(spec)?;
         if fixed_addresses(&spec.network).next().is_some() && is_many {
             return Err(many("a fixed address"));
         }
@@ -107,12 +108,13 @@ impl Draft<'_> {
         }
     }
 
-    /// Checks a service's ports and static addresses for conflicts. Call this after the whole stack is in the draft, so
-    /// that services can swap ports in one deployment.
+    /// Checks a service's ports, routes and static addresses for conflicts. Call this after the whole stack is in the
+    /// draft, so that services can swap ports in one deployment.
     pub(super) fn check_conflicts(&self, name: &str) -> Result<(), ApplyError> {
         let Some(service) = self.state.service_named(name) else { return Ok(()) };
         super::canary::check_compatible(service)?;
         self.check_ports(service)?;
+        self.check_route_conflicts(service)?;
         let addresses: BTreeSet<IpAddr> = self.held_addresses(service).collect();
         if addresses.is_empty() {
             return Ok(());
@@ -139,7 +141,7 @@ impl Draft<'_> {
             && (service.create_only || tasks.peek().is_some() && tasks.all(has_stopped))
     }
 
-    fn needs_ports(&self, service: &Service) -> bool {
+    pub(super) fn needs_ports(&self, service: &Service) -> bool {
         let has_ports = !service.spec.ports.is_empty() || !service.endpoint.ports.is_empty();
         has_ports && service.wants_containers() && !self.is_stopped(service)
     }

@@ -268,6 +268,14 @@ pub enum ApplyError {
     /// A task that may be running uses the volume.
     #[error("volume {volume} is in use by task {task}: scale its service to 0 or drain its node first")]
     VolumeInUse { volume: String, task: String },
+    /// A route is invalid, or conflicts with another service.
+    #[error("service {service} cannot have the route {route}: {reason}")]
+    Route { service: String, route: String, reason: String },
+    /// A published port is one of the proxy's ports.
+    #[error(
+        "service {service} and the HTTP proxy cannot both use port {port}: publish another port, use a route instead, or choose another port with `orca swarm update {flag}`"
+    )]
+    ProxyPort { service: String, port: u16, flag: &'static str },
     /// A singleton service has a spec that would run more than one container at a time.
     #[error("service {service} is a singleton: {reason}")]
     Singleton { service: String, reason: &'static str },

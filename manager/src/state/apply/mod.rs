@@ -13,6 +13,7 @@ mod networks;
 mod objects;
 mod releases;
 mod replicas;
+mod routes;
 mod scale_down;
 mod schedules;
 mod secrets;

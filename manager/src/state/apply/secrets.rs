@@ -1,7 +1,9 @@
 //! Secrets and configs. Their data is immutable: new data creates a new object that takes over the name, and the old
 //! object stays for the tasks that were created with it.
 
-use model::{Config, ConfigFile, ConfigId, ConfigSpec, Secret, SecretFile, SecretId, SecretSpec, ServiceSpec};
+use model::{
+    Config, ConfigFile, ConfigId, ConfigSpec, RouteSpec, Secret, SecretFile, SecretId, SecretSpec, ServiceSpec,
+};
 
 use super::stack::check_owner;
 use super::{ApplyError, Draft, check_version};
@@ -14,6 +16,11 @@ pub(super) fn check_content(kind: &'static str, name: &str, size: usize, limit: 
         return Err(ApplyError::TooLarge { kind, name: name.to_owned(), size, limit });
     }
     Ok(())
+}
+
+/// Returns whether one of `routes` uses the secret or config with this name.
+fn is_route_secret<'a>(routes: impl Iterator<Item = &'a RouteSpec>, kind: &str, name: &str) -> bool {
+    kind == "secret" && routes.flat_map(RouteSpec::secrets).any(|used| used == name)
 }
 
 /// Generates the command handlers that secrets and configs have in common.
@@ -92,8 +99,9 @@ macro_rules! contents {
                     let mut files = spec.container.$all.iter();
                     files.any(|file| file.id == id || file.id.is_none() && file.$field == object.spec.name)
                 };
+                let by_route = |it: &model::Service| is_route_secret(it.claimed_routes(), $kind, &object.spec.name);
                 let services = self.state.services.values();
-                let services = services.filter(|service| !service.removing && uses(&service.spec));
+                let services = services.filter(|it| !it.removing && (uses(&it.spec) || by_route(it)));
                 services.map(|service| service.spec.name.clone()).collect()
             }
 
@@ -119,14 +127,16 @@ macro_rules! contents {
                 check_version($kind, id, object.meta, expected_version, self.version)?;
                 let (named, id_of) = (object.spec.name.as_str(), Some(id));
                 let is_named = !object.superseded;
+                let by_route = |spec: &ServiceSpec| is_named && is_route_secret(spec.routes.iter(), $kind, named);
                 let uses = |spec: &ServiceSpec| {
                     let mut files = spec.container.$all.iter();
                     files.any(|file| file.id == id_of || file.id.is_none() && is_named && file.$field == named)
+                        || by_route(spec)
                 };
                 self.check_unused($kind, id, expected_version, uses)?;
                 // Releases refer to a config by ID and to a secret by name.
                 let is_meant = |file: &$file| if $by_id { file.id == id_of } else { is_named && file.$field == named };
-                if self.state.release_specs().any(|spec| spec.container.$all.iter().any(is_meant)) {
+                if self.state.release_specs().any(|spec| spec.container.$all.iter().any(is_meant) || by_route(spec)) {
                     return Err(ApplyError::Stale {
                         kind: $kind,
                         id: id.to_string(),

@@ -66,6 +66,7 @@ impl Draft<'_> {
         let names = |spec: &ServiceSpec| {
             let networks = spec.network.attachments().iter().map(|on| ("network", on.network.clone()));
             let secrets = spec.container.secrets.iter().map(|file| ("secret", file.secret.clone()));
+            let secrets = secrets.chain(spec.route_secrets().map(|name| ("secret", name.clone())));
             let configs = spec.container.configs.iter().map(|file| ("config", file.config.clone()));
             networks.chain(secrets).chain(configs).collect::<Vec<_>>()
         };

@@ -8,6 +8,7 @@ use model::{ConfigId, LocalState, NodeId, PortSpec, Release, Schedule, SecretId,
 use super::{already_exists, check_counters, invalid};
 use crate::state::apply::releases::MAX_RELEASES;
 use crate::state::apply::replicas::check_replicas;
+use crate::state::apply::routes::{reject, taken_by};
 use crate::state::apply::schedules::MAX_PERIODS;
 use crate::state::apply::{ApplyError, BRIDGE, Draft};
 
@@ -127,6 +128,19 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Checks that the hosts of `spec` are new to the cluster. A service without a stack, or with a stack's label,
+    /// could otherwise add a path to a host of the cluster.
+    fn check_imported_hosts(&self, node: NodeId, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        spec.validate_routes().map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
+        for route in &spec.routes {
+            let mut holders = self.state.routes_overlapping(&route.host);
+            if let Some((holder, held)) = holders.find(|(holder, _)| holder.spec.placement.node != Some(node)) {
+                return Err(reject(spec, route, taken_by(&holder.spec, held)));
+            }
+        }
+        Ok(())
+    }
+
     /// Validates a current or earlier service spec, pins it to `node`, and resolves its references to imported secrets
     /// and configs.
     fn adopt_spec(&self, node: NodeId, spec: &mut ServiceSpec, imported: &Imported) -> Result<(), ApplyError> {
@@ -150,6 +164,12 @@ impl Draft<'_> {
                 return foreign("network", &on.network);
             }
         }
+        let is_imported =
+            |name: &str| self.state.secret_named(name).is_some_and(|it| imported.secrets.contains(&it.id));
+        if let Some(secret) = spec.route_secrets().find(|name| !is_imported(name)) {
+            return foreign("secret", secret);
+        }
+        self.check_imported_hosts(node, spec)?;
         for file in &mut spec.container.secrets {
             let named = self.state.secret_named(&file.secret).filter(|it| imported.secrets.contains(&it.id));
             let Some(named) = named else { return foreign("secret", &file.secret) };

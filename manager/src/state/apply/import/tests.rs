@@ -342,3 +342,20 @@ fn run_that_starts_after_the_approval_is_imported() {
     assert_eq!(world.live("job")[0].id, own.task("job").id);
     assert_eq!(world.service("job").runs.history, own.service("job").runs.history);
 }
+
+#[test]
+fn imported_routes_cannot_use_the_clusters_hosts_or_secrets() {
+    let mut world = with_bank();
+    let route = |text: &str| vec![text.parse().unwrap()];
+    world.state.cluster_mut().spec.proxy_ports.https = 8443;
+    let spec = Box::new(ServiceSpec { stack: None, routes: route("bank.test:80"), ..of_stack("solo", "web") });
+    world.apply([Command::CreateService { spec, ids: IdSource::new(5) }]);
+    let mut projects = TestCluster::standalone(stack([service("web"), service("db")])).state.projects();
+    let mut with_route = |text: &str| {
+        (projects.services[0].spec.stack, projects.services[0].spec.routes) = (None, route(text));
+        import(&mut world.clone(), &projects).map_err(|error| error.to_string())
+    };
+    assert!(with_route("bank.test/login:80").unwrap_err().contains("belongs to service solo-web"));
+    assert!(with_route("host=a.test,target=80,basic-auth=gold").unwrap_err().contains("not part of the import"));
+    with_route("a.test:80").unwrap();
+}

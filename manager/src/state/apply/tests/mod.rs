@@ -8,6 +8,7 @@ mod networks;
 mod objects;
 mod random;
 mod releases;
+mod routes;
 mod secrets;
 mod stack;
 mod stack_label;

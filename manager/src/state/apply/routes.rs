@@ -1,0 +1,95 @@
+//! Checks for HTTP routes. A host belongs to one stack, and no service may publish a port that the proxy needs.
+
+use model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceSpec};
+
+use super::{ApplyError, Draft};
+
+/// More than the longest valid route name, so only an invalid name is truncated in an error.
+const NAME_CHARS_MAX: usize = 512;
+
+pub(super) fn reject(spec: &ServiceSpec, route: &RouteSpec, reason: impl ToString) -> ApplyError {
+    let route = route.name().chars().take(NAME_CHARS_MAX).collect();
+    ApplyError::Route { service: spec.name.clone(), route, reason: reason.to_string() }
+}
+
+/// Describes the owner of `held`, a route of `holder`.
+pub(super) fn taken_by(holder: &ServiceSpec, held: &RouteSpec) -> String {
+    let owner = match holder.owning_stack() {
+        Some(stack) if holder.uses_rolling_updates() => format!("stack {stack} (service {})", holder.name),
+        Some(project) => format!("project {project} (service {})", holder.name),
+        None => format!("service {}", holder.name),
+    };
+    format!("host {} belongs to {owner}; use another host, or remove its routes there first", held.host)
+}
+
+/// Returns the reason why `spec` cannot have `route` while another service has `held`, whose host overlaps.
+fn conflict(spec: &ServiceSpec, route: &RouteSpec, holder: &ServiceSpec, held: &RouteSpec) -> Option<String> {
+    let name = &holder.name;
+    if spec.owning_stack() != holder.owning_stack() {
+        Some(taken_by(holder, held))
+    } else if route.host != held.host {
+        None
+    } else if route.path == held.path {
+        Some(format!("service {name} has the same route; use another host or path, or remove it there"))
+    } else {
+        (route.tls != held.tls)
+            .then(|| format!("all routes of a host must have the same tls setting, and service {name} has another"))
+    }
+}
+
+impl Draft<'_> {
+    /// Validates the routes of `spec` and the secrets that they name.
+    pub(super) fn check_routes(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        spec.validate_routes().map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
+        let mut parsed = std::collections::BTreeSet::new();
+        for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
+            let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));
+            let secret = self.state.secret_named(name);
+            let secret = &secret.ok_or_else(|| invalid("does not exist; create it with `orca secret create`"))?.spec;
+            if secret.template {
+                return Err(invalid("is a template, which only a container can use"));
+            }
+            if route.basic_auth.as_ref() == Some(name) && parsed.insert(name) {
+                let text = std::str::from_utf8(secret.data.reveal()).map_err(|_| invalid("is not UTF-8 text"))?;
+                Htpasswd::parse(text).map_err(|error| invalid(&format!("is not a valid htpasswd file: {error}")))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the routes and published ports of `service` against the other services.
+    pub(super) fn check_route_conflicts(&self, service: &Service) -> Result<(), ApplyError> {
+        self.check_leaves_proxy_ports(service)?;
+        let spec = &service.spec;
+        let Some(first) = service.claimed_routes().next() else { return Ok(()) };
+        let kept = self.state.routed_services().filter(|it| !it.removing);
+        if kept.map(|it| it.spec.routes.len()).sum::<usize>() > MAX_CLUSTER_ROUTES {
+            return Err(reject(spec, first, format!("a cluster can have at most {MAX_CLUSTER_ROUTES} routes")));
+        }
+        for route in service.claimed_routes() {
+            let mut others = self.state.routes_overlapping(&route.host).filter(|(other, _)| other.id != service.id);
+            if let Some(reason) = others.find_map(|(other, held)| conflict(spec, route, &other.spec, held)) {
+                return Err(reject(spec, route, reason));
+            }
+        }
+        self.check_proxy_ports().map_err(|error| reject(spec, first, error))
+    }
+
+    /// Checks that no service publishes a port of the proxy.
+    pub(super) fn check_proxy_ports(&self) -> Result<(), ApplyError> {
+        self.state.services.values().try_for_each(|service| self.check_leaves_proxy_ports(service))
+    }
+
+    fn check_leaves_proxy_ports(&self, service: &Service) -> Result<(), ApplyError> {
+        let proxy = self.state.proxy_ports();
+        let mut ports =
+            service.spec.ports.iter().filter(|it| it.protocol == Protocol::Tcp).filter_map(|it| it.published);
+        match ports.find(|port| [proxy.http, proxy.https].contains(port)) {
+            Some(port) if self.state.has_routes() && self.needs_ports(service) => {
+                let flag = if port == proxy.http { "--proxy-http-port" } else { "--proxy-https-port" };
+                Err(ApplyError::ProxyPort { service: service.spec.name.clone(), port, flag })
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Tests of host ownership, the proxy's ports and the secrets of routes.
+
+use model::proxy::ProxyPorts;
+use model::{ClusterSpec, ServiceSpec, Stack, StackMember};
+
+use crate::state::{ApplyError, Command, Event, IdSource};
+use crate::test_fixture::{STACK, TestCluster, port, replicas, rolling, secret, stack};
+
+fn routed(key: &str, route: &str) -> ServiceSpec {
+    ServiceSpec { routes: vec![route.parse().unwrap()], ..rolling(key, |_| ()) }
+}
+
+fn blog(route: &str) -> Stack {
+    let member = StackMember { stack: "blog".into(), key: "web".into() };
+    let web = ServiceSpec {
+        name: "blog_web".into(),
+        stack: Some(member),
+        network: Default::default(),
+        ..routed("web", route)
+    };
+    Stack { name: "blog".into(), services: vec![web], ..Stack::default() }
+}
+
+fn rollback() -> Command {
+    Command::RollbackStack { stack: STACK.into(), release: 0, ids: IdSource::new(77) }
+}
+
+#[track_caller]
+fn assert_rejected(result: Result<Vec<Event>, ApplyError>, expected: &str) {
+    let error = result.expect_err(expected).to_string();
+    assert!(error.contains(expected), "{error}");
+}
+
+#[test]
+fn host_belongs_to_one_stack_until_it_is_removed() {
+    for (held, wanted) in [("a.test:1", "a.test/x:1"), ("*.a.test:1", "b.a.test:1"), ("b.a.test:1", "*.a.test:1")] {
+        let mut world = TestCluster::new(1);
+        world.up(stack([ServiceSpec { mode: replicas(0), ..routed("web", held) }])).unwrap();
+        assert_rejected(world.up(blog(wanted)), "belongs to stack shop");
+        let spec = Box::new(ServiceSpec { stack: None, ..routed("solo", wanted) });
+        assert_rejected(world.try_apply([Command::CreateService { spec, ids: IdSource::new(5) }]), "belongs to");
+        world.up(blog("c.b.a.test:1")).unwrap();
+        world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
+        world.up(blog(wanted)).unwrap();
+        assert_rejected(world.up(stack([routed("web", held)])), "belongs to stack blog");
+    }
+}
+
+#[test]
+fn services_of_a_stack_share_a_host_and_swap_routes_without_new_tasks() {
+    let mut world = TestCluster::new(1);
+    let shop = |web, api| stack([routed("web", web), routed("api", api)]);
+    assert_rejected(world.up(shop("a.test:1", "a.test:2")), "same route");
+    assert_rejected(world.up(shop("a.test:1", "host=a.test,path=/x,target=2,tls=off")), "same tls");
+    world.up(shop("a.test:1", "a.test/x:2")).unwrap();
+    world.finish();
+    let task = world.task("web").id;
+    world.up(shop("a.test/x:1", "a.test:2")).unwrap();
+    world.finish();
+    assert_eq!(world.task("web").id, task);
+}
+
+#[test]
+fn rollback_cannot_take_a_host_back() {
+    let mut world = TestCluster::new(1);
+    world.up(stack([routed("web", "a.test:1")])).unwrap();
+    world.up(stack([routed("web", "b.test:1")])).unwrap();
+    world.up(blog("a.test:1")).unwrap();
+    assert_rejected(world.try_apply([rollback()]), "belongs to stack blog");
+    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let command = Command::RollbackService { service, failed: None, expected_version };
+    assert_rejected(world.try_apply([command]), "belongs to stack blog");
+}
+
+#[test]
+fn manager_validates_routes() {
+    let mut web = routed("web", "a.test:1");
+    web.routes[0].host = "a b".into();
+    assert_rejected(TestCluster::new(1).up(stack([web])), "invalid host");
+}
+
+#[test]
+fn proxy_and_published_ports_exclude_each_other() {
+    let mut world = TestCluster::new(1);
+    let edge =
+        |count| stack([ServiceSpec { ports: vec![port(Some(443))], mode: replicas(count), ..rolling("edge", |_| ()) }]);
+    let listen_on = |https| Command::UpdateCluster {
+        spec: ClusterSpec { proxy_ports: ProxyPorts { http: 80, https }, ..ClusterSpec::default() },
+    };
+    world.up(edge(1)).unwrap();
+    assert_rejected(world.up(blog("a.test:1")), "port 443");
+    world.up(edge(0)).unwrap();
+    world.up(blog("a.test:1")).unwrap();
+    assert_rejected(world.up(edge(1)), "port 443");
+    world.apply([listen_on(8443)]);
+    world.up(edge(1)).unwrap();
+    assert_rejected(world.try_apply([listen_on(443)]), "--proxy-https-port");
+}
+
+#[test]
+fn route_secret_is_kept_rotated_and_available_for_a_rollback() {
+    let mut world = TestCluster::new(1);
+    let users = |name: &str| format!("{name}:$2y$05${}", ".".repeat(53));
+    let web = || routed("web", "host=a.test,target=1,basic-auth=users");
+    let shop = |data: &str| Stack { secrets: vec![secret("users", data)], ..stack([web()]) };
+    assert_rejected(world.up(stack([web()])), "does not exist");
+    assert_rejected(world.up(shop("ann:plain")), "htpasswd");
+    world.up(shop(&users("ann"))).unwrap();
+    world.finish();
+    let (task, stored) = (world.task("web").id, world.state.secret_named("users").unwrap());
+    let removal = Command::WithdrawSecret { secret: stored.id, expected_version: stored.meta.version };
+    assert_rejected(world.try_apply([removal]), "shop-web");
+
+    world.up(shop(&users("bob"))).unwrap();
+    world.up(stack([routed("web", "a.test:1")])).unwrap();
+    // After this update, only the first release refers to the secret.
+    world.update("web", |spec| spec.routes.clear());
+    world.finish();
+    world.apply([rollback()]);
+    assert_eq!((world.task("web").id, world.state.secrets.len()), (task, 1));
+    assert_eq!(world.state.host_credentials("a.test").htpasswd["users"].reveal(), users("bob").as_bytes());
+}
