@@ -20,6 +20,7 @@ use crate::networks::{self, NetworkChanges};
 use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
 use crate::progress::{Baseline, Progress};
+use crate::routes::locate_rejection;
 use crate::session::Session;
 use crate::startup::Startup;
 use crate::state::{ProjectState, StateWatch};
@@ -136,7 +137,8 @@ pub async fn create<H: Hooks>(
         (view, containers) = ProjectState::with_containers(session, lifecycle.project).await?;
     }
     let mut request = options.request(&stack, &containers, &stale, kept_replicas);
-    let mut plan = dry_run::plan(session, request.clone(), false).await?;
+    let plan = dry_run::plan(session, request.clone(), false).await;
+    let mut plan = plan.map_err(|error| locate_rejection(app.project, error))?;
     let sharers = shared::stale_sharers(app.project, &stack, &containers, &replaced_services(&stack, &plan));
     if !sharers.is_empty() && !options.no_recreate {
         request.force.extend(sharers);
@@ -161,7 +163,8 @@ pub async fn dry_run<H: Hooks>(
     down::dry_run_containers(Lifecycle::new(session, &project.name), &view, &orphans.services, &orphans.one_offs)
         .await?;
     session.report_dry_run(implicit);
-    session.report_dry_run(dry_run::steps(session, Change::ApplyStack(request)).await?);
+    let steps = dry_run::steps(session, Change::ApplyStack(request)).await;
+    session.report_dry_run(steps.map_err(|error| locate_rejection(project, error))?);
     Ok(())
 }
 
@@ -236,6 +239,7 @@ fn leave_out_one_off(stack: &mut Stack, view: &ProjectState, one_off: Option<&st
     stack.services.retain(|spec| spec.owner() != key || holds_networks && spec.key() == key);
     for spec in stack.services.iter_mut().filter(|spec| spec.key() == key) {
         (spec.mode, spec.schedule) = (ServiceMode::Replicated { replicas: 0 }, None);
+        spec.routes = view.service(key).map(|it| it.spec.routes.clone()).unwrap_or_default();
     }
 }
 

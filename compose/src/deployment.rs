@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use model::{Dependency, Stack, Timestamp};
 
 use crate::converge::{WaitCondition, WaitStatus, evaluate};
-use crate::down;
 use crate::error::Result;
 use crate::lifecycle::Lifecycle;
 use crate::progress::{Baseline, Progress};
 use crate::session::Session;
 use crate::startup::Startup;
+use crate::{down, routes};
 
 /// A stack that has been submitted to the managers. Call [`wait_until_created`](Self::wait_until_created), and then
 /// optionally [`start`](Self::start).
@@ -58,7 +58,14 @@ impl Deployment {
     pub async fn start(mut self, session: &Session, until_serving: bool) -> Result<()> {
         let (keys, lifecycle) = (self.keys(), Lifecycle::new(session, &self.stack.name));
         lifecycle.run_startup(self.startup, self.since, &mut self.progress).await?;
-        if until_serving { lifecycle.wait_until_serving(&keys, &mut self.progress).await } else { Ok(()) }
+        if until_serving {
+            lifecycle.wait_until_serving(&keys, &mut self.progress).await?;
+        }
+        // Close the progress display, which would otherwise overwrite the URLs.
+        drop(self.progress);
+        let routed = self.stack.services.iter().filter(|spec| !spec.routes.is_empty());
+        routes::report_urls(session, routed.map(|spec| spec.name.clone()).collect()).await;
+        Ok(())
     }
 
     /// Waits until all containers are created, and then starts them.

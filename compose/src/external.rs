@@ -49,6 +49,7 @@ async fn missing_networks(session: &Session, project: &Project, stack: &Stack) -
 async fn missing_files(session: &Session, project: &Project, stack: &Stack) -> Result<Vec<String>> {
     let containers = || stack.services.iter().map(|spec| &spec.container);
     let mut secrets: Vec<&String> = containers().flat_map(|it| &it.secrets).map(|file| &file.secret).collect();
+    secrets.extend(stack.services.iter().flat_map(ServiceSpec::route_secrets));
     secrets.retain(|name| stack.secrets.iter().all(|own| own.name != **name));
     if !secrets.is_empty() {
         let existing = session.control().list_secrets(ListSecretsRequest {}).await?.into_inner().secrets;

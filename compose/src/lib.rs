@@ -8,6 +8,7 @@
 //! - [`down`], [`orphans`]: remove services and their resources
 //! - [`foreign`]: handle the containers that Docker Compose has created
 //! - [`networks`]: create and remove a project's local networks
+//! - [`routes`]: check HTTP routes and read their status
 //! - [`ServiceGraph`]: select services and order them by their dependencies
 //! - [`dry_run`]: plan changes without making them
 //! - [`StateWatch`], [`containers`]: read a project's state
@@ -36,6 +37,7 @@ pub mod orphans;
 mod plan;
 mod progress;
 mod reporter;
+pub mod routes;
 mod session;
 mod shared;
 mod stale_images;

@@ -10,6 +10,7 @@ mod mount;
 mod network;
 mod node;
 mod progress;
+mod route;
 mod schedule;
 mod secret;
 mod service;
@@ -28,6 +29,7 @@ pub use image::{build_cache_kind, history_item, image_inspect, image_labels, ima
 pub use network::{has_ip_family, network, network_scope, network_services};
 pub use node::{node, node_state};
 pub use progress::{digest_status, layer_message, pull_status, transfer_messages};
+pub use route::route;
 pub use secret::{config, secret};
 pub use service::{insert_defaults, service, service_spec, service_status};
 pub use swarm::{cluster_info, node_tls_info};

@@ -80,6 +80,7 @@ pub fn service_spec(spec: &model::ServiceSpec, networks: &[Network]) -> ServiceS
         mode: mode(spec.mode),
         endpoint_spec: endpoint_spec(spec),
         singleton: spec.singleton.then_some(true),
+        routes: spec.routes.iter().map(super::route).collect(),
         update_config: unless_job(spec.update),
         rollback_config: unless_job(spec.rollback),
     }

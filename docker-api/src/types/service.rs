@@ -46,6 +46,9 @@ pub struct ServiceSpec {
     #[serde(skip_serializing_if = "is_default")]
     pub networks: Vec<NetworkAttachmentConfig>,
     pub endpoint_spec: EndpointSpec,
+    /// An Orca extension that clients can only read; see [`model::ServiceSpec::routes`].
+    #[serde(skip_serializing_if = "is_default", skip_deserializing)]
+    pub routes: Vec<super::Route>,
     /// An Orca extension; see [`model::ServiceSpec::singleton`].
     #[serde(skip_serializing_if = "is_default")]
     pub singleton: Option<bool>,

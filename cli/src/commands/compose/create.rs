@@ -78,7 +78,10 @@ pub async fn create(host: &DaemonTarget, project: &ProjectArgs, args: CreateArgs
 
 /// Returns the `ApplyStack` request that `up` would send for a project, and the steps that `up` would perform before
 /// sending it. Makes no changes.
-pub async fn prepare_request(client: &mut Client, project: &ProjectArgs) -> Result<PreparedRequest> {
+pub async fn prepare_request(
+    client: &mut Client,
+    project: &ProjectArgs,
+) -> Result<(PreparedRequest, compose_spec::Project)> {
     let loaded = project.load(&[])?;
     let needs_providers = !loaded.providers()?.is_empty() || !compose_spec::models(&loaded.project).is_empty();
     if needs_providers {
@@ -91,7 +94,8 @@ pub async fn prepare_request(client: &mut Client, project: &ProjectArgs) -> Resu
     let (session, recreate) = (reporter::session(client), RecreateOptions::default());
     let (app, options) = (loaded.application()?, flags.options(&loaded, true, &recreate));
     let mut hooks = CliHooks { client, loaded: &loaded, flags: &flags };
-    compose::create::prepare(&session, &mut hooks, app, stack, &options).await
+    let prepared = compose::create::prepare(&session, &mut hooks, app, stack, &options).await?;
+    Ok((prepared, loaded.project))
 }
 
 /// Returns the error for a provider service that depends on containers. Commands that start no containers cannot run

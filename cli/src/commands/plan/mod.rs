@@ -55,12 +55,12 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     let host = args.project.host(host);
     let mut client = Client::connect_or_start(&host).await?;
     let saves = args.output.is_some();
-    let PreparedRequest { request, before: pre_steps, networks, .. } = match &args.stack {
+    let (PreparedRequest { request, before: pre_steps, networks, .. }, project) = match &args.stack {
         Some(name) => {
             let when = args.resolve_image.unwrap_or_default();
             let project = args.project.with_name(name);
-            let request = stack::build_request(&mut client, &project, name, args.prune, when).await?;
-            PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request }
+            let (request, project) = stack::build_request(&mut client, &project, name, args.prune, when).await?;
+            (PreparedRequest { before: Vec::new(), implicit: Vec::new(), networks: Vec::new(), request }, project)
         }
         None => prepare_request(&mut client, &args.project.for_daemon(&host)).await?,
     };
@@ -72,7 +72,8 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
                     .into(),
         });
     }
-    let mut planned = dry_run::plan(&reporter::session(&client), request, saves).await?;
+    let planned = dry_run::plan(&reporter::session(&client), request, saves).await;
+    let mut planned = planned.map_err(|error| compose::routes::locate_rejection(&project, error))?;
     let (kind, action) = (PlanKind::Network.into(), PlanAction::Created.into());
     planned.reply.steps.splice(..0, networks.iter().map(|spec| PlanStep { kind, name: spec.name.clone(), action }));
     let images = images::missing(&client, &planned).await?;

@@ -1,6 +1,8 @@
 //! `orca route`: shows the HTTP routes of services and manages their certificates.
 
 mod certificates;
+mod inspect;
+mod list;
 
 use clap::Subcommand;
 
@@ -14,6 +16,11 @@ pub enum RouteCommand {
     Ca,
     /// Replace the certificate of a host now, even if earlier attempts have failed
     Renew(certificates::RenewArgs),
+    /// Display detailed information on one or more routes
+    Inspect(inspect::InspectArgs),
+    /// List routes with their backends and certificates
+    #[command(alias = "list")]
+    Ls(list::ListArgs),
 }
 
 /// Runs an `orca route` subcommand.
@@ -21,5 +28,7 @@ pub async fn run(host: &DaemonTarget, command: RouteCommand) -> Result<()> {
     match command {
         RouteCommand::Ca => certificates::print_ca(host).await,
         RouteCommand::Renew(args) => certificates::renew(host, args).await,
+        RouteCommand::Inspect(args) => inspect::inspect(host, args).await,
+        RouteCommand::Ls(args) => list::list(host, args).await,
     }
 }

@@ -244,6 +244,9 @@ pub struct CreateArgs {
     /// Publish a port as a node port: PUBLISHED:TARGET[/PROTOCOL], or published=,target=,protocol=,mode=
     #[arg(short, long, value_name = "PORT")]
     pub publish: Vec<String>,
+    /// Route HTTP requests to the service: HOST[/PATH]:PORT, or host=,target=,path=,tls=,…
+    #[arg(long, value_name = "ROUTE")]
+    pub route: Vec<model::RouteSpec>,
     /// Specify secrets to expose to the service: NAME, or source=NAME,target=PATH,uid=,gid=,mode=
     #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
     pub secret: Vec<model::SecretFile>,

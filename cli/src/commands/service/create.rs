@@ -26,6 +26,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     };
     let (resolves, with_registry_auth) = (!args.common.no_resolve_image, args.common.with_registry_auth);
     let mut spec = args.spec(name)?;
+    compose::routes::check_proxy_ports(&reporter::session(&client), None, std::slice::from_ref(&spec)).await?;
     if resolves {
         pin_image(&mut client, &mut spec).await?;
     }

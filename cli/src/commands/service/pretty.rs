@@ -86,7 +86,35 @@ pub fn pretty(service: &Service) -> String {
         line("  TargetPort = ", &port.target.to_string());
         line("  PublishMode = ", if port.mode == PublishMode::Host { "host" } else { "ingress" });
     }
+    if !spec.routes.is_empty() {
+        line("Routes:", "");
+        spec.routes.iter().flat_map(route).for_each(|words| line(" ", &words));
+    }
     text.trim_start_matches('\n').to_owned()
+}
+
+fn route(route: &model::RouteSpec) -> Vec<String> {
+    let flag = |is_set: bool| is_set.then(|| "true".to_owned());
+    let tls = match &route.tls {
+        model::RouteTls::Secrets { certificate, key } => format!("certificate {certificate}, key {key}"),
+        other => other.as_str().to_owned(),
+    };
+    let ranges: Vec<String> = route.allow.iter().map(ToString::to_string).collect();
+    let settings = [
+        ("TargetPort", route.redirect.is_none().then(|| format!("{} ({})", route.target, route.protocol))),
+        ("Redirect", route.redirect.clone()),
+        ("TLS", Some(tls)),
+        ("StripPath", flag(route.strip_path)),
+        ("AllowHTTP", flag(route.allow_http)),
+        ("BasicAuth", route.basic_auth.clone()),
+        ("Allow", (!ranges.is_empty()).then(|| ranges.join(" "))),
+        ("StickyCookie", route.sticky_cookie.clone()),
+        ("ConnectTimeout", route.connect_timeout.map(|it| format!("{it:?}"))),
+        ("ResponseTimeout", route.response_timeout.map(|it| format!("{it:?}"))),
+        ("MaxBodySize", route.max_body_size.map(human::binary_size)),
+    ];
+    let given = settings.into_iter().filter_map(|(name, value)| Some(format!(" {name} = {}", value?)));
+    [route.name()].into_iter().chain(given).collect()
 }
 
 fn update_config(config: UpdateConfig) -> Vec<String> {

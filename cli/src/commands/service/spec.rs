@@ -168,6 +168,7 @@ impl CreateArgs {
         spec.placement.constraints = self.constraint;
         spec.placement.preferences = self.placement_pref;
         spec.network = service_flags::networks(self.network).map_err(invalid("--network", ""))?;
+        spec.routes = self.route;
         for port in &self.publish {
             spec.ports.extend(service_flags::publish(port).map_err(invalid("--publish", port))?);
         }

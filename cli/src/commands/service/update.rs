@@ -10,7 +10,7 @@ use super::wait::change_failed;
 use crate::client::services::fetch;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::format;
+use crate::output::{format, reporter};
 use crate::registry::{pin_image, pull_private};
 
 /// Maximum number of retries when an update conflicts with a concurrent one.
@@ -54,6 +54,8 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
     if args.rollback_to_previous {
         return rollback_service(&mut client, &args.service, &wait).await;
     }
+    let added = ServiceSpec { routes: args.route_add.clone(), ..ServiceSpec::default() };
+    compose::routes::check_proxy_ports(&reporter::session(&client), None, &[added]).await?;
     let mut image = ServiceSpec::default();
     if let Some(wanted) = &args.image {
         image.container.image.clone_from(wanted);

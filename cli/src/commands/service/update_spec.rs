@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    AttachmentSpec, Constraint, HostEntry, NetworkMode, PortSpec, Protocol, Service, ServiceMode, ServiceSpec, Ulimit,
+    AttachmentSpec, Constraint, HostEntry, NetworkMode, PortSpec, Protocol, RouteSpec, Service, ServiceMode,
+    ServiceSpec, Ulimit,
 };
 
 use super::args::{Argv, CommonFlags};
@@ -127,6 +128,12 @@ pub struct UpdateArgs {
     /// Roll back to the previous specification
     #[arg(long = "rollback")]
     pub rollback_to_previous: bool,
+    /// Add or replace an HTTP route: HOST[/PATH]:PORT, or host=,target=,path=,tls=,…
+    #[arg(long, value_name = "ROUTE")]
+    pub route_add: Vec<RouteSpec>,
+    /// Remove an HTTP route
+    #[arg(long, value_name = "HOST[/PATH]")]
+    route_rm: Vec<String>,
     /// Add or update a secret on a service
     #[arg(long, value_name = "SECRET", value_parser = service_flags::secret)]
     secret_add: Vec<model::SecretFile>,
@@ -199,6 +206,7 @@ impl UpdateArgs {
         edit_list(&mut placement.constraints, &self.constraint_rm, self.constraint_add.iter().cloned());
         edit_list(&mut placement.preferences, &self.placement_pref_rm, self.placement_pref_add.iter().cloned());
         spec.ports = self.ports(spec.ports)?;
+        spec.routes = self.routes(spec.routes)?;
         spec.network = self.networks(spec.network)?;
         self.container(&mut spec)?;
         self.common.apply(&mut spec)?;
@@ -222,6 +230,23 @@ impl UpdateArgs {
                 return Err(invalid(flag, &concurrent.or(replicas).unwrap_or_default().to_string())(reason.into()));
             }
         })
+    }
+
+    fn routes(&self, mut routes: Vec<RouteSpec>) -> Result<Vec<RouteSpec>> {
+        let find = |routes: &[RouteSpec], route: &RouteSpec| routes.iter().position(|it| it.name() == route.name());
+        for text in &self.route_rm {
+            // The value that added the route also removes it.
+            let index = find(&routes, &RouteSpec::named(text)).or_else(|| find(&routes, &text.parse().ok()?));
+            let reason = "the service has no such route: see `orca route ls`".into();
+            routes.remove(index.ok_or_else(|| Error::Flag { flag: "--route-rm", value: text.clone(), reason })?);
+        }
+        for added in &self.route_add {
+            match find(&routes, added) {
+                Some(index) => routes[index] = added.clone(),
+                None => routes.push(added.clone()),
+            }
+        }
+        Ok(routes)
     }
 
     fn ports(&self, mut ports: Vec<PortSpec>) -> Result<Vec<PortSpec>> {
@@ -368,6 +393,14 @@ mod tests {
         for flag in ["--env-add A=1", "--replicas 2", "--image web:2", "--force", "--update-delay 1s"] {
             assert!(check(&format!("update --rollback {flag} web")).is_err(), "{flag}");
         }
+    }
+
+    #[test]
+    fn routes_are_edited_by_host_and_path() {
+        let spec = edited(ServiceSpec::default(), "--route-add a.org:1 --route-add a.org/x:2 --route-add b.org:3");
+        let spec = edited(spec.unwrap(), "--route-rm A.org/ --route-rm b.org:3 --route-add a.org/x:4").unwrap();
+        assert_eq!(spec.routes, ["a.org/x:4".parse::<RouteSpec>().unwrap()]);
+        assert!(edited(spec, "--route-rm a.org").is_err());
     }
 
     #[test]

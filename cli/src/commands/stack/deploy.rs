@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use api::control::{ApplyStackRequest, Recreate};
+use compose::routes;
+use compose_spec::Project;
 use model::{DependencyCondition, RestartCondition, Service, ServiceSpec};
 
 use crate::client::{Client, DaemonTarget, services};
@@ -45,14 +47,14 @@ pub struct DeployArgs {
 const MAX_RESTARTS: u64 = 8;
 
 /// Loads the Compose files and builds the request that deploys them as a stack. Image tags are resolved through the
-/// managers and registries.
+/// managers and registries. Also returns the loaded project.
 pub async fn build_request(
     client: &mut Client,
     files: &ProjectArgs,
     name: &str,
     prune: bool,
     resolve_image: ResolveImage,
-) -> Result<ApplyStackRequest> {
+) -> Result<(ApplyStackRequest, Project)> {
     let loaded = files.as_stack().load(&[])?;
     let (mut stack, keep_replicas) = (loaded.cluster_stack()?, loaded.kept_replicas()?);
     let complete = DependencyCondition::ServiceCompletedSuccessfully;
@@ -77,17 +79,19 @@ pub async fn build_request(
     for network in stack.networks.iter_mut().filter(|network| network.driver.is_empty() && !network.is_shared_link()) {
         network.driver = "overlay".into();
     }
+    routes::check_proxy_ports(&reporter::session(client), Some(&loaded.project), &stack.services).await?;
     let before = services::list_all(client, Some(name.to_owned())).await?;
     let before: Vec<ServiceSpec> = before.into_iter().map(|service| service.spec).collect();
     pin_images(client, &mut stack.services, &before, resolve_image).await?;
-    Ok(ApplyStackRequest {
+    let request = ApplyStackRequest {
         stack: Some(stack.into()),
         recreate: Recreate::Changed.into(),
         remove_orphans: prune,
         start_stopped: true,
         keep_replicas,
         ..ApplyStackRequest::default()
-    })
+    };
+    Ok((request, loaded.project))
 }
 
 /// Deploys a stack and waits for it to converge.
@@ -101,10 +105,13 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     assume_yes(args.yes);
     let files = ProjectArgs::for_stack(args.compose_file, &args.stack);
     let mut client = Client::connect_or_start(host).await?;
-    let request = build_request(&mut client, &files, &args.stack, args.prune, args.resolve_image).await?;
+    let (request, project) = build_request(&mut client, &files, &args.stack, args.prune, args.resolve_image).await?;
     let names: Vec<String> =
         request.stack.iter().flat_map(|stack| &stack.services).map(|service| service.name.clone()).collect();
-    let plan = compose::dry_run::plan(&reporter::session(&client), request.clone(), false).await?;
+    let plan = compose::dry_run::plan(&reporter::session(&client), request.clone(), false).await;
+    let plan = plan.map_err(|error| routes::locate_rejection(&project, error))?;
+    let routed = request.stack.iter().flat_map(|stack| &stack.services).filter(|service| !service.routes.is_empty());
+    let routed = routed.map(|service| service.name.clone()).collect();
     if args.with_registry_auth {
         let containers =
             request.stack.iter().flat_map(|stack| &stack.services).filter_map(|service| service.container.as_ref());
@@ -115,5 +122,9 @@ pub async fn deploy(host: &DaemonTarget, args: DeployArgs) -> Result<()> {
     plan_summary::print(&plan)?;
     let is_declared = |service: &Service| names.contains(&service.spec.name);
     let operation = service::Operation::Update;
-    service::wait_for_stack(&mut client, &args.stack, is_declared, reply.version, operation, &args.wait).await
+    service::wait_for_stack(&mut client, &args.stack, is_declared, reply.version, operation, &args.wait).await?;
+    if args.wait.shows_progress() {
+        routes::report_urls(&reporter::session(&client), routed).await;
+    }
+    Ok(())
 }

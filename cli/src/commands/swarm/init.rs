@@ -56,7 +56,7 @@ pub async fn init(host: &DaemonTarget, args: Args) -> Result<()> {
         listen_address: args.addresses.listen,
         advertise_address: args.addresses.advertise,
         availability: api::types::Availability::from(args.availability).into(),
-        spec: Some(args.settings.spec().into()),
+        spec: Some(args.settings.spec()),
         data_path_address: args.addresses.data_path,
         data_path_port: args.data_path_port,
         address_pools: pools.into_iter().map(Into::into).collect(),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::control::{GetClusterRequest, UnlockKeyChange, UpdateClusterRequest};
+use api::types;
 use model::{AddressPool, Cluster, ClusterSpec, IpSubnet};
 
 use super::acme::AcmeFlags;
@@ -52,16 +53,19 @@ pub struct Args {
 }
 
 impl Settings {
-    /// Returns the spec for a new cluster: the defaults, overridden by the flags.
-    pub fn spec(&self) -> ClusterSpec {
+    /// Returns the spec for a new cluster: the defaults, overridden by the flags. A proxy port of 0 keeps the
+    /// node's current port.
+    pub fn spec(&self) -> types::ClusterSpec {
         let defaults = ClusterSpec::default();
-        ClusterSpec {
+        let spec = ClusterSpec {
             heartbeat: self.dispatcher_heartbeat.unwrap_or(defaults.heartbeat),
             certificate_expiry: self.cert_expiry.unwrap_or(defaults.certificate_expiry),
             task_history: self.task_history_limit.unwrap_or(defaults.task_history),
             rebalance: self.rebalance.unwrap_or(defaults.rebalance),
             ..defaults
-        }
+        };
+        let [http, https] = [self.proxy_http_port, self.proxy_https_port].map(|port| port.map_or(0, u32::from));
+        types::ClusterSpec { proxy_ports: Some(types::ProxyPorts { http, https }), ..spec.into() }
     }
 
     /// Returns a request that contains only the given flags, so that concurrent changes to other settings are
@@ -103,9 +107,11 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
         return Ok(());
     }
     let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
-    let cluster = cluster.map(Cluster::try_from).transpose()?.filter(|cluster| cluster.identity.is_some());
-    // Reject the update on a standalone node, because a later `swarm init` would discard these settings. `swarm init`
-    // has its own flags for them.
+    // On a standalone node, accept only the proxy's ports, because a later `swarm init` would discard the other
+    // settings. `swarm init` has its own flags for them.
+    let others = UpdateClusterRequest { proxy_http_port: None, proxy_https_port: None, ..changes };
+    let is_allowed = |cluster: &Cluster| cluster.identity.is_some() || others == UpdateClusterRequest::default();
+    let cluster = cluster.map(Cluster::try_from).transpose()?.filter(is_allowed);
     let before = cluster.ok_or_else(|| {
         Error::NotConverged(
             "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
@@ -122,7 +128,7 @@ fn with_full_spec(changes: UpdateClusterRequest, before: ClusterSpec) -> Result<
 
 /// Updates the settings of the swarm.
 pub async fn update(host: &DaemonTarget, args: Args) -> Result<()> {
-    let mut client = Client::connect(host).await?;
+    let mut client = Client::connect_or_start(host).await?;
     update_cluster(&mut client, args.settings.changes()).await?;
     args.acme.apply(&mut client).await?;
     if args.external_ca.is_some() {

@@ -2,6 +2,7 @@
 
 mod node;
 mod pulls;
+mod routes;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -19,7 +20,7 @@ use crate::output::{format, human};
 /// Arguments of `orca why`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name or ID of a service, task or node
+    /// Name or ID of a service, task or node, or the host of a route
     #[arg(value_name = "SERVICE|TASK|NODE")]
     name: String,
 }
@@ -54,17 +55,29 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     };
     cluster.pulls = pulls::fetch_progress(&client, cluster.tasks.iter().filter(is_pulling), &cluster.nodes).await;
     if let Ok(found) = services::find(&cluster.services, &args.name) {
-        return format::write(&cluster.explain_service(found));
+        return print_services(&client, &cluster, &[found]).await;
     }
     let is_node = |node: &&Node| node.description.hostname == args.name || node.id.to_string() == args.name;
     if let Some(node) = cluster.nodes.iter().find(is_node) {
         return format::write(&node::explain(node, &cluster.nodes, &cluster.tasks, &cluster.audit_log));
+    }
+    let routed: Vec<&Service> = cluster.services.iter().filter(|it| routes::has_route(it, &args.name)).collect();
+    if !routed.is_empty() {
+        return print_services(&client, &cluster, &routed).await;
     }
     match cluster.tasks.iter().filter(|task| cluster.task_matches(task, &args.name)).collect::<Vec<_>>().as_slice() {
         [task] if !args.name.is_empty() => format::write(&format!("{}\n", cluster.explain_task(task))),
         [] | [_] => Err(Error::NotFound { kind: "service, task or node", name: args.name }),
         several => Err(Error::NotConverged(format!("{} is ambiguous: {} tasks match", args.name, several.len()))),
     }
+}
+
+async fn print_services(client: &Client, cluster: &ClusterView, services: &[&Service]) -> Result<()> {
+    for service in services {
+        format::write(&cluster.explain_service(service))?;
+        format::write(&routes::explain(client, service).await?)?;
+    }
+    Ok(())
 }
 
 impl ClusterView {

@@ -1,0 +1,45 @@
+//! Explains the state of HTTP routes.
+
+use compose::routes::{RouteStatus, RouteTable};
+use model::{RouteSpec, Service, Timestamp};
+
+use crate::client::Client;
+use crate::clock;
+use crate::error::Result;
+use crate::output::table::printable;
+use crate::output::{human, reporter};
+
+/// Returns whether `name` is the host, or the `HOST/PATH`, of a route of `service`.
+pub fn has_route(service: &Service, name: &str) -> bool {
+    let name = RouteSpec::named(name).name();
+    !service.removing && service.claimed_routes().any(|route| route.host == name || route.name() == name)
+}
+
+/// Returns one line for each route of `service` and for each problem that affects them.
+pub async fn explain(client: &Client, service: &Service) -> Result<String> {
+    if service.spec.routes.is_empty() {
+        return Ok(String::new());
+    }
+    let table = RouteTable::fetch(&reporter::session(client), vec![service.spec.name.clone()]).await?;
+    let problems = table.problems().into_iter().map(|problem| format!("The {}.\n", printable(&problem)));
+    Ok(table.routes.iter().map(|route| explain_route(route, clock::now())).chain(problems).collect())
+}
+
+fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
+    let state = match (&route.spec.redirect, route.ready_backends(), route.backends.len()) {
+        (Some(url), ..) => format!("redirects to {url}"),
+        (None, _, 0) => "responds with 503, because the service has no tasks".to_owned(),
+        (None, 0, _) => "responds with 503, because no task is running and healthy".to_owned(),
+        (None, ready, all) => format!("forwards to port {} of {ready}/{all} tasks", route.spec.target),
+    };
+    let certificate = match &route.certificate {
+        Some(it) if !it.expires_at.is_set() && it.next_attempt > now => {
+            let wait = human::duration(it.next_attempt.since(now)).to_lowercase();
+            format!("; HTTPS fails until it has a certificate (next attempt in {wait})")
+        }
+        Some(it) if !it.expires_at.is_set() => "; HTTPS fails until it has a certificate".to_owned(),
+        Some(it) if it.expires_at <= now => "; its certificate has expired".to_owned(),
+        _ => String::new(),
+    };
+    format!("Route {} {state}{certificate}.\n", route.url)
+}

@@ -1,0 +1,129 @@
+//! Checks HTTP routes before a deployment, and reads their status.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, RouteBackend, ServiceRoutes};
+use api::node::PreflightRequest;
+use api::rejected_setting::RejectedSetting;
+use compose_spec::Project;
+use model::proxy::ProxyPorts;
+use model::{CertificateStatus, ROUTES_ATTRIBUTE, RouteSpec, ServiceSpec};
+
+use crate::error::{Error, Result};
+use crate::findings::at_attribute;
+use crate::session::Session;
+
+/// Routes, sorted by host and path, and the nodes whose proxy does not serve them.
+#[derive(Debug, Default)]
+pub struct RouteTable {
+    pub routes: Vec<RouteStatus>,
+    pub failures: Vec<ProxyFailure>,
+}
+
+/// A route and its current state.
+#[derive(Debug, Default)]
+pub struct RouteStatus {
+    pub spec: RouteSpec,
+    pub url: String,
+    pub service: String,
+    /// The stack or project. Empty if the service has none.
+    pub stack: String,
+    pub backends: Arc<[RouteBackend]>,
+    /// `None` if the route does not use TLS.
+    pub certificate: Option<CertificateStatus>,
+}
+
+impl RouteStatus {
+    /// Returns the number of tasks that can receive requests.
+    pub fn ready_backends(&self) -> usize {
+        self.backends.iter().filter(|backend| backend.ready).count()
+    }
+}
+
+impl RouteTable {
+    /// Fetches the routes of the services with these full names, or all routes if there are no names.
+    pub async fn fetch(session: &Session, services: Vec<String>) -> Result<Self> {
+        let reply = session.control().list_routes(ListRoutesRequest { services }).await?.into_inner();
+        let ListRoutesResponse { services, ports, certificates, failures } = reply;
+        let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
+        let mut table = Self { routes: Vec::new(), failures };
+        for ServiceRoutes { name, stack, routes, backends } in services {
+            let backends: Arc<[RouteBackend]> = backends.into();
+            for spec in routes {
+                let spec = RouteSpec::try_from(spec)?;
+                let certificate = certificates.get(&spec.host).cloned().map(TryInto::try_into).transpose()?;
+                let (url, service, stack, backends) = (spec.url(ports), name.clone(), stack.clone(), backends.clone());
+                table.routes.push(RouteStatus { spec, url, service, stack, backends, certificate });
+            }
+        }
+        table.routes.sort_by(|a, b| (&a.spec.host, &a.spec.path).cmp(&(&b.spec.host, &b.spec.path)));
+        Ok(table)
+    }
+
+    /// Describes each certificate and proxy that has failed, as a phrase that follows the word "the".
+    pub fn problems(&self) -> Vec<String> {
+        let certificates: BTreeMap<&String, &CertificateStatus> =
+            self.routes.iter().filter_map(|it| Some((&it.spec.host, it.certificate.as_ref()?))).collect();
+        let failed = certificates.into_iter().filter(|(_, status)| !status.error.is_empty());
+        let failed = failed.map(|(host, status)| match status.expires_at.is_set() {
+            true => format!("certificate for {host} needs attention: {}", status.error),
+            false => format!("certificate for {host} is missing: {}", status.error),
+        });
+        let proxies = self.failures.iter().map(|it| format!("proxy on node {} has failed: {}", it.node, it.reason));
+        failed.chain(proxies).collect()
+    }
+}
+
+/// Checks that the proxy can listen on the connected node, if any of the swarm services has a route. Only an admin may
+/// run a node's checks, so this passes for other users.
+///
+/// # Errors
+/// Returns [`Error::Preflight`], with the file and line if the services come from a `project`.
+pub async fn check_proxy_ports(session: &Session, project: Option<&Project>, services: &[ServiceSpec]) -> Result<()> {
+    let Some((spec, route)) = services.iter().find_map(|spec| Some((spec, spec.routes.first()?))) else {
+        return Ok(());
+    };
+    // The tasks may run on other nodes, so the service's other settings are not checked.
+    let services = vec![ServiceSpec { routes: vec![route.clone()], ..ServiceSpec::default() }.into()];
+    let mut findings = match session.node().preflight(PreflightRequest { services }).await {
+        Err(status) if status.code() == tonic::Code::PermissionDenied => return Ok(()),
+        reply => reply?.into_inner().findings,
+    };
+    findings.retain(|it| it.is_error && it.setting == "Routes");
+    let problems = Vec::from_iter(findings.into_iter().map(|finding| match project {
+        Some(project) => at_attribute(project, spec.key(), ROUTES_ATTRIBUTE, &route.name(), &finding.reason),
+        None => finding.reason,
+    }));
+    if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
+}
+
+/// Reports the URLs of the services with these full names, and warns about known problems. A failed request is only a
+/// warning, because the deployment has already succeeded.
+pub async fn report_urls(session: &Session, services: Vec<String>) {
+    if services.is_empty() {
+        return;
+    }
+    let table = match RouteTable::fetch(session, services).await {
+        Ok(table) => table,
+        Err(error) => return session.reporter().warn(&format!("cannot list the routes: {error}")),
+    };
+    for route in &table.routes {
+        let is_pending = route.certificate.as_ref().is_some_and(|status| !status.expires_at.is_set());
+        session.reporter().done("Route", &route.url, if is_pending { "Certificate pending" } else { "Published" });
+    }
+    table.problems().iter().for_each(|problem| session.reporter().warn(&format!("the {problem}")));
+}
+
+/// Adds the file and line to an error with which the managers rejected a route or port of `project`.
+pub fn locate_rejection(project: &Project, error: Error) -> Error {
+    let Error::Request(status) = &error else { return error };
+    let Some(RejectedSetting { service, attribute, value }) = RejectedSetting::from_status(status) else {
+        return error;
+    };
+    let key = service.strip_prefix(&project.name).and_then(|rest| rest.strip_prefix(['-', '_']));
+    match key.filter(|key| project.service(key).is_some()) {
+        Some(key) => Error::Preflight(vec![at_attribute(project, key, attribute, value, status.message())]),
+        None => error,
+    }
+}

@@ -1,0 +1,50 @@
+//! Converts HTTP routes.
+
+use std::time::Duration;
+
+use model::{RouteSpec, RouteTls};
+
+use crate::types::Route;
+
+/// Returns the `inspect` object of a route.
+pub fn route(spec: &RouteSpec) -> Route {
+    let RouteSpec {
+        host,
+        path,
+        strip_path,
+        target,
+        protocol,
+        redirect,
+        tls,
+        allow_http,
+        basic_auth,
+        allow,
+        sticky_cookie,
+        connect_timeout,
+        response_timeout,
+        max_body_size,
+    } = spec.clone();
+    let (certificate_secret, key_secret) = match tls {
+        RouteTls::Secrets { certificate, key } => (Some(certificate), Some(key)),
+        _ => (None, None),
+    };
+    let nanos = |timeout: Duration| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
+    Route {
+        host,
+        path,
+        strip_path,
+        target_port: target,
+        protocol: protocol.as_str(),
+        redirect,
+        tls: spec.tls.as_str(),
+        certificate_secret,
+        key_secret,
+        allow_http,
+        basic_auth_secret: basic_auth,
+        allow: allow.iter().map(ToString::to_string).collect(),
+        sticky_cookie,
+        connect_timeout: connect_timeout.map(nanos),
+        response_timeout: response_timeout.map(nanos),
+        max_body_size,
+    }
+}
