@@ -1,6 +1,7 @@
 //! Deliberate bugs for mutation testing. The simulator must detect each one, which shows that its checks are effective.
 
 pub mod canary;
+mod hosts;
 pub mod placement;
 pub mod schedules;
 
@@ -113,6 +114,8 @@ pub enum Mutant {
     ApprovesImports,
     /// The reaper deletes secrets that only have a stack's label. Only [`crate::labelled_stack`] detects this.
     ReapsLabelledSecrets,
+    /// An automatic rollback restores a host that another stack has taken. Only [`crate::hosts`] detects this.
+    ReclaimsHosts,
     /// Users with the same name have the same credential. Only [`crate::access`] detects this.
     IdentifiesUsersByName,
     /// A removed node keeps its assignments. Only [`crate::simulate_removal`] detects this.
@@ -274,6 +277,9 @@ impl Mutant {
 
     /// Mutates the state after `entry` was applied.
     pub fn mutate_state(self, entry: &Entry, state: &mut State) {
+        if self == Self::ReclaimsHosts {
+            hosts::reclaim(entry, state);
+        }
         if let (Self::RecreatesAllReplicas, [Command::ApplyStack(apply)]) = (self, &entry.commands[..]) {
             for stale in apply.stale_tasks.iter().filter_map(|id| state.tasks.get(id)) {
                 if let Some(service) =

@@ -64,6 +64,14 @@ fn every_mutant_is_caught() {
 }
 
 #[test]
+fn host_belongs_to_one_stack() {
+    let errors = |mutant| parallel_filter_map(20, move |seed| chaos_tests::hosts::run(seed, mutant).err());
+    assert_eq!(errors(None), [""; 0]);
+    let found = errors(Some(Mutant::ReclaimsHosts));
+    assert!(found.iter().any(|error| error.contains("both claim")), "{found:?}");
+}
+
+#[test]
 fn removed_node_stops_the_clusters_tasks_also_after_a_reboot() {
     let run = |seed, mutant| chaos_tests::simulate_removal(RunConfig { seed, nodes: Some(3), mutant }).err();
     assert_no_failures(parallel_filter_map(60, |seed| run(seed, None)));

@@ -71,6 +71,7 @@ mod recovery;
 mod registry;
 mod releases;
 mod remote_containers;
+mod routes;
 mod runtimes;
 mod schedules;
 mod secrets;

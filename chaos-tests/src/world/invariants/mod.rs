@@ -9,6 +9,7 @@ mod conditions;
 mod dependencies;
 mod drained_before_stop;
 mod durability;
+mod hosts;
 mod imports;
 mod jobs;
 mod monotonic;
@@ -72,6 +73,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(short_outage::ShortOutage::default()),
         Box::new(running_counts::RunningCounts::default()),
         Box::new(scale_down::ScaleDown),
+        Box::new(hosts::HostOwnership),
         Box::new(unowned_secrets::UnownedSecrets),
         Box::new(shared_volumes::SharedVolumes),
         Box::new(run_once::RunOnce),

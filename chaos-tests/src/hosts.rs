@@ -1,0 +1,59 @@
+//! Services of different stacks compete for a few hosts through creations, updates, rollbacks and removals.
+
+use std::time::Duration;
+
+use manager::state::{Command, IdSource, State};
+use model::{RouteSpec, STACK_LABEL, ServiceSpec, UpdateConfig};
+
+use crate::RunConfig;
+use crate::event::Author;
+use crate::mutant::Mutant;
+use crate::random::Random;
+use crate::rollout::converge;
+use crate::world::World;
+
+/// The part of a name before the underscore is the service's stack.
+const SERVICES: [&str; 4] = ["shop_web", "shop_api", "blog_web", "solo"];
+const ROUTES: [&str; 6] = ["a.x.test", "a.x.test/api", "b.x.test", "*.x.test", "x.test", "y.test"];
+const CHANGES: u128 = 60;
+
+/// Runs the scenario.
+///
+/// # Errors
+/// Returns the violated invariant.
+pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
+    let mut world = World::new(RunConfig { seed, nodes: Some(1), mutant });
+    world.disable_chaos();
+    world.run_until(Duration::from_secs(1));
+    crate::malicious::init_swarm(&mut world);
+    let mut random = Random::new(seed);
+    for number in 1..=CHANGES {
+        let command = next_change(world.state(), &mut random, IdSource::new(number));
+        world.commit(Author::User, vec![command]);
+        world.run_until(world.now() + random.millis(1, 500));
+    }
+    converge(&mut world, |_| None)?;
+    Ok(())
+}
+
+fn next_change(state: &State, random: &mut Random, ids: IdSource) -> Command {
+    let mut choose = |names: &[&'static str]| names[random.below(names.len() as u64) as usize];
+    let (name, routes) = (choose(&SERVICES), vec![RouteSpec { target: 80, ..RouteSpec::named(choose(&ROUTES)) }]);
+    let Some(found) = state.service_named(name) else {
+        let labels = name.split_once('_').map(|(stack, _)| (STACK_LABEL.into(), stack.into())).into_iter().collect();
+        let update = Some(UpdateConfig::default());
+        let spec = Box::new(ServiceSpec { name: name.into(), labels, routes, update, ..ServiceSpec::default() });
+        return Command::CreateService { spec, ids };
+    };
+    let (service, expected_version) = (found.id, found.meta.version);
+    match random.below(8) {
+        0 => Command::WithdrawService { service, expected_version },
+        1 => Command::RollbackService { service, failed: None, expected_version },
+        2 | 3 => Command::RollbackService { service, failed: Some("a task failed".into()), expected_version },
+        _ => Command::UpdateService {
+            service,
+            spec: Box::new(ServiceSpec { routes, ..found.spec.clone() }),
+            expected_version,
+        },
+    }
+}

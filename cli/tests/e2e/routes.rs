@@ -1,0 +1,115 @@
+//! Tests for declaring, changing and listing HTTP routes.
+
+use std::net::TcpListener;
+
+use crate::support::Node;
+
+const SHOP: &str = "services:
+  web:
+    image: orca/demo
+    command: [whoami]
+    stop_grace_period: 0s
+    x-orca-routes:
+      - shop.localhost:80
+";
+
+const WITH_LOGIN: &str = "services:
+  web:
+    x-orca-routes:
+      - {host: shop.localhost, target: 80, basic_auth: users}
+secrets:
+  users: {file: users}
+";
+
+fn write(node: &Node, name: &str, text: &str) -> String {
+    node.file(name, text).to_str().unwrap().to_owned()
+}
+
+fn wait_for_status(node: &Node, url: &str, status: &str) {
+    node.wait_for(&format!("{url} responds with {status}"), || {
+        let args = ["-skm5", "--noproxy", "*", "-o/dev/null", "-w%{http_code}", url];
+        node.host_command("curl").args(args).output().unwrap().stdout == status.as_bytes()
+    });
+}
+
+/// Runs a command that must succeed, and returns its stderr.
+fn progress(node: &Node, args: &[&str]) -> String {
+    let output = node.orca(args);
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in:\n{text}");
+}
+
+#[test]
+fn routes_and_their_secrets_change_without_recreating_containers() {
+    let node = Node::start_with_demo();
+    let (base, login) = (write(&node, "compose.yml", SHOP), write(&node, "login.yml", WITH_LOGIN));
+    node.ok(&["swarm", "update", "--proxy-https-port=8443"]);
+    let plan = node.orca(&["plan", "-pshop", "-f", &base]).stdout;
+    assert_contains(&String::from_utf8_lossy(&plan), &["Create route shop.localhost"]);
+    let url = "https://shop.localhost:8443";
+    assert_contains(&progress(&node, &["up", "-d", "-pshop", "-f", &base]), &[url]);
+    wait_for_status(&node, url, "200");
+    let list = || node.ok(&["route", "ls", "-fstack=shop", "--format={{.URL}} {{.Backends}} {{.Certificate}}"]);
+    node.wait_for("the route is listed", || list() == format!("{url} 1/1 local\n"));
+
+    let container = node.ok(&["ps", "-aq"]);
+    for password in ["old", "new"] {
+        write(&node, "users", &node.in_host(&["htpasswd", "-nbB", "ann", password]));
+        node.ok(&["up", "-d", "-pshop", "-f", &base, "-f", &login]);
+        wait_for_status(&node, url, "401");
+        wait_for_status(&node, &format!("https://ann:{password}@shop.localhost:8443"), "200");
+    }
+    wait_for_status(&node, "https://ann:old@shop.localhost:8443", "401");
+    assert_eq!(node.ok(&["ps", "-aq"]), container);
+    assert_contains(&node.fails(1, &["secret", "rm", "shop_users"]), &["shop-web"]);
+
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+    assert_contains(&list(), &[url]);
+}
+
+#[test]
+fn conflicts_are_rejected_with_file_and_line() {
+    let mut cluster = crate::cluster::start(2);
+    cluster.form(2, 0);
+    // The second manager forwards requests to the leader.
+    let (other, host) = (cluster.host(1), cluster.host(2));
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("compose.yml");
+    let deploy = |name| ["stack", "deploy", "--resolve-image=never", "-c", file.to_str().unwrap(), name];
+    std::fs::write(&file, format!("{SHOP}    deploy: {{replicas: 0}}\n")).unwrap();
+    let [here, there] = [host, other].map(|it| it.in_netns(|| TcpListener::bind("0.0.0.0:443").unwrap()));
+    assert_contains(&host.fails(&deploy("shop")), &["compose.yml:", "x-orca-routes", "443"]);
+    drop(here);
+    cluster.wait_for("the port is free", || host.orca(&deploy("shop")).status.success());
+    let has_failed = || host.ok(&["why", "shop.localhost"]).contains("proxy on node host1");
+    cluster.wait_for("the other node reports its conflict", has_failed);
+    drop(there);
+    cluster.wait_for("the conflict is gone", || !has_failed());
+
+    assert_contains(&host.fails(&deploy("blog")), &["compose.yml:7:", "belongs to stack shop"]);
+    std::fs::write(&file, "services:\n  edge:\n    image: x\n    ports:\n      - 81:1\n      - 80:2\n").unwrap();
+    assert_contains(&host.fails(&deploy("blog")), &["compose.yml:6:", "--proxy-http-port"]);
+}
+
+#[test]
+fn service_flags_add_and_remove_routes() {
+    let node = Node::start_with_demo();
+    let route = "--route=host=a.localhost,target=80,tls=off";
+    node.ok(&["service", "create", "--name=web", "--stop-grace-period=0s", route, "orca/demo", "whoami"]);
+    wait_for_status(&node, "http://a.localhost", "200");
+    let route = "--route-add=host=b.localhost,path=/x,strip-path,target=80,tls=off";
+    node.ok(&["service", "update", "--route-rm=a.localhost", route, "web"]);
+    wait_for_status(&node, "http://b.localhost/x", "200");
+    assert_eq!(node.ok(&["route", "ls", "-q"]), "b.localhost/x\n");
+    assert_eq!(node.ok(&["route", "inspect", "-f{{.Spec.StripPath}}", "b.localhost/x"]), "true\n");
+    assert_contains(&node.ok(&["service", "inspect", "--pretty", "web"]), &["Routes:\n b.localhost/x"]);
+
+    node.ok(&["service", "scale", "web=0"]);
+    wait_for_status(&node, "http://b.localhost/x", "503");
+    node.wait_for("why explains the status", || node.ok(&["why", "web"]).contains("responds with 503"));
+}
