@@ -56,6 +56,7 @@ fn main() -> ExitCode {
             logging::init_netd(daemon::NETD_LOG);
             net::netd::main(args)
         }
+        Some("proxy") => proxy::process::main(args),
         Some("unpack") => image::unpack_main(args),
         Some("files") => daemon::files_main(args),
         Some("changeover") => daemon::upgrade::trampoline::main(args),

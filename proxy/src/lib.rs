@@ -6,6 +6,8 @@
 //! 2. `handler` finds the route in `table` and applies its rules.
 //! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
 //! 4. `exchange` streams the response, and counts and logs the request.
+//!
+//! [`process`] runs the data plane as `orca proxy` (ADR 68).
 #![forbid(unsafe_code)]
 
 mod access_log;
@@ -23,6 +25,7 @@ mod options;
 mod outbound;
 mod path;
 mod pool;
+pub mod process;
 mod rejection;
 mod server;
 mod source;
@@ -34,4 +37,4 @@ mod tunnel;
 mod upload;
 
 pub use options::{Limits, Options, Scheme};
-pub use server::{Counters, Proxy};
+pub use server::Proxy;

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use model::TaskId;
-use model::proxy::{CanaryStats, ProxyConfig, RouteStats};
+use model::proxy::{CanaryStats, Counters, ProxyConfig, RouteStats};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -33,18 +33,6 @@ pub struct Proxy {
     handles: Vec<JoinHandle<()>>,
     /// The removed backends that requests may still use. The lock also serializes configuration changes.
     removed: Mutex<Vec<Weak<Backend>>>,
-}
-
-/// The proxy's totals. All but `open_connections` are cumulative.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counters {
-    pub open_connections: u64,
-    pub accepted_connections: u64,
-    pub failed_handshakes: u64,
-    /// The requests that were rejected before they matched a route.
-    pub unrouted_requests: u64,
-    pub retries: u64,
-    pub dropped_log_lines: u64,
 }
 
 impl Proxy {

@@ -20,6 +20,26 @@ pub struct RequestCounts {
     pub latency_sum_micros: u64,
 }
 
+/// The proxy's totals. All but `open_connections` are cumulative.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counters {
+    pub open_connections: u64,
+    pub accepted_connections: u64,
+    pub failed_handshakes: u64,
+    /// The requests that were rejected before they matched a route.
+    pub unrouted_requests: u64,
+    pub retries: u64,
+    pub dropped_log_lines: u64,
+}
+
+/// The state of a node's proxy. The default value means that the proxy works or is not needed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProxyStatus {
+    /// Why the proxy is not running or not listening on one of its ports, or empty.
+    pub error: String,
+}
+
 /// The requests that matched one route on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStats {
