@@ -29,6 +29,8 @@ use crate::network::{DriftReporter, NetworkController, default_network};
 use crate::node::Node;
 use crate::offload::blocking;
 use crate::paths::Paths;
+use crate::proxy::config::proxy_config;
+use crate::proxy::{ProxySupervisor, Reconciler};
 use crate::record::BUILD_LABEL;
 use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
 use crate::volume_mover::VolumeMover;
@@ -149,6 +151,8 @@ impl Agent {
             contents.local_networks,
             repairs,
         );
+        let proxy = Arc::new(ProxySupervisor::new(&paths, proxy_config(&networks.assignments())));
+        let proxy_reconciler = Reconciler::new(proxy.clone(), programs.clone());
         let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
         let (contents_sender, contents_receiver) = watch::channel(Arc::new(with_contents));
         let (assigned, assignments) =
@@ -180,13 +184,14 @@ impl Agent {
             sources: image_sources.clone(),
             api_sockets,
         });
-        let containers = ContainerManager::new(db.clone(), executor, events.clone(), lease.clone());
+        let containers = ContainerManager::new(db.clone(), executor, events.clone(), lease.clone(), proxy.clone());
         let node = Arc::new(Node {
             containers: containers.clone(),
             images,
             image_sources,
             unpacker,
             networks: networks.clone(),
+            proxy: proxy.clone(),
             volumes,
             events,
             host,
@@ -200,6 +205,7 @@ impl Agent {
         loops.spawn(watch_advertise_addr(managers.clone(), move |address| controller.set_advertise_addr(address)));
         loops.spawn(networks.clone().run());
         loops.spawn(networks.clone().track_path_mtu());
+        loops.spawn(proxy_reconciler.run(networks.clone()));
         let used = !contents.containers.is_empty();
         containers.recover(contents.containers).await;
         networks.finish_restore(used).await;
@@ -226,6 +232,7 @@ impl Agent {
             assigned,
             submitted,
             networks: networks.clone(),
+            proxy,
             mesh: networks.watch_mesh_endpoint(),
         };
         loops.spawn(session_loop.run());
@@ -290,7 +297,7 @@ impl Agent {
         }
     }
 
-    /// Stops the background loops and flushes all state to disk. Containers, their shims and netd keep running.
+    /// Stops the background loops and flushes all state to disk. Containers, shims, netd and the proxy keep running.
     ///
     /// # Errors
     /// Returns [`Error::Database`](crate::Error::Database) if the flush fails.
@@ -365,7 +372,7 @@ async fn reconcile_loop(
     contents: watch::Sender<Arc<Assignments>>,
     handled_tx: watch::Sender<(MessageId, u64)>,
 ) {
-    let Node { containers, networks, events, .. } = &*node;
+    let Node { containers, networks, proxy, events, .. } = &*node;
     let mut changes = containers.changes();
     let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
     loop {
@@ -390,6 +397,7 @@ async fn reconcile_loop(
                         containers.on_claims_updated();
                     }
                 }
+                proxy.configure(proxy_config(&assigned));
                 // Only a manager knows whether a fence or a partial copy is still needed.
                 if message != MessageId::default() {
                     mover.assign(node, &assigned.moves);

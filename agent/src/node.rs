@@ -14,6 +14,7 @@ use crate::images::ImageSources;
 use crate::keyed_lock::KeyedLocks;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
+use crate::proxy::ProxySupervisor;
 
 /// The components and settings that request handlers work with. [`Agent::start`](crate::Agent::start) assembles them.
 pub struct Node {
@@ -24,6 +25,7 @@ pub struct Node {
     /// The unpacker for image layers.
     pub unpacker: Unpacker,
     pub networks: Arc<NetworkController>,
+    pub proxy: Arc<ProxySupervisor>,
     /// The node's volumes. Create and remove volumes through `containers`, which persists the change.
     pub volumes: Arc<Volumes>,
     /// The user-visible event log (`orca events`).

@@ -8,6 +8,8 @@ pub trait Reexec: Send + Sync {
     fn cleanup(&self, bundle: &std::path::Path) -> std::process::Command;
     /// Returns the command that runs the file helper ([`crate::archive`]), with all standard streams piped.
     fn files(&self) -> std::process::Command;
+    /// Returns the command that runs the HTTP proxy. The caller adds the arguments and sets stdout.
+    fn proxy(&self, run_dir: &std::path::Path) -> std::process::Command;
     /// Returns the command that runs netd for `run_dir`.
     fn netd(&self, run_dir: &std::path::Path) -> std::process::Command;
 }

@@ -27,6 +27,7 @@ use crate::containers::ContainerManager;
 use crate::managers::ManagerEndpoints;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
+use crate::proxy::ProxySupervisor;
 use crate::{Error, Result, clock};
 use backoff::Backoff;
 pub(crate) use reverse_tunnel::ReverseTunnel;
@@ -128,6 +129,7 @@ pub struct Session {
     /// request that covers it.
     pub submitted: watch::Receiver<(MessageId, u64)>,
     pub networks: Arc<NetworkController>,
+    pub proxy: Arc<ProxySupervisor>,
     /// Opens reverse tunnels through which managers call this node.
     pub tunnel: ReverseTunnel,
     /// This node's WireGuard endpoint, which is part of its description.
@@ -227,6 +229,7 @@ impl Session {
         NodeDescription {
             conditions,
             port_conflicts: self.networks.port_conflicts(),
+            proxy: self.proxy.status(),
             mesh,
             authority,
             volumes,
@@ -275,6 +278,7 @@ impl Session {
                 changed = coalesced(&mut containers) => changed,
                 changed = coalesced(&mut images) => changed,
                 () = self.networks.port_conflicts_changed(&last_sent.port_conflicts) => Ok(()),
+                () = self.proxy.status_changed(&last_sent.proxy) => Ok(()),
                 // Until the managers know a new local subnet, they could give it to an overlay network.
                 changed = networks.changed() => {
                     subnets = self.subnets(subnets).await;
@@ -356,8 +360,8 @@ impl Session {
         session_error(status)
     }
 
-    /// Acknowledges each assignments message once the node's network has applied it. This ensures that a task on
-    /// another node stops only after this node no longer routes traffic to it.
+    /// Acknowledges each assignments message once the node's network and proxy have applied it. This ensures that a
+    /// task on another node stops only after this node no longer routes traffic to it.
     async fn acknowledge(&self, session: u64, outgoing: &mpsc::Sender<AgentMessage>) -> Result<()> {
         let mut handed = self.submitted.clone();
         let mut last_sent = 0;
@@ -366,6 +370,7 @@ impl Session {
             let (MessageId { sequence, .. }, request) =
                 *handed.wait_for(is_new).await.map_err(|_| Error::Session("the agent is shutting down".into()))?;
             self.networks.wait_applied(request).await?;
+            self.proxy.wait_applied().await;
             send(outgoing, ToManager::Acknowledge(Acknowledge { sequence })).await?;
             last_sent = sequence;
         }

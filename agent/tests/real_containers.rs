@@ -72,6 +72,10 @@ impl Reexec for TestReexec {
         command
     }
 
+    fn proxy(&self, _: &Path) -> Command {
+        unreachable!("these tests have no routes")
+    }
+
     fn netd(&self, run_dir: &Path) -> Command {
         let mut command = Command::new("/proc/self/exe");
         command

@@ -28,6 +28,7 @@ pub const WINDOW: u32 = 1 << 20;
 /// backups. Containers are created, stopped and removed only through desired state or by the node's local clients.
 const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/TopContainer",
+    "/orca.node.v1.Node/AccessLogs",
     "/orca.node.v1.Node/Stats",
     "/orca.node.v1.Node/Events",
     "/orca.node.v1.Node/ListContainers",

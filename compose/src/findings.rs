@@ -94,6 +94,7 @@ fn attributes(setting: Setting) -> &'static [&'static str] {
         Setting::Privileged => &["privileged"],
         Setting::PublishedAddress | Setting::PublishedPortProtocol | Setting::PublishedPorts => &["ports"],
         Setting::RestartPolicy => &["restart", "deploy.restart_policy"],
+        Setting::Routes => &["x-orca-routes"],
         Setting::Runtime => &["runtime"],
         Setting::Secrets => &["secrets"],
         Setting::SharedBindMount | Setting::ImageMount | Setting::Volume | Setting::VolumeTarget => &["volumes"],

@@ -85,6 +85,7 @@ impl Metrics {
         ];
         let manager = self.cluster.manager().await;
         let peers = self.node.networks.known_peers().await;
+        metrics.extend(self.node.proxy.metrics().await);
         // The closure owns the lock, so a client that disconnects cannot cause a second, concurrent collection.
         let read = move || {
             metrics.extend(process_metrics());

@@ -41,15 +41,24 @@ impl agent::Reexec for SelfExec {
         command
     }
 
+    fn proxy(&self, run_dir: &Path) -> Command {
+        node_helper("proxy", &run_dir.join("proxy.log"))
+    }
+
     fn netd(&self, run_dir: &Path) -> Command {
-        // Run this daemon's own binary even if the file on disk has been replaced. After an upgrade, the new daemon's
-        // netd takes over from this netd.
-        let mut command = Command::new("/proc/self/exe");
-        std::os::unix::process::CommandExt::arg0(&mut command, "orca");
-        command.arg("netd").arg("--run-dir").arg(run_dir);
-        command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null());
-        let log = image::permissions::open_private_log(&run_dir.join(NETD_LOG));
-        command.stderr(log.map_or_else(|_| Stdio::null(), Stdio::from));
+        let mut command = node_helper("netd", &run_dir.join(NETD_LOG));
+        command.arg("--run-dir").arg(run_dir);
         command
     }
+}
+
+/// Returns the command for a helper that runs once per node and appends its standard error to `log`.
+fn node_helper(name: &str, log: &Path) -> Command {
+    // Run this daemon's own binary even if the file on disk has been replaced. After an upgrade, the new daemon's
+    // helper takes over from this one.
+    let mut command = Command::new("/proc/self/exe");
+    std::os::unix::process::CommandExt::arg0(&mut command, "orca");
+    command.arg(name).current_dir("/").stdin(Stdio::null()).stdout(Stdio::null());
+    command.stderr(image::permissions::open_private_log(log).map_or_else(|_| Stdio::null(), Stdio::from));
+    command
 }

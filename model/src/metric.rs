@@ -10,11 +10,15 @@ pub enum MetricKind {
     Counter,
     /// A value that can increase and decrease.
     Gauge,
+    /// Observations counted in buckets.
+    Histogram,
 }
 
 /// One value of a metric, with its labels.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MetricSample {
+    /// Appended to the metric's name, such as `_bucket`. Empty except in histograms.
+    pub suffix: &'static str,
     /// The label names and values that identify the sample within its metric.
     pub labels: Vec<(&'static str, String)>,
     /// The value, in the unit given by the suffix of the metric's name.
@@ -42,6 +46,25 @@ impl Metric {
         Self { name, help, kind: MetricKind::Gauge, samples: Vec::new() }
     }
 
+    /// Creates a histogram without samples.
+    pub fn histogram(name: &'static str, help: &'static str) -> Self {
+        Self { name, help, kind: MetricKind::Histogram, samples: Vec::new() }
+    }
+
+    /// Adds one series to a histogram. `counts` has the observations in the bucket of each upper bound, followed by
+    /// those above the last bound. The counts are not cumulative.
+    pub fn add_buckets(&mut self, labels: &[(&'static str, String)], bounds: &[f64], counts: &[u64], sum: f64) {
+        let mut total = 0.0;
+        for (bound, count) in bounds.iter().map(f64::to_string).chain(["+Inf".into()]).zip(counts) {
+            total += count.into_f64();
+            let labels = [labels, &[("le", bound)]].concat();
+            self.samples.push(MetricSample { suffix: "_bucket", labels, value: total });
+        }
+        for (suffix, value) in [("_sum", sum), ("_count", total)] {
+            self.samples.push(MetricSample { suffix, labels: labels.to_vec(), value });
+        }
+    }
+
     /// Adds a single unlabeled sample.
     #[must_use]
     pub fn with_value(mut self, value: impl MetricValue) -> Self {
@@ -64,7 +87,7 @@ impl Metric {
 
     /// Adds a sample.
     pub fn add(&mut self, labels: Vec<(&'static str, String)>, value: impl MetricValue) {
-        self.samples.push(MetricSample { labels, value: value.into_f64() });
+        self.samples.push(MetricSample { suffix: "", labels, value: value.into_f64() });
     }
 }
 
@@ -118,11 +141,13 @@ pub fn exposition(metrics: &[Metric]) -> String {
         let kind = match metric.kind {
             MetricKind::Counter => "counter",
             MetricKind::Gauge => "gauge",
+            MetricKind::Histogram => "histogram",
         };
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "# HELP {} {}\n# TYPE {} {kind}", metric.name, metric.help, metric.name);
         for sample in &metric.samples {
             text.push_str(metric.name);
+            text.push_str(sample.suffix);
             write_labels(&mut text, &sample.labels);
             let _ = writeln!(text, " {}", sample.value);
         }

@@ -256,6 +256,8 @@ pub struct NodeDescription {
     /// The services that cannot publish a port on the node, each with the reason.
     #[serde(skip)]
     pub port_conflicts: BTreeMap<crate::ServiceId, String>,
+    #[serde(skip)]
+    pub proxy: crate::proxy::ProxyStatus,
     /// The node's progress in the volume moves that it works on.
     #[serde(skip)]
     pub move_reports: Vec<crate::MoveReport>,

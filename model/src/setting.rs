@@ -87,6 +87,7 @@ settings! {
     PublishedPorts => "published ports",
     Relabel => "relabel",
     RestartPolicy => "restart policy",
+    Routes => "routes",
     Runtime => "runtime",
     SeccompProfile => "seccomp profile",
     Secrets => "secrets",

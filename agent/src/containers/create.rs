@@ -348,7 +348,8 @@ pub fn policy(record: &ContainerRecord, image: Option<&RunConfig>) -> Result<Pol
         stop_signal: signal.map_or(Ok(signal::TERM), signal::parse)?,
         grace: spec.stop_grace(),
         health: Check::resolve(spec.healthcheck.as_ref(), of_image.as_ref()),
-        hooks: HookCounts::from_spec(spec, record.drains()),
+        // Any task may get a route while it runs, and must then be drained from the proxy.
+        hooks: HookCounts::from_spec(spec, record.task.is_some()),
         auto_remove: record.auto_remove,
         standalone: record.task.is_none(),
     })

@@ -29,7 +29,15 @@ impl ContainerManagerInner {
         }
         let mut drain = None;
         let drained = |found: &[Connection]| drain.get_or_insert_with(|| Drain::new(found)).poll_complete(found);
-        self.wait_for_connections(record, record.lifecycle.generation, drained).await;
+        tokio::join!(self.wait_for_connections(record, record.lifecycle.generation, drained), self.drain_proxy(record));
+    }
+
+    /// Waits for the requests of this node's proxy, for at most the grace period.
+    async fn drain_proxy(&self, record: &ContainerRecord) {
+        let grace = self.state.lock().entries.get(&record.id).map(|entry| entry.machine.drain_timeout());
+        if let Some((owner, grace)) = record.task.zip(grace) {
+            let _ = tokio::time::timeout(grace, self.proxy.drain(owner.task)).await;
+        }
     }
 
     /// Waits until peers have received the last data that an exited container sent. Removing the container's network

@@ -48,6 +48,7 @@ use crate::events::Events;
 use crate::executor::Executor;
 use crate::lease::Lease;
 use crate::mounts::SecretPayloads;
+use crate::proxy::ProxySupervisor;
 use crate::record::{ContainerRecord, ContainerView, TaskRef};
 use crate::task::{ContainerState, DesiredState, Event, StopOptions};
 use crate::{Error, Result, clock, signal};
@@ -129,6 +130,7 @@ pub(crate) struct ContainerManagerInner {
     work: Mutex<JoinSet<()>>,
     /// The lease that allows singleton tasks to run on this node.
     lease: Arc<Lease>,
+    proxy: Arc<ProxySupervisor>,
     volume_gates: crate::keyed_lock::KeyedLocks<String, volume_access::Gate>,
 }
 
@@ -143,9 +145,16 @@ impl ContainerManagerInner {
 
 impl ContainerManager {
     /// Creates an empty container manager. Call [`recover`](Self::recover) to load the persisted containers.
-    pub(crate) fn new(db: Arc<Db>, executor: Arc<Executor>, event_log: Arc<Events>, lease: Arc<Lease>) -> Self {
+    pub(crate) fn new(
+        db: Arc<Db>,
+        executor: Arc<Executor>,
+        event_log: Arc<Events>,
+        lease: Arc<Lease>,
+        proxy: Arc<ProxySupervisor>,
+    ) -> Self {
         let shared = Arc::new(ContainerManagerInner {
             lease,
+            proxy,
             state: Mutex::default(),
             db,
             executor,

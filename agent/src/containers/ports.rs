@@ -35,6 +35,10 @@ impl ContainerManagerInner {
                 return;
             }
         }
+        // The proxy releases its ports when the last route is removed.
+        if self.state.lock().entries.get(&id).is_some_and(|entry| !entry.record.ports.is_empty()) {
+            let _ = tokio::time::timeout(PORT_RELEASE_TIMEOUT, self.proxy.wait_applied()).await;
+        }
         // A container holds its network lock from its exit until its ports are released.
         let owners: Vec<_> = self.state.lock().previous_port_owners(id).map(|owner| owner.record.id).collect();
         for owner in owners {

@@ -8,6 +8,7 @@
 //! - [`node`], [`preflight`], [`reset`]: operations on the entire node.
 //! - [`status`], [`convert`]: pure conversions of errors to gRPC statuses and of agent state to messages.
 
+mod access_logs;
 mod attach;
 mod containers;
 mod convert;
@@ -131,6 +132,7 @@ macro_rules! delegate {
         impl node_server::Node for NodeService {
             type LogsStream = ResponseStream<wire::LogRecord>;
             type LogsBatchedStream = ResponseStream<wire::LogBatch>;
+            type AccessLogsStream = ResponseStream<wire::AccessLogBatch>;
             type FollowOutputStream = ResponseStream<wire::LiveOutput>;
             type AttachStream = ResponseStream<wire::StreamOutput>;
             type ExecStream = ResponseStream<wire::StreamOutput>;
@@ -172,6 +174,7 @@ delegate! {
     containers::resize_container(wire::ResizeContainerRequest) -> wire::ResizeContainerResponse;
     logs::logs(wire::LogsRequest) -> ResponseStream<wire::LogRecord>;
     logs::logs_batched(wire::LogsRequest) -> ResponseStream<wire::LogBatch>;
+    access_logs::access_logs(wire::AccessLogsRequest) -> ResponseStream<wire::AccessLogBatch>;
     live_output::follow_output(wire::FollowOutputRequest) -> ResponseStream<wire::LiveOutput>;
     attach::attach(Streaming<wire::AttachInput>) -> ResponseStream<wire::StreamOutput>;
     exec::create_exec(wire::ExecStart) -> wire::CreateExecResponse;

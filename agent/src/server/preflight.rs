@@ -13,6 +13,7 @@ use tonic::Status;
 use super::findings::{self, error_finding};
 use super::{NodeService, blocking};
 use crate::network::plan::ports_conflict;
+use crate::proxy::{ProxySupervisor, listeners};
 
 /// The ports that one service or container publishes on this node.
 struct PublishedPorts {
@@ -27,7 +28,11 @@ pub async fn preflight(
 ) -> Result<wire::PreflightResponse, Status> {
     let specs =
         request.services.into_iter().map(TryInto::try_into).collect::<Result<Vec<ServiceSpec>, api::Error>>()?;
-    let published = published(service);
+    let proxy = service.node().proxy.clone();
+    let mut published = published(service);
+    published.push(proxy_ports(&proxy, &specs));
+    let standalone = service.containers().list().into_iter().filter(|view| view.is_up() && view.task.is_none());
+    let standalone: Vec<String> = standalone.map(|view| view.name).collect();
     let publishes = specs.iter().any(|spec| !spec.ports.is_empty());
     let mut warnings = warnings(&specs, service.node().networks.creation_warnings(publishes).await);
     let unpublishable = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
@@ -40,7 +45,11 @@ pub async fn preflight(
     let mut findings: Vec<_> = unpublishable.collect();
     findings.extend(findings::of_services(service, &specs).await?);
     let store = service.node().images.clone();
-    let check = move || Ok((problems(&specs, &store, &published), missing_files(&specs)));
+    let check = move || {
+        let mut problems = problems(&specs, &store, &published);
+        problems.extend(route_problems(&specs, &proxy, &published, &standalone));
+        Ok((problems, missing_files(&specs)))
+    };
     let (problems, missing_files) = blocking("running preflight checks", check).await?;
     findings.extend(problems);
     warnings.extend(missing_files);
@@ -57,6 +66,54 @@ fn published(service: &NodeService) -> Vec<PublishedPorts> {
         PublishedPorts { holder: owner.map_or(view.name, |owner| owner.name.clone()), ports: view.ports }
     });
     services.chain(containers).collect()
+}
+
+/// Returns the ports that the proxy holds. If only the checked services have routes, the ports count as theirs, so that
+/// one deploy can replace a route with a published port.
+fn proxy_ports(proxy: &ProxySupervisor, specs: &[ServiceSpec]) -> PublishedPorts {
+    let is_own = proxy.config().services.iter().all(|routed| specs.iter().any(|spec| spec.name == routed.name));
+    let holder = specs.first().filter(|_| is_own).map_or("the HTTP proxy", |spec| &spec.name);
+    PublishedPorts { holder: holder.to_owned(), ports: proxy.ports().into_iter().map(tcp_port).collect() }
+}
+
+fn tcp_port(number: u16) -> PortSpec {
+    PortSpec {
+        host_ip: None,
+        published: Some(number),
+        target: number,
+        protocol: Protocol::Tcp,
+        mode: model::PublishMode::Host,
+        choose_from: None,
+        name: None,
+        snat: false,
+    }
+}
+
+/// Returns a finding for each port of the proxy that a host process or one of the `standalone` containers uses. The
+/// managers check the ports of services, which the same deploy may release.
+fn route_problems(
+    specs: &[ServiceSpec],
+    proxy: &ProxySupervisor,
+    published: &[PublishedPorts],
+    standalone: &[String],
+) -> Vec<wire::SettingFinding> {
+    let Some(spec) = specs.iter().find(|spec| !spec.routes.is_empty()) else { return Vec::new() };
+    let problem = |(port, flag): (u16, &str)| {
+        let has_port = |it: &&PublishedPorts| it.ports.iter().any(|other| ports_conflict(&tcp_port(port), other));
+        // A concurrent deploy may be starting the proxy.
+        let listen = || if proxy.ports().contains(&port) { Ok(()) } else { listeners::listen(port).map(drop) };
+        let reason = match published.iter().find(has_port) {
+            Some(it) if standalone.contains(&it.holder) => {
+                format!("cannot listen on port {port}: container {} publishes it", it.holder)
+            }
+            Some(_) => return None,
+            None => listeners::listen_error(port, &bind_with_retry(listen).err()?),
+        };
+        let reason = format!("the HTTP proxy {reason}; free the port, or run `orca swarm update {flag} PORT`");
+        Some(findings::of_service(spec, error_finding(Setting::Routes, "", reason)))
+    };
+    let ports = proxy.config().ports;
+    [(ports.http, "--proxy-http-port"), (ports.https, "--proxy-https-port")].into_iter().filter_map(problem).collect()
 }
 
 /// Returns warnings about conditions that do not prevent the services from running. The `network` warnings are included
@@ -138,7 +195,7 @@ fn port_problem(port: &PortSpec, own: &[&PublishedPorts], others: &[&PublishedPo
     if own.iter().any(|own| has(own)) {
         return None;
     }
-    match bind_with_retry(SocketAddr::new(address, number), port.protocol) {
+    match bind_with_retry(|| try_bind(SocketAddr::new(address, number), port.protocol)) {
         Ok(()) => None,
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => Some(taken(" to another process of this host")),
         Err(error) => Some(format!("bind for {address}:{number}/{} failed: {error}", port.protocol)),
@@ -151,10 +208,10 @@ const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Tries to bind a port, retrying briefly. After `down`, the port is released slightly later than the service is
 /// removed.
-fn bind_with_retry(address: SocketAddr, protocol: Protocol) -> std::io::Result<()> {
+fn bind_with_retry(bind: impl Fn() -> std::io::Result<()>) -> std::io::Result<()> {
     let started = std::time::Instant::now();
     loop {
-        match try_bind(address, protocol) {
+        match bind() {
             Err(error) if error.kind() == std::io::ErrorKind::AddrInUse && started.elapsed() < PORT_RELEASE_TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(20));
             }

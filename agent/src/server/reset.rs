@@ -20,6 +20,7 @@ pub async fn reset(service: &NodeService, _: wire::ResetRequest) -> Result<wire:
     let work = tokio::spawn(async move {
         // Stop accepting new containers, or the managers' tasks would be recreated.
         parts.node.containers.close();
+        parts.node.proxy.reset().await;
         let mut left_behind = remove_containers(&parts.node.containers).await;
         let pruned = parts.node.containers.prune_networks(|_| true).await;
         left_behind.extend(pruned.err().map(|error| format!("networks: {error}")));

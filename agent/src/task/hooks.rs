@@ -105,6 +105,11 @@ impl StateMachine {
         }
     }
 
+    /// Returns how long the current stop waits for the proxy's requests.
+    pub fn drain_timeout(&self) -> Duration {
+        self.options.grace.unwrap_or(self.policy.grace)
+    }
+
     /// Handles a finished hook. A failed `post_start` hook fails the container, except that a container of `up` keeps
     /// running, as in Docker Compose. A failed `pre_stop` hook does not prevent the container from stopping.
     pub(super) fn on_hook_finished(&mut self, phase: HookPhase, index: u32, result: HookResult) {

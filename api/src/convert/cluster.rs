@@ -170,6 +170,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             volumes,
             volume_ids,
             port_conflicts,
+            proxy,
             move_reports,
             subnets,
             attached,
@@ -190,6 +191,7 @@ impl From<model::NodeDescription> for types::NodeDescription {
             authority,
             volumes: volumes.into_iter().collect(),
             volume_ids: ids_to_wire(volume_ids),
+            proxy_error: proxy.error,
             port_conflicts: port_conflicts.into_iter().map(|(id, reason)| (id.to_string(), reason)).collect(),
             move_reports: to_wire_list(move_reports),
             subnets: subnets.into_iter().map(|(subnet, holder)| (subnet.to_string(), holder)).collect(),
@@ -219,6 +221,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             volumes,
             volume_ids,
             port_conflicts,
+            proxy_error,
             move_reports,
             subnets,
             attached,
@@ -241,6 +244,7 @@ impl TryFrom<types::NodeDescription> for model::NodeDescription {
             authority,
             volumes: volumes.into_iter().collect(),
             volume_ids: ids_from_wire("node_description.volume_ids", volume_ids)?,
+            proxy: model::proxy::ProxyStatus { error: proxy_error },
             port_conflicts: port_conflicts
                 .into_iter()
                 .map(|(id, reason)| Ok((parse_field("node_description.port_conflicts", id)?, reason)))

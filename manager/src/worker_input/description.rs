@@ -18,6 +18,7 @@ const NAME_MAX: usize = 255;
 const SHORT_FIELD_MAX: usize = 64;
 const LABEL_VALUE_MAX: usize = 4 << 10;
 const MOVE_ERROR_MAX: usize = 512;
+const PROXY_ERROR_MAX: usize = 512;
 // Maximum total bytes per list. Together they limit a description to about 1.5 MiB.
 const LABELS_MAX: usize = 64 << 10;
 const GENERIC_MAX: usize = 16 << 10;
@@ -85,6 +86,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         volumes,
         volume_ids,
         port_conflicts,
+        proxy,
         move_reports,
         subnets,
         attached,
@@ -120,6 +122,7 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
             .take(PORT_CONFLICTS_MAX / divisor)
             .map(|(service, reason)| (*service, sanitize_line(reason, NAME_MAX)))
             .collect(),
+        proxy: model::proxy::ProxyStatus { error: sanitize_line(&proxy.error, PROXY_ERROR_MAX) },
         move_reports: move_reports
             .into_iter()
             .take(MOVES_MAX)

@@ -163,7 +163,8 @@ prop_compose! {
         hostname in text(),
         architecture in text(),
         os in text(),
-        (engine_version, port_conflicts) in (text(), btree_map(id(model::ServiceId::from_random), text(), 0..3)).boxed(),
+        (engine_version, error, port_conflicts) in
+            (text(), text(), btree_map(id(model::ServiceId::from_random), text(), 0..3)).boxed(),
         nano_cpus in any::<u64>(),
         memory in any::<u64>(),
         (mesh, conditions) in (maybe(mesh_end()), conditions().boxed()),
@@ -177,6 +178,7 @@ prop_compose! {
         NodeDescription {
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
+            proxy: model::proxy::ProxyStatus { error },
         }
     }
 }
