@@ -3,6 +3,7 @@
 mod certificates;
 mod inspect;
 mod list;
+mod logs;
 
 use clap::Subcommand;
 
@@ -18,6 +19,8 @@ pub enum RouteCommand {
     Renew(certificates::RenewArgs),
     /// Display detailed information on one or more routes
     Inspect(inspect::InspectArgs),
+    /// Fetch the access logs of all nodes
+    Logs(logs::Args),
     /// List routes with their backends and certificates
     #[command(alias = "list")]
     Ls(list::ListArgs),
@@ -29,6 +32,7 @@ pub async fn run(host: &DaemonTarget, command: RouteCommand) -> Result<()> {
         RouteCommand::Ca => certificates::print_ca(host).await,
         RouteCommand::Renew(args) => certificates::renew(host, args).await,
         RouteCommand::Inspect(args) => inspect::inspect(host, args).await,
+        RouteCommand::Logs(args) => logs::logs(host, args).await,
         RouteCommand::Ls(args) => list::list(host, args).await,
     }
 }
