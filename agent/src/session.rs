@@ -15,8 +15,8 @@ use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::dispatcher_client::DispatcherClient;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{
-    Acknowledge, AgentMessage, ClusterView, DialRequest, Heartbeat, Hello, Lease, ManagerMessage, SessionAccepted,
-    TaskReport,
+    Acknowledge, AgentMessage, CanaryReport, ClusterView, DialRequest, Heartbeat, Hello, Lease, ManagerMessage,
+    SessionAccepted, TaskReport,
 };
 use api::version::{SESSION, Versions};
 use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
@@ -38,6 +38,10 @@ const QUEUE_CAPACITY: usize = 16;
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(2);
 /// Container, volume and image changes within this interval are batched into one node description.
 const DESCRIPTION_DEBOUNCE: Duration = Duration::from_millis(100);
+/// Interval between reports of the proxy's request counts during a canary release.
+const CANARY_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of releases in one report, which keeps it below the message size limit.
+const CANARY_BATCH_SIZE: usize = 1000;
 /// Maximum number of images that a node lists in its description.
 const MAX_REPORTED_IMAGES: usize = 32;
 /// Interval between checks of the host's subnets.
@@ -206,6 +210,7 @@ impl Session {
             done = self.receive((session, node), &mut incoming, &call) => done,
             done = self.acknowledge(session, &outgoing) => done,
             done = self.report(&outgoing) => done,
+            done = self.report_canaries(&outgoing) => done,
             done = self.send_descriptions(&outgoing, &mut mesh, last_sent) => done,
             done = send_heartbeats(&outgoing, period) => done,
         }
@@ -374,6 +379,23 @@ impl Session {
             send(outgoing, ToManager::Acknowledge(Acknowledge { sequence })).await?;
             last_sent = sequence;
         }
+    }
+
+    /// Sends the proxy's request counts while a canary has a share of the requests.
+    async fn report_canaries(&self, outgoing: &mpsc::Sender<AgentMessage>) -> Result<()> {
+        let has_canary = |updates: &Option<ManagerUpdates>| {
+            let endpoints = updates.iter().flat_map(|updates| updates.assignments.endpoints.values());
+            endpoints.filter_map(|endpoint| endpoint.canary).any(|split| split.weight > 0)
+        };
+        let mut assigned = self.assigned.subscribe();
+        while assigned.wait_for(has_canary).await.is_ok() {
+            for batch in self.proxy.canary_stats().await.chunks(CANARY_BATCH_SIZE) {
+                let stats = batch.iter().copied().map(Into::into).collect();
+                send(outgoing, ToManager::CanaryReport(CanaryReport { stats })).await?;
+            }
+            tokio::time::sleep(CANARY_REPORT_INTERVAL).await;
+        }
+        Err(Error::Session("the agent is shutting down".into()))
     }
 
     /// Sends every task status once, then each status that changes.
