@@ -1,5 +1,5 @@
-//! The random simulation with a service that has canary releases. Users deploy good and bad versions, scale, promote and
-//! roll back at any time, while the nodes report requests.
+//! The random simulation with a service that has canary releases. Users deploy good and bad versions, scale, promote
+//! and roll back at any time, while the nodes report requests.
 
 use std::time::Duration;
 

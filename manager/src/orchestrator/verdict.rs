@@ -1,6 +1,6 @@
 //! Judges a canary by comparing its requests with those of the stable version.
 //!
-//! A canary fails only if it exceeds a limit by more than sampling noise explains. The margin `z` is in standard errors.
+//! A canary fails only if it exceeds a limit by more than chance explains. The margin `z` is in standard errors.
 
 use model::proxy::{LATENCY_BOUNDS_MICROS, RequestCounts};
 use model::{CanaryConfig, CanaryEvidence};
