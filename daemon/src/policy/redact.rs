@@ -109,7 +109,12 @@ impl Redact for types::ServiceSpec {
 impl Redact for types::Service {
     fn redact(&mut self, reader: &Principal) {
         if !self.spec.as_ref().is_some_and(|spec| owns_service(reader, spec)) {
-            self.update.iter_mut().for_each(|update| hide_output(&mut update.message));
+            if let Some(update) = &mut self.update {
+                hide_output(&mut update.message);
+                update.canary.iter_mut().for_each(|canary| hide_output(&mut canary.reason));
+            }
+            let runs = self.runs.iter_mut().flat_map(|runs| &mut runs.history);
+            runs.filter_map(|run| run.status.as_mut()).for_each(|status| hide_output(&mut status.message));
         }
         self.spec.iter_mut().for_each(|spec| spec.redact(reader));
         self.previous.iter_mut().for_each(|previous| previous.redact(reader));

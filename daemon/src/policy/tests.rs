@@ -97,8 +97,11 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let previous = Some(message!(types::PreviousSpec { spec: spec.clone() }));
     let probe = format!("db: {}: {CANARY}", agent::health::FAILURE_PREFIX);
     let error = Some(format!("post_start hook 1 (a:b) {} 1: {CANARY}", agent::health::HOOK_EXIT));
-    let update = Some(message!(types::UpdateStatus { message: probe.clone() }));
-    let services = vec![message!(types::Service { spec, previous, update })];
+    let failed = Some(message!(types::CanaryStatus { reason: probe.clone() }));
+    let update = Some(message!(types::UpdateStatus { message: probe.clone(), canary: failed }));
+    let run = message!(types::JobRun { status: Some(message!(types::RunStatus { message: probe.clone() })) });
+    let runs = Some(message!(types::JobRuns { history: vec![run] }));
+    let services = vec![message!(types::Service { spec, previous, update, runs })];
     let status = Some(message!(types::TaskStatus { message: probe.clone(), error: error.clone() }));
     let spec = Some(message!(types::TaskSpec { container: container.clone() }));
     let (tasks, waiting) = (vec![message!(types::Task { spec, status })], [(String::new(), probe)].into());
