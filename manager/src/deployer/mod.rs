@@ -71,11 +71,13 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
     match command {
         Command::ApplyStack(apply) => {
             scope.check_stack(&apply.stack.name)?;
-            apply.stack.services.iter_mut().try_for_each(|spec| confine(scope, spec))
+            apply.stack.services.iter_mut().try_for_each(|spec| confine(state, scope, spec))
         }
         Command::RemoveStack { stack, .. } | Command::RollbackStack { stack, .. } => scope.check_stack(stack),
-        Command::CreateService { spec, .. } => confine(scope, spec),
-        Command::UpdateService { service, spec, .. } => check_service(service).and_then(|()| confine(scope, spec)),
+        Command::CreateService { spec, .. } => confine(state, scope, spec),
+        Command::UpdateService { service, spec, .. } => {
+            check_service(service).and_then(|()| confine(state, scope, spec))
+        }
         Command::RollbackService { service, .. }
         | Command::PromoteService { service, .. }
         | Command::RunJob { service, .. }
@@ -99,9 +101,11 @@ fn admit_command(state: &State, scope: &Scope, command: &mut Command) -> Result<
     }
 }
 
-fn confine(scope: &Scope, spec: &mut ServiceSpec) -> Result<(), Refusal> {
+fn confine(state: &State, scope: &Scope, spec: &mut ServiceSpec) -> Result<(), Refusal> {
     let stack = scope.stack_of(&*spec)?.to_owned();
     service::check_settings(spec, &stack).map_err(|setting| spec.forbids(setting))?;
+    // The state machine parses these secrets, and its errors describe their content.
+    service::check_route_secrets(state, spec, &stack)?;
     spec.labels.insert(CONFINED_LABEL.into(), stack);
     Ok(())
 }

@@ -61,9 +61,7 @@ fn check_objects(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), R
         let found = [file.id.and_then(|id| state.secret(id)), state.secret_named(&file.secret)];
         found.into_iter().flatten().try_for_each(|secret| secret.spec.check_usable_by(stack))?;
     }
-    spec.route_secrets()
-        .filter_map(|name| state.secret_named(name))
-        .try_for_each(|it| it.spec.check_usable_by(stack))?;
+    check_route_secrets(state, spec, stack)?;
     for file in &spec.container.configs {
         let found = [file.id.and_then(|id| state.config(id)), state.config_named(&file.config)];
         found.into_iter().flatten().try_for_each(|config| config.spec.check_usable_by(stack))?;
@@ -74,6 +72,11 @@ fn check_objects(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), R
         network::check_driver(&found.spec).map_err(|setting| spec.forbids(setting))?;
     }
     Ok(())
+}
+
+/// Checks that `stack` may use the certificates and htpasswd files that the routes of `spec` name.
+pub fn check_route_secrets(state: &State, spec: &ServiceSpec, stack: &str) -> Result<(), Refusal> {
+    spec.route_secrets().filter_map(|name| state.secret_named(name)).try_for_each(|it| it.spec.check_usable_by(stack))
 }
 
 /// Nodes do not check the volumes of a spec that an admin wrote. A deployer may restore such a spec, but may not put

@@ -101,7 +101,6 @@ fn deployer_deploys_rolls_back_and_removes_its_stack() {
 fn routes_cannot_use_the_hosts_or_secrets_of_another_stack() {
     let (mut world, mut other) = (TestCluster::new(1), other_stack());
     other.services[0].routes = vec!["eu.shop.test:80".parse().unwrap()];
-    other.secrets[0].data = model::SecretData::new(format!("ann:$2y$05${}", ".".repeat(53)).into_bytes());
     world.up(other).unwrap();
     let mut route = |text: &str| deploy(&mut world, stack([web(|it| it.routes = vec![text.parse().unwrap()])]));
     for taken in ["eu.shop.test/login:80", "*.shop.test:80"] {
