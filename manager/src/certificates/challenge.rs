@@ -39,7 +39,7 @@ fn alpn_certificate(host: &str, digest: &[u8]) -> Result<KeyedCertificate, rcgen
     Ok(KeyedCertificate { chain, key: SecretData::new(key.serialize_pem().into_bytes()) })
 }
 
-/// Tells the server to validate `response`, unless an earlier attempt has done so.
+/// Requests the validation of `response`, unless an earlier attempt has done so.
 pub async fn start(order: &mut Order, response: &AcmeChallenge) -> Result<(), instant_acme::Error> {
     let kind = match response {
         AcmeChallenge::Http { .. } => ChallengeType::Http01,
