@@ -9,7 +9,7 @@ QUICK_ORCA := $(TARGET)/debug/orca
 
 BUILD_PACKAGES := gcc libc6-dev libseccomp-dev pkg-config
 TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack crun curl docker-registry git golang-cfssl \
-	iperf3 iproute2 iptables iputils-ping jq nftables openssh-client openssl python3 runc skopeo tcpdump util-linux
+	iperf3 iproute2 iptables iputils-ping jq nftables openssh-client openssl pebble python3 runc skopeo tcpdump util-linux
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio debootstrap kmod nfs-kernel-server qemu-system-x86 secilc \
 	user-mode-linux wireguard-go wireguard-tools
 

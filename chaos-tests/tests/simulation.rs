@@ -37,6 +37,23 @@ fn random_runs_converge() {
 }
 
 #[test]
+fn route_certificates_are_ordered_once_and_stay_in_service() {
+    use chaos_tests::certificates::{Mutant, run};
+
+    assert_eq!(parallel_filter_map(8, |seed| Some((seed, run(seed, None).err()?))), []);
+    for (mutant, reason) in [
+        (Mutant::ForgetsOrders, "twice"),
+        (Mutant::IgnoresRetryAfter, "Retry-After"),
+        (Mutant::DropsCertificate, "lost its certificate"),
+        (Mutant::DeletesUnused, "lost its certificate"),
+        (Mutant::NeverRenews, "no valid certificate"),
+    ] {
+        let mut violations = (0..8).filter_map(|seed| run(seed, Some(mutant)).err());
+        assert!(violations.any(|violation| violation.contains(reason)), "{mutant:?} was not detected");
+    }
+}
+
+#[test]
 fn large_clusters_converge() {
     assert_no_failures(parallel_filter_map(2, |seed| {
         simulate(RunConfig { seed, nodes: Some(LARGE_NODE_COUNTS[seed as usize]), mutant: None }).err()

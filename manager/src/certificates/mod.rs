@@ -13,6 +13,8 @@ mod client;
 mod failure;
 mod order;
 pub mod plan;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

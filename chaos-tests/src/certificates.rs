@@ -1,0 +1,194 @@
+//! A simulation of a year of ACME orders. The real planner and state machine run against a model of the server, while
+//! leaders change, routes come and go, and the server fails. The invariants are checked against the server's records:
+//!
+//! - a host gets no second certificate in the first two thirds of a lifetime
+//! - no request is sent before a `Retry-After` has passed
+//! - a host keeps its certificate in service until that expires
+//! - every host has a valid certificate once the faults have ended
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use manager::certificates::plan::{FailureKind, after_failure, after_success, plan};
+use manager::state::certificates::{AcmeOrder, CertificateChange, HostCertificate, Issued};
+use manager::state::{Command, Entry, IdSource, State, apply, codec};
+use model::proxy::KeyedCertificate;
+use model::{ClusterId, NetworkId, RouteSpec, SecretData, ServiceSpec, Timestamp};
+
+use crate::random::Random;
+
+const STEP: Duration = Duration::from_secs(4 * 3600);
+const FAULTY_STEPS: u32 = 6 * 365;
+/// Longer than a lifetime, so that every certificate must be renewed.
+const HEALTHY_STEPS: u32 = 6 * 31;
+const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
+const HOSTS: u32 = 12;
+
+/// Deliberate bugs that the invariants must detect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mutant {
+    /// A new leader starts a new order.
+    ForgetsOrders,
+    IgnoresRetryAfter,
+    /// A failed renewal deletes the certificate.
+    DropsCertificate,
+    /// A certificate is deleted with its route.
+    DeletesUnused,
+    NeverRenews,
+}
+
+/// What the server knows about a host.
+#[derive(Default)]
+struct ServerRecord {
+    /// The URL of the last finalized order, and the time of issue.
+    finalized: Option<(String, Timestamp)>,
+    limited_until: Timestamp,
+    /// The expiry time of the last downloaded certificate.
+    valid_until: Timestamp,
+}
+
+struct Simulation {
+    mutant: Option<Mutant>,
+    random: Random,
+    now: Timestamp,
+    state: State,
+    /// The hosts that the current leader is working on.
+    active: BTreeSet<String>,
+    server: BTreeMap<String, ServerRecord>,
+}
+
+/// Runs the simulation for one seed.
+///
+/// # Errors
+/// Returns the first violated invariant.
+pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
+    let (state, active, server) = Default::default();
+    let mut world = Simulation { mutant, random: Random::new(seed), now: Timestamp(1), state, active, server };
+    world.commit(Command::Bootstrap { cluster: ClusterId::from_random(1), bridge: NetworkId::from_random(2) })?;
+    world.commit(Command::SetLevel { level: manager::LEVEL })?;
+    world.deploy()?;
+    (0..FAULTY_STEPS + HEALTHY_STEPS).try_for_each(|step| world.step(step < FAULTY_STEPS))?;
+    let expired = world.state.route_hosts().find(|host| world.expiry(host) <= world.now);
+    expired.map_or(Ok(()), |host| Err(format!("{host} has no valid certificate")))
+}
+
+impl Simulation {
+    fn step(&mut self, has_faults: bool) -> Result<(), String> {
+        self.now = self.now.plus(STEP);
+        if has_faults && self.random.chance(2) {
+            self.deploy()?;
+        }
+        if has_faults && self.random.chance(10) {
+            self.change_leader()?;
+        }
+        let mut due = plan(&self.state, &self.active, self.now);
+        let hosts = &self.state.certificates.hosts;
+        match self.mutant {
+            Some(Mutant::NeverRenews) => due.order.retain(|host| !self.expiry(host).is_set()),
+            Some(Mutant::DeletesUnused) => {
+                due.delete =
+                    hosts.keys().filter(|host| self.state.certificate_source(host).is_none()).cloned().collect();
+            }
+            _ => {}
+        }
+        due.delete.iter().try_for_each(|host| self.put(host, None))?;
+        self.active.extend(due.order);
+        self.active.clone().iter().try_for_each(|host| self.request(host, has_faults))?;
+        for host in self.state.route_hosts() {
+            let is_due = self.server.get(host).is_some_and(|known| known.valid_until > self.now);
+            if is_due && self.state.host_credentials(host).certificate.is_none() {
+                return Err(format!("{host} lost its certificate"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the leader with one that has only a snapshot of the state.
+    fn change_leader(&mut self) -> Result<(), String> {
+        self.state = codec::decode_state(&codec::encode_state(&self.state)).map_err(|error| error.to_string())?;
+        for host in std::mem::take(&mut self.active) {
+            if self.mutant == Some(Mutant::ForgetsOrders) {
+                self.put(&host, Some(HostCertificate { order: None, ..self.record(&host) }))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the only service a random set of routes.
+    fn deploy(&mut self) -> Result<(), String> {
+        let route = |number| RouteSpec { host: format!("h{number}.example.com"), target: 80, ..RouteSpec::default() };
+        let routes = (0..HOSTS).filter(|_| self.random.chance(85)).map(route).collect();
+        let spec = Box::new(ServiceSpec {
+            name: "web".into(),
+            routes,
+            update: Some(Default::default()),
+            ..Default::default()
+        });
+        self.commit(match self.state.service_named("web") {
+            Some(web) => Command::UpdateService { service: web.id, spec, expected_version: web.meta.version },
+            None => Command::CreateService { spec, ids: IdSource::new(3) },
+        })
+    }
+
+    /// Sends the next request of an order, which creates it, finalizes it or downloads its certificate.
+    fn request(&mut self, host: &str, has_faults: bool) -> Result<(), String> {
+        let (now, record) = (self.now, self.record(host));
+        let known = self.server.entry(host.into()).or_default();
+        if now < known.limited_until {
+            return Err(format!("a request for {host} was sent before Retry-After"));
+        }
+        if has_faults && self.random.chance(15) {
+            let retry_after = if self.random.chance(50) { STEP * 5 } else { Duration::ZERO };
+            known.limited_until = now.plus(retry_after);
+            let retry_after = if self.mutant == Some(Mutant::IgnoresRetryAfter) { Duration::ZERO } else { retry_after };
+            return self.fail(host, FailureKind::Unavailable { retry_after });
+        }
+        let Some(order) = &record.order else {
+            let (url, key) = (self.random.next_u64().to_string(), SecretData::default());
+            let order = Some(AcmeOrder { account: String::new(), url, key, challenge: None });
+            return self.put(host, Some(HostCertificate { order, ..record }));
+        };
+        match known.finalized.clone() {
+            Some((url, at)) if url == order.url => {
+                let expires_at = at.plus(LIFETIME);
+                known.valid_until = expires_at;
+                let pair = KeyedCertificate { chain: url, key: order.key.clone() };
+                let directory = Some(self.state.certificates.acme.directory_url().into());
+                let issued = Issued { pair, directory, issuer: String::new(), issued_at: now, expires_at };
+                self.active.remove(host);
+                self.put(host, Some(after_success(&record, issued)))
+            }
+            Some((_, at)) if now.since(at) < LIFETIME / 3 * 2 => Err(format!("{host} was certified twice")),
+            _ if has_faults && self.random.chance(20) => self.fail(host, FailureKind::Validation),
+            _ => {
+                known.finalized = Some((order.url.clone(), now));
+                Ok(())
+            }
+        }
+    }
+
+    fn fail(&mut self, host: &str, kind: FailureKind) -> Result<(), String> {
+        let mut record = after_failure(&self.record(host), kind, "injected fault", self.now);
+        record.issued.take_if(|_| self.mutant == Some(Mutant::DropsCertificate));
+        self.active.remove(host);
+        self.put(host, Some(record))
+    }
+
+    fn expiry(&self, host: &str) -> Timestamp {
+        self.state.certificate_status(host).unwrap_or_default().expires_at
+    }
+
+    fn record(&self, host: &str) -> HostCertificate {
+        self.state.certificates.hosts.get(host).map(|record| HostCertificate::clone(record)).unwrap_or_default()
+    }
+
+    fn put(&mut self, host: &str, record: Option<HostCertificate>) -> Result<(), String> {
+        let put =
+            CertificateChange::Put { host: host.into(), record: record.map(Box::new), based_on: self.state.version };
+        self.commit(Command::ChangeCertificates(put))
+    }
+
+    fn commit(&mut self, command: Command) -> Result<(), String> {
+        apply(&mut self.state, &Entry::new(self.now, vec![command])).map(drop).map_err(|error| error.to_string())
+    }
+}

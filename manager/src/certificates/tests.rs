@@ -1,0 +1,144 @@
+use model::proxy::AcmeChallenge;
+use model::{RouteSpec, RouteTls, SecretData, ServiceSpec, Timestamp};
+
+use super::plan::{BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failure, plan};
+use super::*;
+use crate::deployer::{Scope, admit};
+use crate::state::certificates::{AcmeAccount, AcmeOrder, AcmeSettings, CertificateError, Issued, inspect};
+use crate::state::{ApplyError, Entry, codec};
+use crate::test_fixture::{STACK, TestCluster, rolling, stack};
+
+const HOST: &str = "shop.example.com";
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+fn web(hosts: impl IntoIterator<Item = String>, tls: &RouteTls) -> model::Stack {
+    let routes = hosts.into_iter().map(|host| RouteSpec { host, target: 80, tls: tls.clone(), ..RouteSpec::default() });
+    stack([ServiceSpec { name: "shop_web".into(), routes: routes.collect(), ..rolling("web", |_| ()) }])
+}
+
+fn cluster(hosts: impl IntoIterator<Item = String>) -> TestCluster {
+    let mut world = TestCluster::new(1);
+    world.up(web(hosts, &RouteTls::Auto)).unwrap();
+    world
+}
+
+fn issue(host: &str, now: Timestamp) -> Issued {
+    ca::local::issue(&ca::local::new_ca(now).unwrap(), host, now).unwrap()
+}
+
+fn acme_record(now: Timestamp) -> HostCertificate {
+    let directory = Some(AcmeSettings::default().directory_url().into());
+    HostCertificate { issued: Some(Issued { directory, ..issue(HOST, now) }), ..HostCertificate::default() }
+}
+
+fn put(host: &str, record: HostCertificate, based_on: u64) -> Command {
+    Command::ChangeCertificates(CertificateChange::Put { host: host.into(), record: Some(record.into()), based_on })
+}
+
+#[test]
+fn renewal_is_due_after_two_thirds_or_a_change_of_directory() {
+    let mut world = cluster([HOST.into()]);
+    let (now, idle) = (world.now, BTreeSet::new());
+    world.apply([put(HOST, acme_record(now), 0)]);
+    assert_eq!(plan(&world.state, &idle, now), Plan { wake_at: Some(now.plus(DAY * 60)), ..Plan::default() });
+    assert_eq!(plan(&world.state, &idle, now.plus(DAY * 60)).order, [HOST]);
+
+    let late = put(HOST, acme_record(now), world.state.version);
+    let directory = Some("https://other/".into());
+    world.apply([Command::ChangeCertificates(CertificateChange::SetAcme { directory, email: None, ca: None })]);
+    assert_eq!(plan(&world.state, &idle, now).order, [HOST]);
+    assert!(world.state.host_credentials(HOST).certificate.is_some());
+    assert!(matches!(world.try_apply([late]), Err(ApplyError::Stale { .. })));
+}
+
+#[test]
+fn work_is_bounded_and_failing_hosts_go_last() {
+    let public = (0..=ORDERS_MAX).map(|n| format!("{n}.example.com"));
+    let mut world = cluster(public.chain((0..=BATCH_MAX).map(|n| format!("{n}.localhost"))));
+    let failed = after_failure(&HostCertificate::default(), FailureKind::Rejected, "no", world.now);
+    world.apply([put("0.example.com", failed, 0)]);
+    let due = plan(&world.state, &["1.example.com".into()].into(), world.now.plus(DAY));
+    assert_eq!(due.order, Vec::from_iter((2..=ORDERS_MAX).map(|n| format!("{n}.example.com"))));
+    assert_eq!(due.issue.len(), BATCH_MAX);
+}
+
+#[test]
+fn unused_certificates_are_bounded_and_expire() {
+    let mut world = cluster([]);
+    let record = acme_record(world.now);
+    world.apply((0..UNUSED_MAX + 3).map(|n| put(&format!("{n}.example.com"), record.clone(), 0)));
+    let deleted = |days| plan(&world.state, &BTreeSet::new(), world.now.plus(DAY * days)).delete.len();
+    assert_eq!([89, 90].map(deleted), [3, UNUSED_MAX + 3]);
+    assert_eq!(world.state.host_credentials("0.example.com").certificate, None);
+}
+
+#[test]
+fn failed_challenges_alternate_and_back_off() {
+    let (mut record, now) = (HostCertificate::default(), Timestamp(1));
+    for (attempt, minutes) in [0, 2, 8, 32, 128, 360].into_iter().enumerate() {
+        record = after_failure(&record, FailureKind::Validation, &format!("\x1b{attempt}"), now);
+        assert_eq!(record.prefers_tls_alpn, attempt % 2 == 0);
+        assert_eq!(record.failure.as_ref().unwrap().retry_at.since(now).as_secs(), minutes * 60);
+    }
+    assert_eq!(record.failure.unwrap().reason, "?5; before that, ?4");
+}
+
+#[test]
+fn unusable_certificates_have_a_reason() {
+    let pair = issue("*.example.com", Timestamp(1)).pair;
+    assert!(inspect(&pair, HOST).unwrap().0.starts_with("Orca Local CA"));
+    for host in ["example.com", "a.b.example.com"] {
+        assert!(matches!(inspect(&pair, host), Err(CertificateError::WrongName { .. })), "{host}");
+    }
+    let error = |chain: &str, key| inspect(&KeyedCertificate { chain: chain.into(), key }, HOST).unwrap_err();
+    assert_eq!(error("garbage", pair.key.clone()), CertificateError::Certificate);
+    assert_eq!(error(&pair.chain, SecretData::default()), CertificateError::Key);
+    assert_eq!(error(&pair.chain, issue(HOST, Timestamp(1)).pair.key), CertificateError::KeyMismatch);
+}
+
+#[test]
+fn deployer_gets_local_certificates_only_for_local_names() {
+    let mut world = TestCluster::new(1);
+    for (host, is_allowed) in [("shop.localhost", true), (HOST, false)] {
+        let command = world.apply_command(web([host.into()], &RouteTls::Local), |_| ());
+        let result = admit(&world.state, &Scope([STACK.into()].into()), &mut [command], world.now);
+        assert_eq!(result.is_ok(), is_allowed, "{result:?}");
+    }
+}
+
+#[test]
+fn commands_and_state_round_trip_and_need_feature_level_two() {
+    let mut world = cluster([HOST.into()]);
+    let (now, text) = (world.now, String::from);
+    let pair = issue(HOST, now).pair;
+    let record = |challenge| HostCertificate {
+        order: Some(AcmeOrder {
+            account: text("a"),
+            url: text("b"),
+            key: pair.key.clone(),
+            challenge: Some(challenge),
+        }),
+        ..after_failure(&acme_record(now), FailureKind::Validation, "c", now)
+    };
+    let changes = [
+        CertificateChange::SetAcme { directory: Some(text("d")), email: Some(text("")), ca: None },
+        CertificateChange::SetAccount(AcmeAccount {
+            directory: text("e"),
+            url: text("f"),
+            email: text("g"),
+            key: pair.key.clone(),
+        }),
+        CertificateChange::ForgetAccount(text("h")),
+        CertificateChange::CreateLocalCa(pair.clone()),
+        CertificateChange::Renew(text(HOST)),
+        CertificateChange::Put { host: text("i"), record: None, based_on: u64::MAX },
+    ];
+    let mut commands = changes.map(Command::ChangeCertificates).to_vec();
+    commands.push(put("j", record(AcmeChallenge::TlsAlpn(pair.clone())), u64::MAX));
+    commands.push(put("k", record(AcmeChallenge::Http { token: text("l"), key_authorization: text("m") }), u64::MAX));
+    let entry = Entry::new(now, commands);
+    assert_eq!(codec::decode_entry(&codec::encode_entry(&entry)).unwrap(), entry);
+    assert!(codec::check_entry(1, &codec::encode_entry(&entry)).is_err());
+    world.apply(entry.commands);
+    assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).unwrap().certificates, world.state.certificates);
+}
