@@ -8,7 +8,7 @@ use api::node::PreflightRequest;
 use api::rejected_setting::RejectedSetting;
 use compose_spec::Project;
 use model::proxy::ProxyPorts;
-use model::{CertificateStatus, ROUTES_ATTRIBUTE, RouteSpec, ServiceSpec};
+use model::{CertificateStatus, ROUTES_ATTRIBUTE, RouteSpec, ServiceSpec, Setting};
 
 use crate::error::{Error, Result};
 use crate::findings::at_attribute;
@@ -90,7 +90,7 @@ pub async fn check_proxy_ports(session: &Session, project: Option<&Project>, ser
         Err(status) if status.code() == tonic::Code::PermissionDenied => return Ok(()),
         reply => reply?.into_inner().findings,
     };
-    findings.retain(|it| it.is_error && it.setting == "Routes");
+    findings.retain(|it| it.is_error && Setting::from_name(&it.setting) == Some(Setting::Routes));
     let problems = Vec::from_iter(findings.into_iter().map(|finding| match project {
         Some(project) => at_attribute(project, spec.key(), ROUTES_ATTRIBUTE, &route.name(), &finding.reason),
         None => finding.reason,

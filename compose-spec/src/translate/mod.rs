@@ -221,7 +221,7 @@ fn service_spec(
             diagnostics,
         );
     }
-    routes::apply(project, &fields, &mut spec, diagnostics);
+    routes::apply(project, &fields, stack, &mut spec, diagnostics);
     schedule::check_dependencies(project, &fields, &spec, diagnostics);
     // Mark the key as read. The deploy code uses it to preserve a replica count that was set by scaling the service.
     fields.take("x-orca-replicas");

@@ -1,6 +1,6 @@
 //! Translates `x-orca-routes`, which applies in stacks and under `up`.
 
-use model::{ROUTES_ATTRIBUTE, RouteError, RouteSpec, ServiceSpec};
+use model::{ROUTES_ATTRIBUTE, RouteError, RouteSpec, ServiceSpec, Stack};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
@@ -10,7 +10,7 @@ use crate::project::Project;
 use crate::suggest;
 
 /// Sets the routes of `spec`, whose mode and networks must already be translated.
-pub fn apply(project: &Project, fields: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
+pub fn apply(project: &Project, fields: &Fields, stack: &Stack, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
     let Some(node) = fields.take(ROUTES_ATTRIBUTE) else { return };
     let Some(items) = node.as_list() else {
         let reason = format!("expected a list{}", suggest::type_hint("a list", node));
@@ -23,8 +23,10 @@ pub fn apply(project: &Project, fields: &Fields, spec: &mut ServiceSpec, diagnos
             Err(error) => diagnostics.push(error),
         }
     }
+    let reachable =
+        spec.check_routes_reachable(|on| stack.networks.iter().any(|it| it.name == on.network && it.bypasses_host()));
     if spec.routes.len() == items.len()
-        && let Err((index, error)) = spec.validate_routes()
+        && let Err((index, error)) = spec.validate_routes().and(reachable)
     {
         diagnostics.push(locate(&items[index], &path(index), error));
     }

@@ -63,10 +63,9 @@ pub fn check_user_certificates(state: &State, commands: &[Command]) -> Result<()
         for route in &spec.routes {
             let RouteTls::Secrets { certificate, key } = &route.tls else { continue };
             if let Err(error) = after.user_certificate(certificate, key).and_then(|pair| inspect(&pair, &route.host)) {
-                let (service, host) = (&spec.name, &route.host);
-                return Err(Status::invalid_argument(format!(
-                    "service {service}: route {host} cannot use the secrets {certificate} and {key}: {error}"
-                )));
+                let reason = format!("it cannot use the secrets {certificate} and {key}: {error}");
+                let error = crate::state::ApplyError::Route { service: spec.name.clone(), route: route.name(), reason };
+                return Err(super::to_status(&error.into()));
             }
         }
     }

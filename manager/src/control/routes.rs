@@ -37,7 +37,7 @@ fn describe(state: &State, service: &Service) -> ServiceRoutes {
 }
 
 fn failure(node: &Node) -> Option<ProxyFailure> {
-    let reason = &String::new();
+    let reason = &node.description.proxy.error;
     (node.state != NodeState::Down && !reason.is_empty())
         .then(|| ProxyFailure { node: node.name(), reason: reason.clone() })
 }

@@ -102,6 +102,6 @@ fn routes_must_agree_with_each_other_and_the_service() {
     assert_eq!(first_invalid(|it| it.routes[1].tls = RouteTls::Off), Some(1));
     assert_eq!(first_invalid(|it| it.routes[1].host = "A.org".into()), Some(1));
     assert_eq!(first_invalid(|it| it.mode = ServiceMode::GlobalJob), Some(0));
-    assert_eq!(first_invalid(|it| it.network = NetworkMode::None), Some(0));
+    assert_eq!(first_invalid(|it| it.network = NetworkMode::Host), Some(0));
     assert_eq!(first_invalid(|it| it.routes.extend((0..999).map(|n| route(&format!("a.org/{n}:1"))))), Some(1000));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::parse::parse_port;
 use super::{RouteError, RouteSpec, RouteTls};
-use crate::{NetworkMode, ServiceSpec, check_object_name, is_local_name};
+use crate::{AttachmentSpec, NetworkMode, ServiceSpec, check_object_name, is_local_name};
 
 /// The maximum number of routes in a cluster. Every node receives all of them.
 pub const MAX_CLUSTER_ROUTES: usize = 5000;
@@ -73,6 +73,20 @@ impl RouteSpec {
 }
 
 impl ServiceSpec {
+    /// Checks that the proxy can reach the tasks. `bypasses_host` selects the macvlan and ipvlan networks.
+    ///
+    /// # Errors
+    /// Returns the index of the first route with a target, and the reason.
+    pub fn check_routes_reachable(
+        &self,
+        bypasses_host: impl Fn(&AttachmentSpec) -> bool,
+    ) -> Result<(), (usize, RouteError)> {
+        let Some(index) = self.routes.iter().position(|route| route.redirect.is_none()) else { return Ok(()) };
+        let attachments = self.network.attachments();
+        let reason = "the proxy cannot reach a macvlan or ipvlan network: add a bridge or overlay network";
+        require(attachments.is_empty() || !attachments.iter().all(bypasses_host), "", reason).map_err(|it| (index, it))
+    }
+
     /// Validates each route, and checks that the routes agree with each other and with the service.
     ///
     /// # Errors
@@ -82,7 +96,7 @@ impl ServiceSpec {
         self.routes.iter().enumerate().try_for_each(|(index, route)| {
             let is_unique = names.insert((&route.host, &route.path));
             let has_same_tls = *sources.entry(&route.host).or_insert(&route.tls) == &route.tls;
-            let is_reachable = route.redirect.is_some() || self.network != NetworkMode::None;
+            let is_reachable = route.redirect.is_some() || matches!(self.network, NetworkMode::Networks(_));
             let check = || {
                 require(
                     index < MAX_SERVICE_ROUTES,
@@ -91,7 +105,7 @@ impl ServiceSpec {
                 )?;
                 route.validate()?;
                 require(!self.mode.is_job(), "", "a job cannot have routes: use a replicated or global service")?;
-                require(is_reachable, "", "the proxy cannot reach a service without a network: attach a network")?;
+                require(is_reachable, "", "the proxy cannot reach this network mode: use a bridge or overlay network")?;
                 require(is_unique, "", "an earlier route has the same host and path: remove one of them")?;
                 require(has_same_tls, "tls", "all routes of a host must have the same tls setting")
             };

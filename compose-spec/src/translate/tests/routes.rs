@@ -44,6 +44,8 @@ fn invalid_routes_are_reported_with_their_line() {
       - {host: '*.a.org', target: 80}
   b: {image: x, x-orca-routes: ['a.org:1', 'a.org:2']}
   c: {image: x, x-orca-routes: 'a.org:1'}
+  d: {image: x, networks: [lan], x-orca-routes: ['b.org:1']}
+networks: {lan: {driver: macvlan, driver_opts: {parent: eth0}, ipam: {config: [{subnet: 10.0.0.0/24}]}}}
 ";
     let reasons = [
         "invalid host",
@@ -54,6 +56,7 @@ fn invalid_routes_are_reported_with_their_line() {
         "wildcard",
         "same host",
         "a list",
+        "macvlan",
     ];
     for found in [translation_errors(text), stack_errors(text)] {
         for (line, reason) in (5..).zip(reasons) {

@@ -40,7 +40,9 @@ fn conflict(spec: &ServiceSpec, route: &RouteSpec, holder: &ServiceSpec, held: &
 impl Draft<'_> {
     /// Validates the routes of `spec` and the secrets that they name.
     pub(super) fn check_routes(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
-        spec.validate_routes().map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
+        let reachable =
+            spec.check_routes_reachable(|on| self.state.network_of(on).is_some_and(|it| it.spec.bypasses_host()));
+        spec.validate_routes().and(reachable).map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
         let mut parsed = std::collections::BTreeSet::new();
         for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
             let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));
