@@ -36,7 +36,15 @@ impl ContainerManagerInner {
     async fn drain_proxy(&self, record: &ContainerRecord) {
         let grace = self.state.lock().entries.get(&record.id).map(|entry| entry.machine.drain_timeout());
         if let Some((owner, grace)) = record.task.zip(grace) {
-            let _ = tokio::time::timeout(grace, self.proxy.drain(owner.task)).await;
+            self.proxy.drain(owner.task, grace).await;
+        }
+    }
+
+    /// Lets the proxy use a task whose container starts again after a drain.
+    pub(super) fn end_drain(&self, id: ContainerId) {
+        let owner = self.state.lock().entries.get(&id).and_then(|entry| entry.record.task);
+        if let Some(owner) = owner {
+            self.proxy.resume(owner.task);
         }
     }
 

@@ -245,7 +245,9 @@ impl ContainerManagerInner {
         }
         self.await_owners(id).await;
         self.await_port_release(id, generation).await;
+        self.end_drain(id);
         let ready = async {
+            self.check_proxy_ports(id).await?;
             self.check_volumes(id, Volumes::identify).await?;
             self.await_addresses(id).await
         };

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use model::{ContainerId, PortSpec};
+use model::{ContainerId, PortSpec, Protocol};
 
 use super::ContainerManagerInner;
 use super::state::{Entry, State};
 use crate::Result;
 use crate::network::plan::ports_conflict;
+use crate::network::port_allocated_error;
 use crate::record::ContainerRecord;
 
 /// How long a start waits for the container's previous run to release its ports.
@@ -26,6 +27,22 @@ impl ContainerManagerInner {
         self.executor.networks().choose_ports(ports, of(true), of(false))
     }
 
+    /// Fails if the container publishes a port on which the HTTP proxy listens.
+    pub(super) async fn check_proxy_ports(&self, id: ContainerId) -> Result<()> {
+        let mut ports = self.state.lock().entries.get(&id).map(|it| it.record.ports.clone()).unwrap_or_default();
+        ports.retain(|port| port.protocol == Protocol::Tcp && port.choose_from.is_none());
+        if ports.is_empty() {
+            return Ok(());
+        }
+        // The proxy may be about to release its ports, because the last route was removed.
+        let _ = tokio::time::timeout(PORT_RELEASE_TIMEOUT, self.proxy.wait_applied()).await;
+        let held = self.proxy.ports();
+        match ports.iter().find(|port| port.published.is_some_and(|number| held.contains(&number))) {
+            Some(port) => Err(port_allocated_error(port, "the HTTP proxy".into())),
+            None => Ok(()),
+        }
+    }
+
     /// Waits for the host ports that the container needs and that are about to be released.
     pub(super) async fn await_port_release(&self, id: ContainerId, generation: u64) {
         let networks = self.executor.networks();
@@ -34,10 +51,6 @@ impl ContainerManagerInner {
             if changes.changed().await.is_err() {
                 return;
             }
-        }
-        // The proxy releases its ports when the last route is removed.
-        if self.state.lock().entries.get(&id).is_some_and(|entry| !entry.record.ports.is_empty()) {
-            let _ = tokio::time::timeout(PORT_RELEASE_TIMEOUT, self.proxy.wait_applied()).await;
         }
         // A container holds its network lock from its exit until its ports are released.
         let owners: Vec<_> = self.state.lock().previous_port_owners(id).map(|owner| owner.record.id).collect();

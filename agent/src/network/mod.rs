@@ -579,7 +579,7 @@ impl NetworkController {
     }
 }
 
-fn port_allocated_error(port: &PortSpec, holder: String) -> Error {
+pub(crate) fn port_allocated_error(port: &PortSpec, holder: String) -> Error {
     Error::PortAllocated {
         address: port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)).to_string(),
         port: port.published.unwrap_or_default(),

@@ -12,6 +12,7 @@ mod process;
 mod reconcile;
 mod stats;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,11 +28,17 @@ pub(crate) use reconcile::Reconciler;
 
 const STATS_TIMEOUT: Duration = Duration::from_secs(3);
 const IN_FLIGHT_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How long a drained task stays out of the proxy, so that the managers can learn of its exit.
+const EXIT_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 struct Desired {
     /// Increases with every change.
     revision: u64,
+    assigned: Arc<ProxyConfig>,
+    /// The local tasks that are being stopped. Managers still list a task that a user stops.
+    stopping: BTreeSet<TaskId>,
+    /// `assigned` without the `stopping` tasks.
     config: Arc<ProxyConfig>,
     /// Whether `config` was read from disk, because no manager has responded yet.
     is_stored: bool,
@@ -39,6 +46,19 @@ struct Desired {
 }
 
 impl Desired {
+    /// Recomputes `config`, and returns whether it has changed.
+    fn refresh(&mut self) -> bool {
+        let mut config = ProxyConfig::clone(&self.assigned);
+        for service in &mut config.services {
+            service.backends.retain(|backend| !self.stopping.contains(&backend.task));
+        }
+        let has_changed = config != *self.config;
+        if has_changed {
+            (self.config, self.revision) = (Arc::new(config), self.revision + 1);
+        }
+        has_changed
+    }
+
     fn has_routes(&self) -> bool {
         !self.config.services.is_empty()
     }
@@ -69,7 +89,9 @@ impl ProxySupervisor {
     /// Creates the handle. `stored` is used until the first [`configure`](Self::configure), but only if no proxy is
     /// running.
     pub(crate) fn new(paths: &Paths, stored: ProxyConfig) -> Self {
-        let desired = Desired { revision: 1, config: Arc::new(stored), is_stored: true, is_reset: false };
+        let (config, stopping) = (Arc::new(stored), BTreeSet::new());
+        let desired =
+            Desired { revision: 1, assigned: config.clone(), stopping, config, is_stored: true, is_reset: false };
         Self {
             run_dir: paths.run().to_owned(),
             socket_dir: paths.run().join("proxy"),
@@ -83,12 +105,10 @@ impl ProxySupervisor {
     /// Sets the configuration, which is applied in the background.
     pub(crate) fn configure(&self, config: ProxyConfig) {
         self.desired.send_if_modified(|desired| {
-            let is_new = desired.is_stored || *desired.config != config;
-            if is_new {
-                (desired.config, desired.is_stored) = (Arc::new(config), false);
-                desired.revision += 1;
-            }
-            is_new
+            let was_stored = std::mem::take(&mut desired.is_stored);
+            desired.revision += u64::from(was_stored);
+            desired.assigned = Arc::new(config);
+            desired.refresh() || was_stored
         });
     }
 
@@ -98,11 +118,27 @@ impl ProxySupervisor {
         let _ = self.observed.subscribe().wait_for(|observed| observed.revision >= revision).await;
     }
 
-    /// Waits until this node's proxies have finished their requests to a task that is no longer a backend.
-    pub(crate) async fn drain(&self, task: TaskId) {
-        if self.config().services.iter().flat_map(|service| &service.backends).any(|backend| backend.task == task) {
+    /// Stops sending requests to a local task, and waits up to `timeout` for those in progress.
+    pub(crate) async fn drain(self: &Arc<Self>, task: TaskId, timeout: Duration) {
+        if !self.desired.borrow().has_routes() && self.observed.borrow().processes.is_empty() {
             return;
         }
+        self.desired.send_if_modified(|desired| desired.stopping.insert(task) && desired.refresh());
+        let _ = tokio::time::timeout(timeout, self.wait_for_requests(task)).await;
+        // The stop may have been cancelled in the meantime.
+        let supervisor = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(EXIT_DELAY).await;
+            supervisor.resume(task);
+        });
+    }
+
+    /// Lets a drained task receive requests again.
+    pub(crate) fn resume(&self, task: TaskId) {
+        self.desired.send_if_modified(|desired| desired.stopping.remove(&task) && desired.refresh());
+    }
+
+    async fn wait_for_requests(&self, task: TaskId) {
         self.wait_applied().await;
         let processes = self.observed.borrow().processes.clone();
         for process in processes {

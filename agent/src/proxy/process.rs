@@ -1,7 +1,6 @@
 //! Starts, finds and kills proxy processes. Their identity comes from the kernel, never from their replies.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,9 +9,9 @@ use futures::FutureExt;
 use model::proxy::PROXY_UID;
 use model::proxy::control::{READY, Reply, Request, socket_path};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use tokio::io::unix::AsyncFd;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Interest};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::UnixStream;
+use tokio::net::unix::pipe;
 use tokio::time::timeout;
 
 use super::client::{self, REPLY_TIMEOUT};
@@ -23,7 +22,8 @@ const START_MESSAGE_MAX_BYTES: u64 = 1024;
 pub struct Process {
     pub pid: u32,
     pub socket: PathBuf,
-    pidfd: AsyncFd<OwnedFd>,
+    /// Becomes readable when the process exits. The pipe type only registers it with the runtime.
+    pidfd: pipe::Receiver,
 }
 
 impl Process {
@@ -69,7 +69,7 @@ impl Process {
 
     fn open(pid: u32, socket: PathBuf) -> io::Result<Self> {
         let pidfd = pidfd_open(Pid::from_raw(pid.cast_signed()).ok_or(io::ErrorKind::NotFound)?, PidfdFlags::empty())?;
-        Ok(Self { pid, socket, pidfd: AsyncFd::with_interest(pidfd, Interest::READABLE)? })
+        Ok(Self { pid, socket, pidfd: pipe::Receiver::from_owned_fd_unchecked(pidfd)? })
     }
 
     /// Returns whether the process is known to run the same file as the daemon.
@@ -92,7 +92,7 @@ impl Process {
 
     /// Kills the process if it is still running, waits for its exit, and removes its socket.
     pub async fn kill(&self) {
-        let _ = pidfd_send_signal(self.pidfd.get_ref(), Signal::KILL);
+        let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
         let _ = timeout(REPLY_TIMEOUT, self.exited()).await;
         let _ = std::fs::remove_file(&self.socket);
     }
