@@ -192,7 +192,7 @@ class Orca(Engine):
 
     @staticmethod
     def is_daemon(argv):
-        return argv[1] in ("daemon", "netd")
+        return argv[1] in ("daemon", "netd", "proxy")
 
 
 class Docker(Engine):

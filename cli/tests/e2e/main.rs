@@ -66,6 +66,7 @@ mod package;
 mod partition;
 mod pebble;
 mod providers;
+mod proxy_process;
 mod prune;
 mod real_app;
 mod recovery;

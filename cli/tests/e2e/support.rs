@@ -141,9 +141,14 @@ impl Node {
 
     /// Starts the daemon and waits until it responds.
     pub fn start_daemon(&mut self) {
+        self.start_daemon_from(env!("CARGO_BIN_EXE_orca"));
+    }
+
+    /// Like [`start_daemon`](Self::start_daemon), with another binary.
+    pub fn start_daemon_from(&mut self, program: &str) {
         let log = File::options().create(true).append(true).open(self.dir.path().join("daemon.log")).unwrap();
         let daemon = self
-            .host_command(env!("CARGO_BIN_EXE_orca"))
+            .host_command(program)
             .args(["daemon", "--log", "debug", "--data-dir"])
             .arg(self.data_dir())
             .arg("--run-dir")
@@ -166,6 +171,12 @@ impl Node {
         let mut daemon = self.daemon.take().unwrap();
         daemon.kill().unwrap();
         daemon.wait().unwrap();
+    }
+
+    /// Returns the PIDs of the node's HTTP proxies, including those that are draining.
+    pub fn proxy_pids(&self) -> Vec<i32> {
+        let command = format!("orca proxy {}/", self.run_dir().display());
+        crate::leak_check::processes(&command).into_iter().map(|(pid, _)| pid).collect()
     }
 
     /// Returns the last 60 lines of the daemon's log, for assertion messages.
@@ -279,6 +290,9 @@ impl Drop for Node {
             }
             let _ = daemon.kill();
             let _ = daemon.wait();
+        }
+        for pid in self.proxy_pids().into_iter().filter_map(rustix::process::Pid::from_raw) {
+            let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
         }
         // netd outlives a daemon that was not reset. A new thread is needed because the test may have its own runtime.
         let run_dir = self.run_dir();

@@ -24,7 +24,7 @@ const LINK_SOCKET: &str =
 
 /// Renders the systemd unit.
 ///
-/// Container shims and netd must outlive the daemon, so `KillMode=process` leaves them running when it stops.
+/// Shims, netd and the proxy must outlive the daemon, so `KillMode=process` leaves them running when it stops.
 /// `Delegate=yes` lets Orca manage the cgroups below the service's cgroup. See systemd.resource-control(5).
 fn unit(program: &Path, data_dir: &Path, run_dir: &Path, log: &LogConfig, flags: &[String]) -> String {
     format!(
