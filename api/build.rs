@@ -58,6 +58,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let secret = [
         "orca.types.v1.SecretSpec",
         "orca.types.v1.AssignmentsDiff",
+        "orca.types.v1.HostCredentials",
+        "orca.types.v1.KeyedCertificate",
         "orca.image.v1.Credentials",
         "orca.types.v1.RootCa",
         "orca.types.v1.RootRotation",

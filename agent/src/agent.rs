@@ -387,7 +387,13 @@ async fn reconcile_loop(
                 let before = networks.assignments();
                 emit_network_events(events, &before, &assigned);
                 let nodes = |of: &Assignments| {
-                    (of.data_path_port, of.peers.clone(), of.firewall.clone(), of.peer_endpoints.clone())
+                    (
+                        of.data_path_port,
+                        of.proxy_ports,
+                        of.peers.clone(),
+                        of.firewall.clone(),
+                        of.peer_endpoints.clone(),
+                    )
                 };
                 let same = (&before.networks, &before.endpoints) == (&assigned.networks, &assigned.endpoints);
                 if !same || node != networks.node() || nodes(&before) != nodes(&assigned) {

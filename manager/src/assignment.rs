@@ -3,6 +3,7 @@
 mod affected_nodes;
 mod canary;
 mod drain_barrier;
+mod routes;
 mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use model::{
     SecretId, Service, ServiceEndpoint, ServiceId, StandaloneEndpoint, Task, TaskId, TaskState, WireGuardEndpoint,
 };
 
-use crate::state::{BRIDGE, State, uses_routing_mesh};
+use crate::state::{BRIDGE, State};
 pub use affected_nodes::{AffectedNodes, Changes};
 pub use drain_barrier::{DrainBarrier, Event};
 pub use tracker::AssignmentTracker;
@@ -29,6 +30,7 @@ const PEER_CONTAINERS_MAX_BYTES: usize = 2 << 20;
 pub fn assignments(state: &State, node: NodeId) -> Assignments {
     let networks = || state.networks.values().filter(move |network| network.leases.contains_key(&node));
     let reachable = networks().flat_map(|network| state.services_on(&network.spec.name));
+    let reachable = reachable.chain(state.routed_services());
     let tasks = state.tasks_on(node).filter(|task| is_assigned_to(task, node));
     let tasks: BTreeMap<TaskId, Arc<Task>> = tasks.map(|task| (task.id, task.clone())).collect();
     let own: BTreeSet<ServiceId> = tasks.values().map(|task| task.service).collect();
@@ -43,6 +45,8 @@ pub fn assignments(state: &State, node: NodeId) -> Assignments {
         peer_endpoints,
         moves: state.moves.iter().filter(|it| it.involves(node)).map(|it| model::VolumeMove::clone(it)).collect(),
         data_path_port: data_path_port(state),
+        hosts: routes::credentials(state, state.route_hosts()),
+        proxy_ports: state.proxy_ports(),
         firewall: state.cluster.as_ref().map(|cluster| cluster.firewall.for_node(node)).unwrap_or_default(),
         ..partial_assignments(state, node, networks(), &known.collect(), |service| own.contains(service))
     }
@@ -117,7 +121,7 @@ fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<
 /// Returns the service's endpoint if `node` needs it. `is_own` is true if the service has tasks on the node.
 fn endpoint_for_node(state: &State, service: &Service, node: NodeId, is_own: bool) -> Option<ServiceEndpoint> {
     let serves = |on: &AttachmentSpec| state.network_of(on).is_some_and(|network| network.leases.contains_key(&node));
-    let publishes = is_own && !service.endpoint.ports.is_empty() || uses_routing_mesh(service);
+    let publishes = is_own && !service.endpoint.ports.is_empty() || routes::is_balanced_everywhere(service);
     if publishes || service.spec.network.attachments().iter().any(serves) {
         return Some(endpoint(state, service, node));
     }
@@ -246,6 +250,7 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         mode: service.spec.endpoint_mode,
         networks: Vec::new(),
         ports: Vec::new(),
+        routes: Vec::new(),
         backends: Vec::new(),
         canary: None,
         orphaned_addresses: Vec::new(),
@@ -284,6 +289,7 @@ fn endpoint(state: &State, service: &Service, node: NodeId) -> ServiceEndpoint {
     let mut version = service.meta.version;
     let backend = |task: &Task| {
         let mut backend = Backend::from_task(task)?;
+        backend.is_unready = routes::is_unready(state, task);
         if let Some(template) = backend.hostname.as_mut().filter(|hostname| hostname.contains("{{")) {
             let node = state.nodes.get(&backend.node).map_or("", |node| &node.description.hostname);
             *template = model::TemplateContext::new(task, Some(&metadata), node).expand(template);
@@ -304,6 +310,7 @@ fn endpoint(state: &State, service: &Service, node: NodeId) -> ServiceEndpoint {
         networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
+        routes: routes::served(service).to_vec(),
         canary: service.traffic_split(),
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,

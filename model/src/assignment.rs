@@ -1,15 +1,16 @@
 //! The assignments that a manager sends to an agent, and diffs between two sets of assignments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::proxy::{HostCredentials, ProxyPorts};
 use crate::{
     AddressClaim, Attachment, ConfigId, ContainerPhase, EndpointMode, Firewall, IpSubnet, LoadBalancingPolicy,
-    NetworkId, NodeId, PortSpec, SecretData, SecretId, ServiceId, StackMember, StandaloneEndpoint, Task, TaskId,
-    TaskState, VolumeMove, WireGuardEndpoint,
+    NetworkId, NodeId, PortSpec, RouteSpec, SecretData, SecretId, ServiceId, StackMember, StandaloneEndpoint, Task,
+    TaskId, TaskState, VolumeMove, WireGuardEndpoint,
 };
 
 /// The tasks that one node must run, and the cluster state that it needs to run them.
@@ -19,7 +20,7 @@ pub struct Assignments {
     pub tasks: BTreeMap<TaskId, Arc<Task>>,
     /// The networks that the node must set up.
     pub networks: BTreeMap<NetworkId, NetworkAssignment>,
-    /// The services that are reachable from the node's networks or that publish ports.
+    /// The services that are reachable from the node's networks, publish ports or have routes.
     pub endpoints: BTreeMap<ServiceId, ServiceEndpoint>,
     /// The payloads of the secrets that the node's tasks reference.
     pub secrets: BTreeMap<SecretId, SecretData>,
@@ -35,6 +36,10 @@ pub struct Assignments {
     pub peer_endpoints: BTreeMap<NodeId, Vec<StandaloneEndpoint>>,
     /// The moves of volumes from or to this node.
     pub moves: Vec<VolumeMove>,
+    /// The private keys and password hashes of each routed host. They are as sensitive as `secrets`.
+    pub hosts: BTreeMap<String, HostCredentials>,
+    /// The ports on which the HTTP proxy listens while any endpoint has routes.
+    pub proxy_ports: ProxyPorts,
 }
 
 /// The configuration that a node needs to set up a cluster network.
@@ -84,6 +89,9 @@ pub struct ServiceEndpoint {
     pub networks: Vec<EndpointNetwork>,
     /// The service's published ports.
     pub ports: Vec<PortSpec>,
+    /// The HTTP routes that the node's proxy serves.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<RouteSpec>,
     /// The service's tasks that have a running container.
     pub backends: Vec<Backend>,
     /// Set while a canary release is being evaluated.
@@ -103,6 +111,11 @@ pub struct ServiceEndpoint {
 }
 
 impl ServiceEndpoint {
+    /// Returns the TCP ports of the service's containers to which the HTTP proxies connect.
+    pub fn route_targets(&self) -> BTreeSet<u16> {
+        self.routes.iter().filter(|route| route.redirect.is_none()).map(|route| route.target).collect()
+    }
+
     /// Returns whether both endpoints route clients identically, that is, whether they are equal except for `version`.
     fn routes_same_as(&self, other: &Self) -> bool {
         let Self {
@@ -113,6 +126,7 @@ impl ServiceEndpoint {
             mode,
             networks,
             ports,
+            routes,
             backends,
             canary,
             orphaned_addresses,
@@ -120,7 +134,7 @@ impl ServiceEndpoint {
             version: _,
         } = self;
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
-            && *canary == other.canary
+            && (routes, *canary) == (&other.routes, other.canary)
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)
             && (backends, orphaned_addresses) == (&other.backends, &other.orphaned_addresses)
     }
@@ -160,9 +174,18 @@ pub struct Backend {
     /// Whether the backend is a ready canary task. It is not serving, and receives requests only from the HTTP proxy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_canary: bool,
+    /// Whether the HTTP proxy must skip a serving backend. A container with its own endpoint keeps its DNS records
+    /// while it is unhealthy, paused or stopping.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unready: bool,
 }
 
 impl Backend {
+    /// Returns whether the HTTP proxy may send requests to the backend.
+    pub fn accepts_requests(&self) -> bool {
+        (self.is_serving || self.is_canary) && !self.is_unready
+    }
+
     /// Returns the backend for a task with a running container. Unless the container has its own endpoint, it
     /// receives no traffic while it is paused, about to stop or not healthy.
     pub fn from_task(task: &Task) -> Option<Self> {
@@ -179,6 +202,7 @@ impl Backend {
             attachments: container.attachments.clone(),
             is_serving: task.spec.has_own_endpoint || task.status.is_serving() && !stopping,
             is_canary: false,
+            is_unready: false,
         })
     }
 }
@@ -195,6 +219,9 @@ pub struct AssignmentsDiff {
     pub removed_configs: Vec<ConfigId>,
     pub removed_peers: Vec<NodeId>,
     pub removed_peer_endpoints: Vec<NodeId>,
+    pub removed_hosts: Vec<String>,
+    /// The new ports of the HTTP proxy, if they changed.
+    pub proxy_ports: Option<ProxyPorts>,
     /// The new data path port, if it changed. `Some(None)` means that the node stops listening.
     pub data_path_port: Option<Option<u16>>,
     /// The new firewall rules, if they changed.
@@ -217,6 +244,8 @@ impl Assignments {
             firewall,
             peer_endpoints,
             moves,
+            hosts,
+            proxy_ports,
         } = self;
         AssignmentsDiff {
             upserts: Self {
@@ -230,6 +259,8 @@ impl Assignments {
                 firewall: Firewall::default(),
                 peer_endpoints: upserts(peer_endpoints, &next.peer_endpoints),
                 moves: Vec::new(),
+                hosts: upserts(hosts, &next.hosts),
+                proxy_ports: ProxyPorts::default(),
             },
             removed_tasks: removed(tasks, &next.tasks),
             removed_networks: removed(networks, &next.networks),
@@ -238,6 +269,8 @@ impl Assignments {
             removed_configs: removed(configs, &next.configs),
             removed_peers: removed(peers, &next.peers),
             removed_peer_endpoints: removed(peer_endpoints, &next.peer_endpoints),
+            removed_hosts: removed(hosts, &next.hosts),
+            proxy_ports: (proxy_ports != &next.proxy_ports).then_some(next.proxy_ports),
             data_path_port: (data_path_port != &next.data_path_port).then_some(next.data_path_port),
             firewall: (firewall != &next.firewall).then(|| next.firewall.clone()),
             moves: (moves != &next.moves).then(|| next.moves.clone()),
@@ -258,6 +291,8 @@ impl Assignments {
             data_path_port,
             firewall,
             moves,
+            removed_hosts,
+            proxy_ports,
         } = diff;
         apply_changes(&mut self.tasks, upserts.tasks, &removed_tasks);
         apply_changes(&mut self.networks, upserts.networks, &removed_networks);
@@ -266,6 +301,8 @@ impl Assignments {
         apply_changes(&mut self.configs, upserts.configs, &removed_configs);
         apply_changes(&mut self.peers, upserts.peers, &removed_peers);
         apply_changes(&mut self.peer_endpoints, upserts.peer_endpoints, &removed_peer_endpoints);
+        apply_changes(&mut self.hosts, upserts.hosts, &removed_hosts);
+        self.proxy_ports = proxy_ports.unwrap_or(self.proxy_ports);
         self.data_path_port = data_path_port.unwrap_or(self.data_path_port);
         if let Some(firewall) = firewall {
             self.firewall = firewall;
@@ -283,21 +320,21 @@ impl AssignmentsDiff {
     }
 }
 
-fn upserts<K: Ord + Copy, V: PartialEq + Clone>(old: &BTreeMap<K, V>, new: &BTreeMap<K, V>) -> BTreeMap<K, V> {
+fn upserts<K: Ord + Clone, V: PartialEq + Clone>(old: &BTreeMap<K, V>, new: &BTreeMap<K, V>) -> BTreeMap<K, V> {
     changed(old, new, V::eq)
 }
 
-fn changed<K: Ord + Copy, V: Clone>(
+fn changed<K: Ord + Clone, V: Clone>(
     old: &BTreeMap<K, V>,
     new: &BTreeMap<K, V>,
     is_same: impl Fn(&V, &V) -> bool,
 ) -> BTreeMap<K, V> {
     let is_new = |(key, value): &(&K, &V)| !old.get(key).is_some_and(|old| is_same(old, value));
-    new.iter().filter(is_new).map(|(key, value)| (*key, value.clone())).collect()
+    new.iter().filter(is_new).map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-fn removed<K: Ord + Copy, V>(old: &BTreeMap<K, V>, new: &BTreeMap<K, V>) -> Vec<K> {
-    old.keys().filter(|key| !new.contains_key(key)).copied().collect()
+fn removed<K: Ord + Clone, V>(old: &BTreeMap<K, V>, new: &BTreeMap<K, V>) -> Vec<K> {
+    old.keys().filter(|key| !new.contains_key(key)).cloned().collect()
 }
 
 fn apply_changes<K: Ord, V>(map: &mut BTreeMap<K, V>, upserts: BTreeMap<K, V>, removed: &[K]) {

@@ -1,6 +1,7 @@
 //! Stores the latest assignments, so that the node can run its tasks without a manager, even after a power failure.
 //!
 //! Each task has one row, which is written when the task changes. One encrypted row holds all secrets and configs.
+//! The credentials of routed hosts count as secrets.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -48,6 +49,7 @@ impl StoredAssignments {
                         let contents = codec::read_contents(&plain)
                             .map_err(|decode_error| decode_error.into_error(path, &name))?;
                         (stored.secrets, stored.configs) = (contents.secrets, contents.configs);
+                        stored.hosts = contents.hosts;
                     }
                     Err(error) => {
                         tracing::warn!(%error, "failed to decrypt stored secrets and configs; waiting for a manager to send them")
@@ -69,19 +71,19 @@ impl StoredAssignments {
         let tasks = now.tasks.iter().map(|(id, task)| (*id, Arc::new(without_status(task)))).collect();
         let mut next = Assignments { tasks, ..Assignments::default() };
         if with_contents {
-            (next.secrets, next.configs) = (now.secrets.clone(), now.configs.clone());
+            (next.secrets, next.configs, next.hosts) = (now.secrets.clone(), now.configs.clone(), now.hosts.clone());
         }
         let mut changes = Vec::new();
         if self.stored.is_none() {
             changes.push((Key::assigned(COMPLETE), Some(codec::assigned(AssignmentRecord::default()))));
         }
         let before = self.stored.take().unwrap_or_default();
-        if (&before.secrets, &before.configs) != (&next.secrets, &next.configs)
+        if (&before.secrets, &before.configs, &before.hosts) != (&next.secrets, &next.configs, &next.hosts)
             || !with_contents && self.secret_store.has_key()
         {
             let stored = self.encrypted_row(&next);
             if stored.is_none() {
-                (next.secrets, next.configs) = Default::default();
+                (next.secrets, next.configs, next.hosts) = Default::default();
             }
             changes.push((Key::assigned(CONTENTS), stored));
         }
@@ -100,7 +102,7 @@ impl StoredAssignments {
     /// If there is nothing to store, deletes the encryption key and returns `None`. Also returns `None` if encryption
     /// fails, for example on a full disk. Encryption is retried when the next assignments arrive.
     fn encrypted_row(&mut self, next: &Assignments) -> Option<Vec<u8>> {
-        let encrypted = match next.secrets.is_empty() && next.configs.is_empty() {
+        let encrypted = match next.secrets.is_empty() && next.configs.is_empty() && next.hosts.is_empty() {
             true => self.secret_store.delete_key().map(|()| None),
             false => self.secret_store.encrypt(CONTENTS, &codec::contents(next)).map(Some),
         };

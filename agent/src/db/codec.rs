@@ -323,6 +323,8 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         tasks: _,
         secrets: _,
         configs: _,
+        hosts: _,
+        proxy_ports,
         networks,
         endpoints,
         peers,
@@ -332,8 +334,16 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         // A node acts only on moves that a manager has just sent.
         moves: _,
     } = assignments.clone();
-    let kept =
-        Assignments { networks, endpoints, peers, data_path_port, firewall, peer_endpoints, ..Assignments::default() };
+    let kept = Assignments {
+        networks,
+        endpoints,
+        peers,
+        data_path_port,
+        firewall,
+        peer_endpoints,
+        proxy_ports,
+        ..Assignments::default()
+    };
     let diff: AssignmentsDiff = Assignments::default().diff(&kept);
     wire::NetworksRecord { format: RECORD_FORMAT, assignments: Some(diff.into()) }.encode_to_vec()
 }
@@ -372,10 +382,11 @@ pub fn read_assigned(
     })
 }
 
-/// Encodes the secret and config payloads as plaintext. The caller must encrypt the result.
+/// Encodes the secrets, configs and host credentials as plaintext. The caller must encrypt the result.
 pub fn contents(assignments: &Assignments) -> Vec<u8> {
-    let (secrets, configs) = (assignments.secrets.clone(), assignments.configs.clone());
-    let diff = Assignments::default().diff(&Assignments { secrets, configs, ..Assignments::default() });
+    let (secrets, configs, hosts) =
+        (assignments.secrets.clone(), assignments.configs.clone(), assignments.hosts.clone());
+    let diff = Assignments::default().diff(&Assignments { secrets, configs, hosts, ..Assignments::default() });
     api::types::AssignmentsDiff::from(diff).encode_to_vec()
 }
 

@@ -82,7 +82,7 @@ impl Db {
         let assigned = StoredAssignments::read(&database, path)?;
         let merge = |stored: &Assignments| {
             let (tasks, secrets, configs) = (stored.tasks.clone(), stored.secrets.clone(), stored.configs.clone());
-            Assignments { tasks, secrets, configs, ..contents.networks.clone() }
+            Assignments { tasks, secrets, configs, hosts: stored.hosts.clone(), ..contents.networks.clone() }
         };
         contents.assigned = assigned.stored().map(merge);
         Ok((Self { writer: Writer::start(database, path.into())?, assigned: Mutex::new(assigned) }, contents))

@@ -75,6 +75,7 @@ pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
 fn backend(n: u8, node: u8, last: u8, is_serving: bool) -> Backend {
     Backend {
         is_canary: false,
+        is_unready: false,
         hostname: None,
         task: TaskId::from_random(last.into()),
         name: format!("web-{last}"),
@@ -91,6 +92,7 @@ pub(super) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpo
     let vips = if mode == EndpointMode::Vip { vec![IpAddr::from(address(1, 2))] } else { Vec::new() };
     ServiceEndpoint {
         canary: None,
+        routes: Vec::new(),
         service: ServiceId::from_random(1),
         name: "shop-web".into(),
         labels: BTreeMap::new(),

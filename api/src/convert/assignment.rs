@@ -95,6 +95,7 @@ impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
             mode,
             networks,
             ports,
+            routes,
             backends,
             canary,
             orphaned_addresses,
@@ -109,6 +110,7 @@ impl From<model::ServiceEndpoint> for types::ServiceEndpoint {
             mode: mode.number(),
             networks: to_wire_list(networks),
             ports: to_wire_list(ports),
+            routes: to_wire_list(routes),
             backends: to_wire_list(backends),
             canary: canary.map(Into::into),
             orphaned_addresses: strings(orphaned_addresses),
@@ -130,6 +132,7 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
             mode,
             networks,
             ports,
+            routes,
             backends,
             canary,
             orphaned_addresses,
@@ -144,6 +147,7 @@ impl TryFrom<types::ServiceEndpoint> for model::ServiceEndpoint {
             mode: WireEnum::from_number("endpoint.mode", mode)?,
             networks: from_wire_list(networks)?,
             ports: from_wire_list(ports)?,
+            routes: from_wire_list(routes)?,
             backends: from_wire_list(backends)?,
             canary: canary.map(TryInto::try_into).transpose()?,
             orphaned_addresses: parse_list("endpoint.orphaned_addresses", orphaned_addresses)?,
@@ -171,7 +175,8 @@ impl TryFrom<types::EndpointNetwork> for model::EndpointNetwork {
 }
 
 impl From<model::Backend> for types::Backend {
-    fn from(model::Backend { task, name, hostname, node, attachments, is_serving, is_canary }: model::Backend) -> Self {
+    fn from(backend: model::Backend) -> Self {
+        let model::Backend { task, name, hostname, node, attachments, is_serving, is_canary, is_unready } = backend;
         Self {
             task: task.to_string(),
             name,
@@ -180,6 +185,7 @@ impl From<model::Backend> for types::Backend {
             attachments: to_wire_list(attachments),
             is_serving,
             is_canary,
+            is_unready,
         }
     }
 }
@@ -188,9 +194,18 @@ impl TryFrom<types::Backend> for model::Backend {
     type Error = Error;
 
     fn try_from(backend: types::Backend) -> Result<Self, Error> {
-        let types::Backend { task, name, hostname, node, attachments, is_serving, is_canary } = backend;
+        let types::Backend { task, name, hostname, node, attachments, is_serving, is_canary, is_unready } = backend;
         let (task, node) = (parse_field("backend.task", task)?, parse_field("backend.node", node)?);
-        Ok(Self { task, name, hostname, node, attachments: from_wire_list(attachments)?, is_serving, is_canary })
+        Ok(Self {
+            task,
+            name,
+            hostname,
+            node,
+            attachments: from_wire_list(attachments)?,
+            is_serving,
+            is_canary,
+            is_unready,
+        })
     }
 }
 
@@ -208,8 +223,10 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             data_path_port,
             firewall,
             moves,
+            removed_hosts,
+            proxy_ports,
         } = diff;
-        // The data path port, the firewall rules and the moves come from the diff's own fields, not from `upserts`.
+        // The ports, the firewall rules and the moves come from the diff's own fields, not from `upserts`.
         let model::Assignments {
             tasks,
             networks,
@@ -221,6 +238,8 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             firewall: _,
             moves: _,
             peer_endpoints,
+            hosts,
+            proxy_ports: _,
         } = upserts;
         Self {
             tasks: to_wire_list(tasks.into_values().map(Arc::unwrap_or_clone)),
@@ -246,6 +265,9 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
                 })
                 .collect(),
             removed_peer_endpoints: strings(removed_peer_endpoints),
+            hosts: hosts.into_iter().map(|(host, credentials)| (host, credentials.into())).collect(),
+            removed_hosts,
+            proxy_ports: proxy_ports.map(Into::into),
             moves: moves.map(|moves| types::VolumeMoves { moves: to_wire_list(moves) }),
             data_path_port: data_path_port.map(|port| port.unwrap_or_default().into()),
             firewall: firewall
@@ -276,6 +298,9 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             peer_endpoints,
             removed_peer_endpoints,
             moves,
+            hosts,
+            removed_hosts,
+            proxy_ports,
         } = diff;
         let rules = |firewall: types::FirewallRules| {
             Ok::<_, Error>(from_wire_list::<_, model::FirewallRule>(firewall.rules)?.into_iter().collect())
@@ -307,6 +332,8 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             data_path_port: None,
             firewall: model::Firewall::default(),
             moves: Vec::new(),
+            hosts: hosts.into_iter().map(|(host, credentials)| (host, credentials.into())).collect(),
+            proxy_ports: model::proxy::ProxyPorts::default(),
             peer_endpoints: index_by_id(
                 "assignments.peer_endpoints",
                 peer_endpoints.into_iter().map(node_endpoints).collect::<Result<_, _>>()?,
@@ -327,6 +354,8 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_peer_endpoints: parse_list("assignments.removed_peer_endpoints", removed_peer_endpoints)?,
             data_path_port: data_path_port.map(port).transpose()?,
             firewall: firewall.map(rules).transpose()?,
+            removed_hosts,
+            proxy_ports: proxy_ports.map(TryInto::try_into).transpose()?,
             moves: moves.map(|list| from_wire_list(list.moves)).transpose()?,
         })
     }

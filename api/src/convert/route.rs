@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use model::RouteTls;
-use model::proxy::ProxyPorts;
+use model::proxy::{AcmeChallenge, HostCredentials, KeyedCertificate, ProxyPorts};
+use model::{RouteTls, SecretData};
 
 use super::{WireEnum, nanos, parse_list, port, strings};
+use crate::types::host_credentials::Challenge;
 use crate::{Error, types};
 
 impl From<model::RouteSpec> for types::RouteSpec {
@@ -111,5 +112,43 @@ impl TryFrom<types::ProxyPorts> for ProxyPorts {
 
     fn try_from(types::ProxyPorts { http, https }: types::ProxyPorts) -> Result<Self, Error> {
         Ok(Self { http: port("proxy_ports.http", http)?, https: port("proxy_ports.https", https)? })
+    }
+}
+
+impl From<KeyedCertificate> for types::KeyedCertificate {
+    fn from(KeyedCertificate { chain, key }: KeyedCertificate) -> Self {
+        Self { chain, key: key.reveal().to_vec() }
+    }
+}
+
+impl From<types::KeyedCertificate> for KeyedCertificate {
+    fn from(types::KeyedCertificate { chain, key }: types::KeyedCertificate) -> Self {
+        Self { chain, key: SecretData::new(key) }
+    }
+}
+
+impl From<HostCredentials> for types::HostCredentials {
+    fn from(HostCredentials { certificate, challenge, htpasswd }: HostCredentials) -> Self {
+        let challenge = challenge.map(|challenge| match challenge {
+            AcmeChallenge::Http { token, key_authorization } => {
+                Challenge::Http(types::HttpChallengeResponse { token, key_authorization })
+            }
+            AcmeChallenge::TlsAlpn(pair) => Challenge::TlsAlpn(pair.into()),
+        });
+        let htpasswd = htpasswd.into_iter().map(|(name, file)| (name, file.reveal().to_vec())).collect();
+        Self { certificate: certificate.map(Into::into), challenge, htpasswd }
+    }
+}
+
+impl From<types::HostCredentials> for HostCredentials {
+    fn from(types::HostCredentials { certificate, challenge, htpasswd }: types::HostCredentials) -> Self {
+        let challenge = challenge.map(|challenge| match challenge {
+            Challenge::Http(types::HttpChallengeResponse { token, key_authorization }) => {
+                AcmeChallenge::Http { token, key_authorization }
+            }
+            Challenge::TlsAlpn(pair) => AcmeChallenge::TlsAlpn(pair.into()),
+        });
+        let htpasswd = htpasswd.into_iter().map(|(name, file)| (name, SecretData::new(file))).collect();
+        Self { certificate: certificate.map(Into::into), challenge, htpasswd }
     }
 }

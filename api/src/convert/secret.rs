@@ -60,6 +60,8 @@ macro_rules! redact_debug {
 }
 
 redact_debug!(
+    types::HostCredentials,
+    types::KeyedCertificate,
     crate::log::UserCa,
     crate::log::PrivateKey,
     crate::swarm::RestoreHeader,
@@ -95,6 +97,9 @@ impl fmt::Debug for types::AssignmentsDiff {
             peer_endpoints,
             removed_peer_endpoints,
             moves,
+            hosts,
+            removed_hosts,
+            proxy_ports,
         } = self;
         let secrets: Vec<_> = secrets.iter().map(|(id, data)| (id, Redacted(data))).collect();
         f.debug_struct("AssignmentsDiff")
@@ -115,6 +120,9 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("peer_endpoints", peer_endpoints)
             .field("removed_peer_endpoints", removed_peer_endpoints)
             .field("moves", moves)
+            .field("hosts", hosts)
+            .field("removed_hosts", removed_hosts)
+            .field("proxy_ports", proxy_ports)
             .finish()
     }
 }

@@ -276,6 +276,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
     };
     let backend = Backend {
         is_canary: false,
+        is_unready: false,
         hostname: None,
         task: TaskId::from_random(24),
         name: text("shop-web-1"),
@@ -285,6 +286,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
     };
     let endpoint = ServiceEndpoint {
         canary: None,
+        routes: Vec::new(),
         service: ServiceId::from_random(26),
         name: text("shop-web"),
         labels: Default::default(),

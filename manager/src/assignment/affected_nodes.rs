@@ -9,8 +9,8 @@ use model::{
     StandaloneEndpoint, Task, TaskId, TaskState,
 };
 
-use super::{is_per_node, orphaned_addresses};
-use crate::state::{State, uses_routing_mesh};
+use super::{is_per_node, orphaned_addresses, routes};
+use crate::state::State;
 
 /// The maximum number of changed objects for an incremental update. With more changes, recomputing a node's full
 /// assignments is cheaper.
@@ -38,6 +38,8 @@ pub struct Changes {
     pub services: BTreeSet<ServiceId>,
     /// Networks whose spec or members changed.
     pub networks: BTreeSet<NetworkId>,
+    /// Hosts whose routes or credentials changed.
+    pub hosts: BTreeSet<String>,
     /// Whether any node's WireGuard endpoint or standalone containers changed.
     pub nodes: bool,
 }
@@ -53,18 +55,20 @@ impl Changes {
         if self.everything {
             return;
         }
-        let Self { everything, tasks: _, services, networks, nodes } = &affected.changes;
+        let Self { everything, tasks: _, services, networks, hosts, nodes } = &affected.changes;
         let from = affected.tasks.partition_point(|(at, _)| *at < node);
         self.tasks.extend(affected.tasks[from..].iter().take_while(|(at, _)| *at == node).map(|(_, task)| task));
         self.everything = *everything;
         self.services.extend(services);
         self.networks.extend(networks);
+        self.hosts.extend(hosts.iter().cloned());
         self.nodes |= nodes;
         self.collapse_if_large();
     }
 
     fn collapse_if_large(&mut self) {
-        if self.everything || self.tasks.len() + self.services.len() + self.networks.len() > MAX_INCREMENTAL_CHANGES {
+        let count = self.tasks.len() + self.services.len() + self.networks.len() + self.hosts.len();
+        if self.everything || count > MAX_INCREMENTAL_CHANGES {
             *self = Self::everything();
         }
     }
@@ -94,6 +98,7 @@ impl AffectedNodes {
         for item in before.services.diff(&after.services) {
             let (old, new): (Option<&Service>, Option<&Service>) = old_and_new(item);
             affected.changes.services.extend(old.or(new).map(|service| service.id));
+            affected.add_routes(old, new);
             let canary = |it: &Service| it.unfinished_canary().map(|canary| (canary.release, canary.phase));
             if spec_and_endpoint(old) != spec_and_endpoint(new) || old.and_then(canary) != new.and_then(canary) {
                 let both = old.into_iter().chain(new);
@@ -159,6 +164,7 @@ impl AffectedNodes {
             affected.nodes.extend([changed.source, changed.target]);
             affected.changes.everything = true;
         }
+        affected.add_credentials(before, after);
         affected.changes.collapse_if_large();
         affected
     }
@@ -171,6 +177,40 @@ impl AffectedNodes {
     /// Returns the affected nodes, or `None` if all nodes are affected.
     pub fn nodes(&self) -> Option<&BTreeSet<NodeId>> {
         (!self.all_nodes).then_some(&self.nodes)
+    }
+
+    /// Marks the hosts of a service whose routes changed.
+    fn add_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
+        let [was, is] = [old, new].map(|service| service.map(|it| (routes::served(it), &it.spec.routes)));
+        if was != is {
+            for route in old.into_iter().chain(new).flat_map(|service| service.claimed_routes()) {
+                self.add_host(&route.host);
+            }
+        }
+    }
+
+    /// Marks the hosts whose certificate, challenge or secrets changed.
+    fn add_credentials(&mut self, before: &State, after: &State) {
+        let certified = before.certificates.hosts.diff(&after.certificates.hosts).map(|item| match item {
+            DiffItem::Add(host, _) | DiffItem::Remove(host, _) | DiffItem::Update { new: (host, _), .. } => host,
+        });
+        for host in certified.filter(|host| before.host_credentials(host) != after.host_credentials(host)) {
+            self.add_host(host);
+        }
+        let secrets =
+            before.secrets.diff(&after.secrets).map(old_and_new).flat_map(|(old, new)| old.into_iter().chain(new));
+        let names: BTreeSet<&str> = secrets.map(|secret| secret.spec.name.as_str()).collect();
+        if !names.is_empty() {
+            let claimed = after.routed_services().flat_map(|service| service.claimed_routes());
+            for route in claimed.filter(|route| route.secrets().any(|name| names.contains(name.as_str()))) {
+                self.add_host(&route.host);
+            }
+        }
+    }
+
+    fn add_host(&mut self, host: &str) {
+        self.all_nodes = true;
+        self.changes.hosts.insert(host.to_owned());
     }
 
     /// Marks the services with backends on a node that has lost or regained its connection to the mesh.
@@ -196,6 +236,8 @@ impl AffectedNodes {
             task.into_iter().flat_map(move |task| orphaned_addresses(state, task))
         };
         if serves_as_before
+            && old.is_some_and(|task| routes::is_unready(before, task))
+                == new.is_some_and(|task| routes::is_unready(after, task))
             && !new.is_some_and(Task::is_canary)
             && old.zip(new).is_none_or(|(old, new)| old.is_tied_to_node() == new.is_tied_to_node())
             && orphaned_ips(before, old).eq(orphaned_ips(after, new))
@@ -227,9 +269,9 @@ impl AffectedNodes {
     }
 
     /// Marks the nodes that need this service's endpoint as affected. These are the nodes on its networks, plus all
-    /// nodes if it has an ingress port, or the nodes that run its tasks if it has only other ports.
+    /// nodes if it has an ingress port or routes, or the nodes that run its tasks if it has only other ports.
     fn add_service(&mut self, state: &State, service: &Service) {
-        self.all_nodes |= uses_routing_mesh(service);
+        self.all_nodes |= routes::is_balanced_everywhere(service);
         if !self.all_nodes && !service.endpoint.ports.is_empty() {
             self.nodes.extend(state.tasks_of(service.id).filter_map(|task| task.node));
         }
@@ -245,9 +287,9 @@ impl AffectedNodes {
     }
 }
 
-/// Returns whether the service has ports or networks, so that nodes may need its backends.
+/// Returns whether the service has ports, routes or networks, so that nodes may need its backends.
 fn is_routable(service: &Service) -> bool {
-    !service.endpoint.ports.is_empty() || !service.spec.network.attachments().is_empty()
+    !service.endpoint.ports.is_empty() || routes::is_routed(service) || !service.spec.network.attachments().is_empty()
 }
 
 fn has_static_address(on: &AttachmentSpec) -> bool {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use model::{Assignments, ContainerPhase, NodeId, NodeState, Service, Task, TaskId, TaskState};
 
-use super::AffectedNodes;
-use crate::state::{State, uses_routing_mesh};
+use super::{AffectedNodes, routes};
+use crate::state::State;
 
 /// How long a task's shutdown waits for nodes to acknowledge that they no longer route to it. Later shutdowns do not
 /// wait for a node that missed this timeout, until that node has caught up.
@@ -34,7 +34,7 @@ pub struct DrainBarrier {
 #[derive(Debug, Clone, Default)]
 struct NodeAcks {
     session: u64,
-    /// The state version whose endpoints are installed in the node's nftables rules.
+    /// The state version whose endpoints are installed in the node's nftables rules and HTTP proxy.
     applied_version: u64,
     /// The latest state version that affected this node.
     affected_version: u64,
@@ -147,7 +147,7 @@ impl DrainBarrier {
     pub fn delay_shutdowns(&mut self, state: &State, assigned: &mut Assignments, now: Duration) -> Option<Duration> {
         self.shutdowns.retain(|task, _| state.tasks.contains_key(task));
         let ending =
-            assigned.tasks.values_mut().filter(|task| task.desired > TaskState::Running && may_be_backend(task));
+            assigned.tasks.values_mut().filter(|task| task.desired > TaskState::Running && may_be_backend(state, task));
         let mut recheck_at: Option<Duration> = None;
         for task in ending {
             let Some(service) = state.services.get(&task.service) else { continue };
@@ -165,17 +165,17 @@ impl DrainBarrier {
 }
 
 /// Returns whether the task may be a backend of a load balancer.
-fn may_be_backend(task: &Task) -> bool {
+fn may_be_backend(state: &State, task: &Task) -> bool {
     let runs = |container: &model::ContainerStatus| container.phase == ContainerPhase::Running;
-    !task.spec.has_own_endpoint
+    (!task.spec.has_own_endpoint || state.services.get(&task.service).is_some_and(routes::is_routed))
         && task.status.state == TaskState::Running
         && task.status.container.as_ref().is_some_and(runs)
 }
 
-/// Returns the nodes that load-balance the service: all nodes if it has an ingress port, otherwise the nodes on its
-/// networks.
+/// Returns the nodes that load-balance the service: all nodes if it has an ingress port or routes, otherwise the nodes
+/// on its networks.
 fn balancing_nodes<'a>(state: &'a State, service: &'a Service) -> Box<dyn Iterator<Item = NodeId> + 'a> {
-    if uses_routing_mesh(service) {
+    if routes::is_balanced_everywhere(service) {
         return Box::new(state.nodes.keys().copied());
     }
     let networks = service.spec.network.attachments().iter().filter_map(|on| state.network_of(on));

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::{Assignments, AssignmentsDiff, NodeId, ServiceId, Task, TaskId};
 
 use super::{
-    Changes, assignments, is_assigned_to, partial_assignments, peers_and_containers, secret_and_config_ids,
+    Changes, assignments, is_assigned_to, partial_assignments, peers_and_containers, routes, secret_and_config_ids,
     secrets_and_configs,
 };
 use crate::state::State;
@@ -72,9 +72,11 @@ impl AssignmentTracker {
             |service: &ServiceId| new_tasks.values().any(|task| task.service == *service) || own.contains(service);
         let networks = due.networks.iter().filter_map(|id| state.networks.get(id));
         let mut next = partial_assignments(state, node, networks, &services, is_own);
+        next.hosts = routes::credentials(state, due.hosts.iter().map(String::as_str));
         let mut before = Assignments {
             networks: pick(&sent.networks, &due.networks),
             endpoints: pick(&sent.endpoints, &services),
+            hosts: pick(&sent.hosts, &due.hosts),
             ..Assignments::default()
         };
         if secret_and_config_ids(&old_tasks) != secret_and_config_ids(&new_tasks) {
@@ -107,6 +109,6 @@ impl AssignmentTracker {
     }
 }
 
-fn pick<K: Ord + Copy, V: Clone>(all: &BTreeMap<K, V>, keys: &BTreeSet<K>) -> BTreeMap<K, V> {
-    keys.iter().filter_map(|key| Some((*key, all.get(key)?.clone()))).collect()
+fn pick<K: Ord + Clone, V: Clone>(all: &BTreeMap<K, V>, keys: &BTreeSet<K>) -> BTreeMap<K, V> {
+    keys.iter().filter_map(|key| Some((key.clone(), all.get(key)?.clone()))).collect()
 }

@@ -166,6 +166,7 @@ fn with_local_replicas(endpoint: &ServiceEndpoint, node: NodeId, active: &plan::
                 attachments,
                 is_serving: true,
                 is_canary: false,
+                is_unready: false,
             })
         };
         complete.backends.retain(|backend| backend.node != node);

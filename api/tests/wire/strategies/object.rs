@@ -335,9 +335,9 @@ prop_compose! {
         attachments in few(attachment()),
         is_serving in any::<bool>(),
         hostname in maybe(text()),
-        is_canary in any::<bool>(),
+        (is_canary, is_unready) in any::<(bool, bool)>(),
     ) -> Backend {
-        Backend { task, name, hostname, node, attachments, is_serving, is_canary }
+        Backend { task, name, hostname, node, attachments, is_serving, is_canary, is_unready }
     }
 }
 
@@ -354,10 +354,10 @@ prop_compose! {
         balancing in balancing(),
         version in any::<u64>(),
         labels in labels(),
-        canary in proptest::option::of(super::canary::split()),
+        (canary, routes) in (maybe(super::canary::split()), few(super::route::route_spec())).boxed(),
     ) -> ServiceEndpoint {
         ServiceEndpoint {
-            canary,
+            canary, routes,
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
         }
     }
@@ -387,6 +387,19 @@ fn by_id<K: Ord, V>(values: Vec<V>, key: impl Fn(&V) -> K) -> BTreeMap<K, V> {
 }
 
 prop_compose! {
+    fn host_credentials()(
+        (chain, key, token, key_authorization) in (text(), secret_data(), text(), text()),
+        (has_certificate, kind) in (any::<bool>(), 0..3usize),
+        htpasswd in btree_map(text(), secret_data(), 0..3),
+    ) -> model::proxy::HostCredentials {
+        use model::proxy::AcmeChallenge::{Http, TlsAlpn};
+        let pair = model::proxy::KeyedCertificate { chain, key };
+        let challenge = [Http { token, key_authorization }, TlsAlpn(pair.clone())].get(kind).cloned();
+        model::proxy::HostCredentials { certificate: has_certificate.then_some(pair), challenge, htpasswd }
+    }
+}
+
+prop_compose! {
     fn assignments()(
         tasks in few(task()),
         networks in few(network_assignment()),
@@ -395,6 +408,7 @@ prop_compose! {
         configs in btree_map(id(ConfigId::from_random), config_data(), 0..3),
         peers in btree_map(id(NodeId::from_random), mesh_end(), 0..3),
         peer_endpoints in btree_map(id(NodeId::from_random), few(attached()), 0..3),
+        hosts in btree_map(text(), host_credentials(), 0..3).boxed(),
     ) -> Assignments {
         Assignments {
             tasks: by_id(tasks.into_iter().map(Arc::new).collect(), |task| task.id),
@@ -407,6 +421,8 @@ prop_compose! {
             firewall: Firewall::default(),
             peer_endpoints,
             moves: Vec::new(),
+            hosts,
+            proxy_ports: Default::default(),
         }
     }
 }
@@ -422,10 +438,12 @@ prop_compose! {
         (removed_peers, removed_peer_endpoints) in (few(id(NodeId::from_random)), few(id(NodeId::from_random))),
         port in maybe(maybe(1u16..)),
         (firewall, moves) in (maybe(firewall()), maybe(few(volume_move()))).boxed(),
+        (removed_hosts, proxy_ports) in (few(text()), maybe((1u16.., 1u16..))).boxed(),
     ) -> AssignmentsDiff {
         AssignmentsDiff {
             upserts, removed_tasks, removed_networks, removed_endpoints, removed_secrets, removed_configs,
-            removed_peers, removed_peer_endpoints, data_path_port: port, firewall, moves,
+            removed_peers, removed_peer_endpoints, data_path_port: port, firewall, moves, removed_hosts,
+            proxy_ports: proxy_ports.map(|(http, https)| model::proxy::ProxyPorts { http, https }),
         }
     }
 }
