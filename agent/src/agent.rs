@@ -29,7 +29,7 @@ use crate::network::{DriftReporter, NetworkController, default_network};
 use crate::node::Node;
 use crate::offload::blocking;
 use crate::paths::Paths;
-use crate::proxy::config::proxy_config;
+use crate::proxy::config::{proxy_config, stored_proxy_config};
 use crate::proxy::{ProxySupervisor, Reconciler};
 use crate::record::BUILD_LABEL;
 use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
@@ -151,7 +151,8 @@ impl Agent {
             contents.local_networks,
             repairs,
         );
-        let proxy = Arc::new(ProxySupervisor::new(&paths, proxy_config(&networks.assignments())));
+        let stored = contents.assigned.as_ref().map(|it| stored_proxy_config(it, node_id, networks.ingress_device()));
+        let proxy = Arc::new(ProxySupervisor::new(&paths, stored.unwrap_or_default()));
         let proxy_reconciler = Reconciler::new(proxy.clone(), programs.clone());
         let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
         let (contents_sender, contents_receiver) = watch::channel(Arc::new(with_contents));
@@ -403,7 +404,7 @@ async fn reconcile_loop(
                         containers.on_claims_updated();
                     }
                 }
-                proxy.configure(proxy_config(&assigned));
+                proxy.configure(proxy_config(&assigned, node, networks.ingress_device()));
                 // Only a manager knows whether a fence or a partial copy is still needed.
                 if message != MessageId::default() {
                     mover.assign(node, &assigned.moves);

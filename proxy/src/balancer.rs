@@ -1,6 +1,6 @@
 //! The choice of a task for each request.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -16,7 +16,7 @@ use crate::counts::{Counter, Gauge, Recorder};
 use crate::fingerprint::fingerprint;
 
 /// Identifies a backend. The address alone does not, because a new task may reuse it.
-pub type BackendKey = (TaskId, SocketAddr);
+pub type BackendKey = (TaskId, SocketAddr, Option<Ipv4Addr>);
 
 /// One port of one task. Consecutive configurations share it.
 pub struct Backend {
@@ -24,6 +24,9 @@ pub struct Backend {
     /// `task` as text, for the access log.
     pub name: String,
     pub address: SocketAddr,
+    /// For a task on another node, the address to connect from. The connection must also be bound to `device`.
+    pub source: Option<Ipv4Addr>,
+    pub device: String,
     /// The value of the sticky cookie, which is the same on every node.
     pub cookie: String,
     pub in_flight: Gauge,
@@ -33,11 +36,13 @@ pub struct Backend {
 }
 
 impl Backend {
-    pub fn new((task, address): BackendKey) -> Self {
+    pub fn new((task, address, source): BackendKey, device: &str) -> Self {
         Self {
             task,
             name: task.to_string(),
             address,
+            source,
+            device: device.to_owned(),
             cookie: URL_SAFE_NO_PAD.encode(&fingerprint(&[&task.bits().to_be_bytes()])[..12]),
             in_flight: Gauge::default(),
             is_removed: AtomicBool::new(false),
@@ -47,7 +52,7 @@ impl Backend {
     }
 
     pub fn key(&self) -> BackendKey {
-        (self.task, self.address)
+        (self.task, self.address, self.source)
     }
 
     pub fn remove(&self) {

@@ -12,8 +12,9 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
+use nix::sys::socket::{setsockopt, sockopt};
 use rustix::io::Errno;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 
@@ -106,7 +107,7 @@ impl Pool {
         is_http2: bool,
         limit: Duration,
     ) -> Result<Upstream, Rejection> {
-        let connected = tokio::time::timeout(limit, TcpStream::connect(backend.address)).await;
+        let connected = tokio::time::timeout(limit, connect_tcp(backend)).await;
         let stream = connected.map_err(|_| Rejection::ConnectTimeout)?.map_err(classify)?;
         transport::set_options(&stream).map_err(classify)?;
         if !is_http2 {
@@ -152,6 +153,16 @@ impl Pool {
             change(self.backends.borrow_mut().entry(backend.key()).or_insert_with(new));
         }
     }
+}
+
+async fn connect_tcp(backend: &Backend) -> io::Result<TcpStream> {
+    let Some(source) = backend.source else { return TcpStream::connect(backend.address).await };
+    let socket = TcpSocket::new_v4()?;
+    socket.bind_device(Some(backend.device.as_bytes()))?;
+    // Otherwise, all tasks of one node would share one range of source ports.
+    setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
+    socket.bind((source, 0).into())?;
+    socket.connect(backend.address).await
 }
 
 fn is_recent(last_used: Option<Instant>, max_idle: Duration) -> bool {

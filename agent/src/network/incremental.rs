@@ -9,7 +9,7 @@ use net::plan::{NetworkPlan, NodePlan};
 use net::resolve::Tables;
 
 use super::names::{add_containers, empty_zones};
-use super::plan::{Inputs, Sandbox, Sandboxes, attach, standalone_ports};
+use super::plan::{Inputs, Sandbox, Sandboxes, attach, route_targets, standalone_ports};
 
 /// Returns the attachments, ports and DNS records of the containers added between `before` and `now`. `networks` are
 /// the networks of the previous plan. Returns `None` if anything else has changed.
@@ -28,7 +28,7 @@ pub fn incremental_plan(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inp
     let mut part = NodePlan::empty(now.key.clone());
     for (id, sandboxes) in &added {
         // A change to a service's load balancer needs a full pass.
-        if sandboxes.is_balanced {
+        if sandboxes.is_balanced || !route_targets(sandboxes, now).is_empty() {
             return None;
         }
         for on in &sandboxes.attachments {

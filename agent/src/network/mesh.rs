@@ -73,6 +73,11 @@ impl NetworkController {
         self.assignments().data_path_port.map(|_| self.key.mesh_device())
     }
 
+    /// Returns the name of the interface through which the HTTP proxy reaches the tasks of other nodes.
+    pub fn ingress_device(&self) -> String {
+        self.key.ingress_device()
+    }
+
     /// Returns the mesh MTU in bytes, derived from the MTU of the advertised interface and the path MTU to other nodes.
     pub(super) fn mesh_mtu(&self) -> u32 {
         let path_mtu = Some(self.state.lock().path_mtu).filter(|path_mtu| *path_mtu != 0);

@@ -13,7 +13,7 @@ use model::{
 use net::peers::{Ingress, Mesh, Peer, assign_zones};
 use net::plan::{
     AttachmentPlan, Family, HostAccess, IngressPlan, MAX_BACKENDS, MeshPlan, NetworkPlan, NodeKey, NodePlan, PortPlan,
-    VipPlan,
+    ProxyPlan, VipPlan,
 };
 
 use super::BRIDGE;
@@ -180,6 +180,7 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     }
     plan_vips(&mut plan, inputs);
     plan_ports(&mut plan, inputs);
+    plan.proxy = plan_proxy(&plan, inputs);
     for endpoint in inputs.assigned.endpoints.values() {
         let serves = backend_filter(endpoint, inputs.node);
         for backend in &endpoint.backends {
@@ -194,6 +195,30 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     let lost = inputs.assigned.endpoints.values().flat_map(|endpoint| endpoint.orphaned_addresses.iter().copied());
     plan.orphaned_addresses = lost.filter(|address| !plan.running.contains(address) && !is_here(address)).collect();
     plan
+}
+
+/// Plans the HTTP proxy's traffic. A container is a target for as long as it runs, because other nodes may receive
+/// their assignments before or after this node.
+fn plan_proxy(plan: &NodePlan, inputs: &Inputs<'_>) -> Option<ProxyPlan> {
+    let Assignments { endpoints, proxy_ports, .. } = inputs.assigned;
+    if endpoints.values().all(|endpoint| endpoint.routes.is_empty()) {
+        return None;
+    }
+    let is_host_routed = |on: &&SandboxAttachment| plan.network(on.network).is_some_and(NetworkPlan::is_host_routed);
+    let mut targets = BTreeSet::new();
+    for active in inputs.sandboxes.values().filter(|active| active.ready) {
+        for port in route_targets(active, inputs) {
+            let addresses = active.attachments.iter().filter(is_host_routed).filter_map(|on| on.address(Family::V4));
+            targets.extend(addresses.map(|address| SocketAddr::new(address, port)));
+        }
+    }
+    Some(ProxyPlan { ports: [proxy_ports.http, proxy_ports.https].into(), targets })
+}
+
+/// Returns the container's ports that are the targets of its service's routes.
+pub(super) fn route_targets(active: &Sandbox, inputs: &Inputs<'_>) -> BTreeSet<u16> {
+    let service = active.service.and_then(|service| inputs.assigned.endpoints.get(&service));
+    service.map(ServiceEndpoint::route_targets).unwrap_or_default()
 }
 
 /// Plans the WireGuard mesh. Returns `None` if the node is not in a cluster.

@@ -33,7 +33,7 @@ pub async fn preflight(
     published.push(proxy_ports(&proxy, &specs));
     let standalone = service.containers().list().into_iter().filter(|view| view.is_up() && view.task.is_none());
     let standalone: Vec<String> = standalone.map(|view| view.name).collect();
-    let publishes = specs.iter().any(|spec| !spec.ports.is_empty());
+    let publishes = specs.iter().any(|spec| !spec.ports.is_empty() || !spec.routes.is_empty());
     let mut warnings = warnings(&specs, service.node().networks.creation_warnings(publishes).await);
     let unpublishable = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
         let network = service.node().networks.first_if_none_host_routed(&spec.network)?;

@@ -12,12 +12,14 @@ use crate::clock::Now;
 pub const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the target ports of which a task of `service` must open one: the TCP ports, or else the UDP ports.
+/// The targets of routes count as published TCP ports.
 ///
 /// A service without a VIP has none. Its name resolves only to serving tasks, and a task may need the name to start.
 pub fn awaited_ports(service: &ServiceEndpoint) -> Option<(Protocol, BTreeSet<u16>)> {
     [Protocol::Tcp, Protocol::Udp].into_iter().find_map(|protocol| {
         let ports = service.ports.iter().filter(|port| port.protocol == protocol);
-        let targets: BTreeSet<u16> = ports.map(|port| port.target).collect();
+        let routed = service.route_targets().into_iter().filter(|_| protocol == Protocol::Tcp);
+        let targets: BTreeSet<u16> = ports.map(|port| port.target).chain(routed).collect();
         (service.mode == EndpointMode::Vip && !targets.is_empty()).then_some((protocol, targets))
     })
 }

@@ -1,7 +1,7 @@
 //! Everything that the proxy needs to answer requests.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +12,8 @@ use crate::{RouteSpec, SecretData, ServiceId, TaskId};
 #[serde(default)]
 pub struct ProxyConfig {
     pub ports: ProxyPorts,
+    /// The network interface that leads to the tasks of other nodes.
+    pub ingress_device: String,
     pub services: Vec<RoutedService>,
     /// The credentials of each host, keyed by [`RouteSpec::host`].
     pub hosts: BTreeMap<String, HostCredentials>,
@@ -46,6 +48,9 @@ pub struct RoutedService {
 pub struct ProxyBackend {
     pub task: TaskId,
     pub address: IpAddr,
+    /// For a task on another node, the source address that selects that node. A connection must be bound to this
+    /// address and to [`ProxyConfig::ingress_device`], because several nodes may have a container at `address`.
+    pub source: Option<Ipv4Addr>,
     /// Whether the task runs the version under evaluation.
     pub is_canary: bool,
 }

@@ -6,7 +6,7 @@
 //! route back.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use model::{IpSubnet, NodeId};
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,12 @@ impl ConntrackZone {
     /// for those packets.
     pub const fn mark(self) -> u32 {
         MARK_PREFIX | self.0 as u32
+    }
+
+    /// Returns the loopback address from which the HTTP proxy connects to the tasks on this zone's node (ADR 69).
+    pub const fn proxy_source(self) -> Ipv4Addr {
+        let [high, low] = self.0.to_be_bytes();
+        Ipv4Addr::new(127, b'o', high, low)
     }
 
     /// Returns the zone encoded in `mark`, or `None` if the mark is not one of Orca's.

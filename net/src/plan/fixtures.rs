@@ -97,6 +97,7 @@ pub(crate) fn plan() -> NodePlan {
         ],
         mesh: None,
         firewall: Firewall::default(),
+        proxy: None,
         daemon_ports: BTreeSet::new(),
         host_has_input_rules: false,
         running: BTreeSet::new(),

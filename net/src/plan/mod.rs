@@ -51,6 +51,9 @@ pub struct NodePlan {
     pub vips: Vec<VipPlan>,
     /// Published ports.
     pub ports: Vec<PortPlan>,
+    /// The traffic of the HTTP proxy. `None` while no route exists.
+    #[serde(default)]
+    pub proxy: Option<ProxyPlan>,
     /// The mesh to other nodes. `None` on a single node.
     #[serde(default)]
     pub mesh: Option<MeshPlan>,
@@ -74,6 +77,15 @@ pub struct NodePlan {
     /// the nodes that ran the tasks cannot.
     #[serde(default)]
     pub orphaned_addresses: BTreeSet<IpAddr>,
+}
+
+/// The connections that HTTP proxies accept and open on this node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyPlan {
+    /// The TCP ports on which this node's proxy listens.
+    pub ports: BTreeSet<u16>,
+    /// The TCP ports of local containers to which the proxies of other nodes may connect.
+    pub targets: BTreeSet<SocketAddr>,
 }
 
 /// The desired state of the mesh between this node and the other nodes.
@@ -242,6 +254,7 @@ impl NodePlan {
             attachments: Vec::new(),
             vips: Vec::new(),
             ports: Vec::new(),
+            proxy: None,
             mesh: None,
             firewall: Firewall::default(),
             daemon_ports: BTreeSet::new(),
@@ -268,9 +281,11 @@ impl NodePlan {
         remote_prefixes.copied().filter(move |prefix| family.matches(prefix))
     }
 
-    /// Returns the mesh and the routing mesh plan, or `None` if no published-port traffic is forwarded between nodes.
+    /// Returns the mesh and the routing mesh plan, or `None` if neither ports nor routes use the routing mesh.
     pub(crate) fn ingress(&self) -> Option<(&Mesh, &IngressPlan)> {
-        let mesh = self.mesh.as_ref().filter(|mesh| !mesh.ingress.is_empty())?;
+        let is_used =
+            |mesh: &&MeshPlan| !mesh.ingress.is_empty() || self.proxy.is_some() && !mesh.mesh.peers.is_empty();
+        let mesh = self.mesh.as_ref().filter(is_used)?;
         Some((&mesh.mesh, &mesh.ingress))
     }
 

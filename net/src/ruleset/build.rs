@@ -16,8 +16,8 @@
 //! 5. `nat_postrouting`: hairpin traffic and traffic from the host's 127.0.0.1 get the gateway as their source.
 //!    Outbound traffic is masqueraded.
 //!
-//! See `ingress` for forwarding published ports to other nodes, `firewall` for restricting their clients, and
-//! `load_balancer` for backend selection.
+//! See `ingress` for forwarding published ports to other nodes, `firewall` for restricting their clients,
+//! `load_balancer` for backend selection, and `proxy` for HTTP routes.
 
 use std::net::IpAddr;
 
@@ -33,6 +33,7 @@ use super::ingress::IngressRules;
 use super::load_balancer::{IDLE_PORTS, balancer_sets, idle_ports};
 use super::mesh::{MeshRules, remote_set_name};
 use super::ports::PortSets;
+use super::proxy::{self, ProxyRules};
 use super::{Action, Chain, Datum, Element, Field, Hook, Match, Rule, Ruleset, Set, TableFamily, Type};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
 
@@ -93,7 +94,7 @@ impl Ruleset {
         chains.extend([
             chain("nat_prerouting", Hook::NatPrerouting, host_input::skip_dnat(plan).chain(balanced.clone()).collect()),
             chain("nat_output", Hook::NatOutput, balanced),
-            input(&prefix, cross_node),
+            input(&prefix, cross_node, proxy::input_rules(family, plan)),
             forward(&prefix, cross_node, direct_routing::forward_rules(family, plan)),
             output(cross_node),
             nat_postrouting(family, plan, cross_node.ingress),
@@ -120,6 +121,10 @@ struct CrossNode<'a> {
 }
 
 impl CrossNode<'_> {
+    fn proxy(&self) -> Option<&ProxyRules> {
+        self.ingress?.proxy.as_ref()
+    }
+
     /// Returns the matches for a destination that is not on another node.
     fn not_remote(self) -> impl Iterator<Item = Match> {
         self.mesh.map(MeshRules::not_remote).into_iter().chain(self.ingress.map(IngressRules::not_remote_backend))
@@ -324,6 +329,7 @@ fn antispoof(family: Family, plan: &NodePlan, cross_node: CrossNode<'_>) -> [Cha
         bridge::prerouting_dispatch(),
         rule("containers and other nodes", ours, Action::Goto(OWN_DEVICES_CHAIN.into())),
     ];
+    all.extend(cross_node.proxy().map(ProxyRules::antispoof_rule));
     all.extend(host_input::track_rerouted(plan));
     all.push(rule("traffic from the host", vec![Match::FromDevice("lo".into())], Action::Accept));
     if family == Family::V4 {
@@ -362,6 +368,7 @@ fn forward(prefix: &str, cross_node: CrossNode<'_>, direct_routing: Vec<Rule>) -
         // Otherwise the connection's packets would loop through `lo` until their TTL expires.
         rule("connection of a removed container", gone(&looping), Action::Goto(REJECT_CHAIN.into())),
     ]);
+    rules.extend(cross_node.proxy().into_iter().flat_map(ProxyRules::forward_rules));
     rules.extend(bridge::forward_dispatch());
     rules.push(rule("established connections", vec![Match::Established], Action::Accept));
     rules.extend(cross_node.mesh.map(MeshRules::dispatch));
@@ -381,7 +388,7 @@ fn forward(prefix: &str, cross_node: CrossNode<'_>, direct_routing: Vec<Rule>) -
     chain("forward", Hook::FilterForward, rules)
 }
 
-fn input(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
+fn input(prefix: &str, cross_node: CrossNode<'_>, proxy_ports: Vec<Rule>) -> Chain {
     // Match the port first, because the local address lookup is more expensive.
     let idle = |condition| {
         rule(
@@ -393,6 +400,7 @@ fn input(prefix: &str, cross_node: CrossNode<'_>) -> Chain {
     let mut rules: Vec<Rule> = cross_node.mesh.into_iter().flat_map(MeshRules::input_rules).collect();
     rules.extend(cross_node.ingress.into_iter().flat_map(IngressRules::input_rules));
     rules.extend(IDLE_PORTS.either().map(idle));
+    rules.extend(proxy_ports);
     rules.extend(bridge::input_dispatch());
     rules.extend(host_isolation::input_rules(prefix));
     chain("input", Hook::FilterInput, rules)
@@ -425,7 +433,8 @@ fn snat_ports(family: Family, plan: &NodePlan) -> Option<[Set; 2]> {
 fn nat_postrouting(family: Family, plan: &NodePlan, ingress: Option<&IngressRules>) -> Chain {
     let as_gateway = || Action::Snat { field: Field::Destination, map: "gateways".into() };
     let itself = vec![in_set(&[Field::Source, Field::Destination], "hairpin")];
-    let mut rules = vec![rule("hairpin from a container to itself", itself, as_gateway())];
+    let mut rules: Vec<Rule> = ingress.iter().flat_map(|it| &it.proxy).flat_map(ProxyRules::snat_rules).collect();
+    rules.push(rule("hairpin from a container to itself", itself, as_gateway()));
     if family == Family::V4 {
         let loopback = vec![Match::InLoopback(Field::Source)];
         rules.push(rule("host client with a loopback source address", loopback, as_gateway()));

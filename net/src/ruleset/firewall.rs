@@ -31,8 +31,11 @@ pub(super) fn firewall(family: Family, plan: &NodePlan) -> Option<Chain> {
         ("not to this host", vec![Match::LocalDestination(false)]),
         ("replies to this host", vec![Match::ReplyDirection]),
     ];
+    // The host's connections to the proxy pass this hook, because no DNAT diverts them to a container.
+    let own = plan.proxy.as_ref().map(|_| ("this host to its HTTP proxy", vec![Match::FromDevice("lo".into())]));
     let rules: Vec<Rule> = others
         .into_iter()
+        .chain(own)
         .map(|(comment, matches)| rule(comment, matches, Action::Accept))
         .chain(decided)
         .chain(

@@ -13,7 +13,7 @@ use super::ports::PortSets;
 use super::{Action, Chain, Datum, Field, Match, Rule, Set, Type};
 use crate::plan::{Family, HostAccess, NodePlan};
 
-/// The published ports of this node, whether forwarded by DNAT or proxied by netd.
+/// The published ports of this node, whether forwarded by DNAT or proxied by netd, and the HTTP proxy's ports.
 pub(super) const PUBLISHED_PORTS: PortSets = PortSets(["published_at", "published"]);
 /// The set of containers that may reach all ports of the host.
 const HOST_ACCESS_SET: &str = "host_access";
@@ -111,7 +111,9 @@ pub(super) fn sets(family: Family, plan: &NodePlan) -> impl Iterator<Item = Set>
         set(METADATA_ACCESS_SET, &[Type::Address, Type::Address], metadata_access),
         set(DNS_PORTS_SET, &PORT_TYPES, [(Protocol::Tcp, 53), (Protocol::Udp, 53)].into_iter().map(port_element)),
     ];
-    let published = PUBLISHED_PORTS.sets(plan.ports.iter().filter(move |port| port.serves_family(family)));
+    let proxy_ports = super::proxy::ports(plan);
+    let published =
+        PUBLISHED_PORTS.sets(plan.ports.iter().chain(&proxy_ports).filter(move |port| port.serves_family(family)));
     published.into_iter().chain(protected_sets(family, plan)).chain(more)
 }
 

@@ -15,6 +15,7 @@ use model::Protocol;
 use super::bridge::{BRIDGED_SUBNETS, from_bridge};
 use super::build::{GATEWAY_ADDRESSES, chain, in_set, map, not_in_set, rule, set};
 use super::ports::{PortSets, port_key_shape};
+use super::proxy::ProxyRules;
 use super::{Action, Chain, Datum, Field, Hook, Match, Rule, Set, Type};
 use crate::peers::ConntrackZone;
 use crate::plan::{Family, NodePlan};
@@ -40,6 +41,7 @@ pub(super) struct IngressRules {
     /// The published ports that have backends on other nodes.
     ports: [Set; 2],
     mss: u16,
+    pub(super) proxy: Option<ProxyRules>,
 }
 
 /// The names of the sets of published ports that have backends on other nodes.
@@ -74,6 +76,7 @@ impl IngressRules {
             mss: u16::try_from(mesh.ingress_mtu().saturating_sub(headers)).unwrap_or(u16::MAX),
             ports,
             remote,
+            proxy: ProxyRules::new(family, plan),
         })
     }
 
@@ -105,7 +108,11 @@ impl IngressRules {
             set(LOCAL_BACKENDS_SET, &port_key_shape(true).0, self.local.iter().map(local)),
             set(BACKEND_NODES_SET, &[Type::Address, Type::Address], self.backend_nodes.iter().map(node_and_backend)),
         ];
-        fixed.into_iter().chain(self.ports.clone()).collect()
+        fixed
+            .into_iter()
+            .chain(self.ports.clone())
+            .chain(self.proxy.iter().flat_map(|proxy| proxy.sets.clone()))
+            .collect()
     }
 
     fn match_input(&self) -> Match {
@@ -151,12 +158,13 @@ impl IngressRules {
     /// Returns the chain that restricts clients from other nodes to the published ports of local containers.
     pub(super) fn chain(&self) -> Chain {
         let published = in_set(&port_key_shape(true).1, LOCAL_BACKENDS_SET);
-        let rules = vec![
+        let mut rules = Vec::from_iter(self.proxy.is_some().then(ProxyRules::reject_rule));
+        rules.extend([
             // Drop loopback sources, because the backend would see the node's own address as the client.
             rule("forged loopback source", vec![Match::InLoopback(Field::Source)], Action::Drop),
             rule("published ports", vec![published], Action::Accept),
             rule("not published", Vec::new(), Action::Drop),
-        ];
+        ]);
         Chain { name: CHAIN.into(), hook: None, rules }
     }
 
@@ -229,6 +237,7 @@ impl IngressRules {
             rule("set a placeholder mark until DNAT selects a backend", matches, Action::Mark(unmarked))
         });
         let mut own = mark_remote.to_vec();
+        own.extend(self.proxy.iter().map(ProxyRules::mark_rule));
         own.extend([
             rule("clear the placeholder mark for a local backend", vec![Match::Marked(unmarked)], Action::Mark(0)),
             mark_reply(reply()),

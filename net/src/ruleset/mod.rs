@@ -20,6 +20,7 @@ mod ingress;
 mod load_balancer;
 mod mesh;
 mod ports;
+mod proxy;
 mod stale_conntrack;
 mod text;
 

@@ -335,6 +335,7 @@ pub fn plan(topology: &mut Topology) -> NodePlan {
         ],
         mesh: None,
         firewall: model::Firewall::default(),
+        proxy: None,
         daemon_ports: Default::default(),
         host_has_input_rules: false,
         running: Default::default(),

@@ -124,7 +124,8 @@ impl Builder<'_> {
         let mut version = |is_canary: bool, previous: Option<&Version>, recorder| {
             let tasks =
                 service.backends.iter().filter(|task| (task.is_canary && service.canary.is_some()) == is_canary);
-            let backends = tasks.map(|task| self.backend((task.task, SocketAddr::new(task.address, port)))).collect();
+            let backends =
+                tasks.map(|task| self.backend((task.task, SocketAddr::new(task.address, port), task.source))).collect();
             Version { backends, turn: previous.map(|old| Arc::clone(&old.turn)).unwrap_or_default(), recorder }
         };
         let balancer = Arc::new(Balancer {
@@ -144,7 +145,8 @@ impl Builder<'_> {
     }
 
     fn backend(&mut self, key: BackendKey) -> Arc<Backend> {
-        let reuse = || self.previous.backends.get(&key).cloned().unwrap_or_else(|| Arc::new(Backend::new(key)));
+        let new = || Arc::new(Backend::new(key, &self.config.ingress_device));
+        let reuse = || self.previous.backends.get(&key).cloned().unwrap_or_else(new);
         Arc::clone(self.table.backends.entry(key).or_insert_with(reuse))
     }
 }

@@ -136,7 +136,12 @@ pub async fn connect(listener: &TcpListener) -> TcpStream {
 }
 
 pub fn task(number: u8) -> ProxyBackend {
-    ProxyBackend { task: TaskId::from_random(number.into()), address: [127, 0, 0, number].into(), is_canary: false }
+    ProxyBackend {
+        task: TaskId::from_random(number.into()),
+        address: [127, 0, 0, number].into(),
+        source: None,
+        is_canary: false,
+    }
 }
 
 pub async fn eventually(condition: impl Fn() -> bool) {
