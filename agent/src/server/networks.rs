@@ -91,7 +91,10 @@ impl Networks for NodeService {
     async fn diagnose(&self, request: Request<wire::DiagnoseRequest>) -> RpcResult<wire::DiagnoseResponse> {
         let services = request.into_inner().service_ids()?.into_iter().collect();
         let views = self.containers().list().into_iter().filter(ContainerView::is_up).collect();
-        let Diagnosis { findings, serving } = self.node().networks.diagnose(views, services).await?;
+        let (networks, proxy) = (&self.node().networks, &self.node().proxy);
+        let routes = networks.diagnose_routes(&proxy.config(), proxy.status().error, &services).await;
+        let Diagnosis { mut findings, serving } = networks.diagnose(views, services).await?;
+        findings.extend(routes);
         let finding = |Finding { hop, subject, message, advice }| wire::Finding {
             hop: hop.into(),
             subject,

@@ -23,11 +23,11 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn ok(hop: &'static str, subject: impl Into<String>, message: impl Into<String>) -> Self {
+    pub(super) fn ok(hop: &'static str, subject: impl Into<String>, message: impl Into<String>) -> Self {
         Self { hop, subject: subject.into(), message: message.into(), advice: None }
     }
 
-    fn broken(
+    pub(super) fn broken(
         hop: &'static str,
         subject: impl Into<String>,
         message: impl Into<String>,

@@ -2,6 +2,7 @@
 //! inside containers. It changes nothing.
 
 mod finding;
+mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, TcpStream};

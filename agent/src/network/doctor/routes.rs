@@ -1,0 +1,95 @@
+//! The checks of HTTP routes: whether this node's proxy responds, and whether it can reach its backends.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::Ipv4Addr;
+
+use futures::StreamExt;
+use model::proxy::{ProxyBackend, ProxyConfig};
+use model::{ServiceEndpoint, ServiceId};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+
+use super::{Finding, MAX_CONCURRENT_PROBES, MAX_PROBED_TASKS, NetworkController, PROBE_TIMEOUT};
+
+impl NetworkController {
+    /// Checks the routes of `services`, or of all services if the set is empty. `proxy_error` is the reason why the
+    /// proxy is not running, or empty.
+    pub async fn diagnose_routes(
+        &self,
+        config: &ProxyConfig,
+        proxy_error: String,
+        services: &BTreeSet<ServiceId>,
+    ) -> Vec<Finding> {
+        let assigned = self.assignments();
+        let (mut checks, mut has_routes) = (Vec::new(), false);
+        for service in config.services.iter().filter(|it| services.is_empty() || services.contains(&it.id)) {
+            has_routes = true;
+            let Some(endpoint) = assigned.endpoints.get(&service.id) else { continue };
+            for port in endpoint.route_targets() {
+                checks.push(check_target(endpoint, &service.backends, port, &config.ingress_device));
+            }
+        }
+        if !has_routes {
+            return Vec::new();
+        }
+        let mut findings = vec![check_proxy(config.ports.http, proxy_error).await];
+        findings.extend(futures::stream::iter(checks).buffered(MAX_CONCURRENT_PROBES).concat().await);
+        findings
+    }
+}
+
+async fn check_proxy(port: u16, error: String) -> Finding {
+    let advice = "see the daemon's log; if another program uses the port, stop it or run `orca swarm update --proxy-http-port PORT --proxy-https-port PORT`";
+    if !error.is_empty() {
+        return Finding::broken("proxy", "", error, advice);
+    }
+    // The kernel accepts connections even for a proxy that hangs, so wait for a response.
+    let request = async {
+        let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
+        stream.write_all(b"HEAD / HTTP/1.1\r\nHost: network-doctor.invalid\r\nConnection: close\r\n\r\n").await?;
+        stream.read_u8().await.map(drop)
+    };
+    match tokio::time::timeout(PROBE_TIMEOUT, request).await.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(()) => Finding::ok("proxy", "", format!("responds on port {port}")),
+        Err(error) => Finding::broken("proxy", "", format!("does not respond on port {port}: {error}"), advice),
+    }
+}
+
+async fn check_target(endpoint: &ServiceEndpoint, backends: &[ProxyBackend], port: u16, device: &str) -> Vec<Finding> {
+    let service = &endpoint.name;
+    if backends.is_empty() {
+        let message = format!("no task accepts requests on port {port}: the proxy responds with 503");
+        return vec![Finding::broken("route", service, message, format!("run `orca why {service}` for the reason"))];
+    }
+    let probes: Vec<_> = backends.iter().take(MAX_PROBED_TASKS).map(|it| connect(*it, port, device)).collect();
+    let results = futures::future::join_all(probes).await;
+    let mut findings = Vec::new();
+    for (backend, result) in backends.iter().zip(&results) {
+        let Err(error) = result else { continue };
+        let task = endpoint.backends.iter().find(|it| it.task == backend.task).map_or(service, |it| &it.name);
+        let advice = match error.kind() {
+            io::ErrorKind::ConnectionRefused => {
+                format!("configure the application to listen on 0.0.0.0:{port}, or change the route's target port")
+            }
+            _ => "check the mesh and firewall results of this node and of the task's node".to_owned(),
+        };
+        let message = format!("the proxy cannot reach {task} on port {port}: {error}");
+        findings.push(Finding::broken("route", service, message, advice));
+    }
+    if findings.is_empty() {
+        let message = format!("the proxy reaches {0} of {0} tasks on port {port}", results.len());
+        findings.push(Finding::ok("route", service, message));
+    }
+    findings
+}
+
+/// Connects to a backend in the same way as the proxy.
+async fn connect(backend: ProxyBackend, port: u16, device: &str) -> io::Result<()> {
+    let socket = if backend.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if let Some(source) = backend.source {
+        socket.bind_device(Some(device.as_bytes()))?;
+        socket.bind((source, 0).into())?;
+    }
+    tokio::time::timeout(PROBE_TIMEOUT, socket.connect((backend.address, port).into())).await?.map(drop)
+}
