@@ -28,8 +28,22 @@ impl ContainerManagerInner {
             self.leave_balancers(record).await;
         }
         let mut drain = None;
-        let drained = |found: &[Connection]| drain.get_or_insert_with(|| Drain::new(found)).poll_complete(found);
+        let is_proxied = self.proxied_connections(record);
+        let drained = |found: &[Connection]| {
+            drain.get_or_insert_with(|| Drain::new(found)).poll_complete(found) && !found.iter().any(&is_proxied)
+        };
         tokio::join!(self.wait_for_connections(record, record.lifecycle.generation, drained), self.drain_proxy(record));
+    }
+
+    /// Returns a test for the open connections from the proxy of any node, which arrive from the network's gateway.
+    /// Proxies close their idle connections to a removed task, so even a silent one has a request in progress.
+    fn proxied_connections(&self, record: &ContainerRecord) -> impl Fn(&Connection) -> bool {
+        let config = self.proxy.config();
+        let own = config.services.iter().filter(|service| record.task.is_some_and(|task| task.service == service.id));
+        let ports: Vec<u16> = own.flat_map(|service| &service.routes).map(|route| route.target).collect();
+        let networks = record.attachments.iter().filter_map(|on| self.executor.networks().network_plan(on.network));
+        let gateways: Vec<_> = networks.flat_map(|plan| plan.subnets).map(|side| Some(side.gateway)).collect();
+        move |it: &Connection| it.open && ports.contains(&it.local_port) && gateways.contains(&it.peer)
     }
 
     /// Waits for the requests of this node's proxy, for at most the grace period.

@@ -1,6 +1,7 @@
 //! Tests for the `orca proxy` process and its supervision.
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Stdio};
@@ -8,6 +9,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::cluster::with_busybox;
+use crate::hosts::{Cluster, Host};
 use crate::support::Node;
 
 const HTTP: &str = "http://plain.localhost/";
@@ -245,4 +248,45 @@ fn requests_are_counted_and_logged_without_the_daemon() {
     node.wait_for("existing lines are printed", || read(&node, "followed").contains("/missing"));
     assert!(serves(&node, "https://secure.localhost/index.html"));
     node.wait_for("new lines are printed", || read(&node, "followed").contains("/index.html 200 5B"));
+}
+
+#[test]
+fn remote_requests_are_drained_and_logs_of_all_nodes_are_merged() {
+    let mut cluster = Cluster::start(std::path::Path::new(env!("CARGO_BIN_EXE_orca")), 2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    let (manager, worker) = (cluster.host(1), cluster.host(2));
+    let create = "service create --name web --init --stop-grace-period 2m --constraint node.role==worker \
+                  --route host=plain.localhost,target=80,tls=off busybox sh -c";
+    let script = "mkdir -p /www/cgi-bin; cd /www; printf hello > index.html; printf %s \"$0\" > cgi-bin/slow; \
+                  chmod +x cgi-bin/slow; exec httpd -f";
+    manager.ok(&create.split(' ').chain([script, SLOW_CGI]).collect::<Vec<_>>());
+    let curl = |host: &Host, path: &str| {
+        let mut command = host.run_command(CURL[0]);
+        command.args(&CURL[1..]).arg(format!("{HTTP}{path}")).stdout(Stdio::piped());
+        command
+    };
+    let serves = |host| curl(host, "").output().unwrap().stdout == b"hello";
+    cluster.wait_for("both nodes serve the route", || serves(manager) && serves(worker));
+    cluster.wait_for("both logs are merged", || {
+        let log = manager.ok(&["route", "logs"]);
+        log.contains(" host1 ") && log.contains(" host2 ")
+    });
+
+    let container = worker.ok(&["ps", "-q"]);
+    let mut slow = Background(curl(manager, "cgi-bin/slow").spawn().unwrap());
+    let mut response = slow.0.stdout.take().unwrap();
+    response.read_exact(&mut [0; "first ".len()]).unwrap();
+    manager.ok(&["service", "scale", "--detach", "web=0"]);
+    cluster.wait_for("the task gets no new requests", || !serves(manager) && !serves(worker));
+    // Without a drain, the task would stop in this time.
+    std::thread::sleep(Duration::from_secs(1));
+    // The container may stop before this command has finished.
+    worker.orca(&["exec", container.trim(), "touch", "/www/gate"]);
+    assert_eq!(std::io::read_to_string(response).unwrap(), "last");
+
+    worker.ok(&["swarm", "leave"]);
+    cluster.wait_for("the worker's proxy has exited", || {
+        !worker.run_command("pgrep").args(["-f", "^orca proxy"]).output().unwrap().status.success()
+    });
 }

@@ -30,6 +30,8 @@ const IDLE: [u8; 3] = [3, 6, 7];
 pub struct Connection {
     /// The socket cookie, which is unique until the machine reboots.
     pub cookie: u64,
+    pub peer: Option<IpAddr>,
+    pub local_port: u16,
     /// Whether the local application still has the connection open.
     pub open: bool,
     /// Whether there is data that the application has not read or the peer has not acknowledged.
@@ -146,6 +148,8 @@ impl Socket {
         let since = |at| read_u32(info, at).map(|millis| Duration::from_millis(millis.into()));
         let connection = Connection {
             cookie,
+            peer: Some(peer),
+            local_port: port,
             open: OPEN.contains(&state),
             pending: has_queued_data(56) || has_queued_data(60),
             received: u64::from_ne_bytes(info.get(128..136)?.try_into().ok()?),
