@@ -101,6 +101,8 @@ pub enum Mutant {
     IgnoresAddressBlocks,
     /// Tasks are stopped while load balancers still route to them.
     SkipsDrain,
+    /// Tasks are stopped while HTTP proxies still send requests to them.
+    SkipsProxyDrain,
     /// The leader does not wait for leases to expire.
     IgnoresLeases,
     /// Shims do not stop singleton containers when the lease expires, so a lease is enforced only while the agent is
@@ -136,7 +138,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 45] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -176,6 +178,7 @@ impl Mutant {
         Self::RestartsAll,
         Self::IgnoresAddressBlocks,
         Self::SkipsDrain,
+        Self::SkipsProxyDrain,
         Self::IgnoresLeases,
         Self::OutlivesLease,
         Self::ReportsEarly,
@@ -334,6 +337,15 @@ impl Mutant {
                 backend.is_serving = self == Self::RoutesThroughBrokenMesh && original.is_some_and(|it| it.is_serving);
             }
         }
+    }
+
+    /// Returns the state that the drain barrier sees, if this mutant changes it.
+    pub fn state_for_drain(self, state: &State) -> Option<State> {
+        let mut mutated = (self == Self::SkipsProxyDrain).then(|| state.clone())?;
+        for service in state.routed_services() {
+            mutated.services.get_mut(&service.id)?.spec.routes.clear();
+        }
+        Some(mutated)
     }
 
     /// Mutates an assignment update.

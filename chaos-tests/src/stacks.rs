@@ -6,8 +6,8 @@ use std::time::Duration;
 use model::{
     AttachmentSpec, Attribute, Constraint, ContainerSpec, Dependency, DependencyCondition, FailureAction, FileTarget,
     HealthTest, Healthcheck, Hook, Mount, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode,
-    RestartCondition, RestartPolicy, SecretData, SecretFile, SecretSpec, ServiceMode, ServiceSpec, Stack, StackMember,
-    UpdateConfig, UpdateOrder, VolumeSpec,
+    RestartCondition, RestartPolicy, RouteSpec, RouteTls, SecretData, SecretFile, SecretSpec, ServiceMode, ServiceSpec,
+    Stack, StackMember, UpdateConfig, UpdateOrder, VolumeSpec,
 };
 
 use crate::random::Random;
@@ -82,6 +82,7 @@ pub fn scaled(mut stack: Stack, times: u32) -> Stack {
     };
     for (_, service) in stack.services.iter_mut().enumerate().filter(is_large) {
         service.network = NetworkMode::Host;
+        service.routes.clear();
         service.update.iter_mut().for_each(|update| update.parallelism *= times);
         match &mut service.mode {
             ServiceMode::Replicated { replicas } => *replicas *= times,
@@ -153,6 +154,11 @@ fn service(
         ..ServiceSpec::default()
     };
     add_requirements(&mut service, index, random);
+    // Every node receives the backends of a routed service, which would slow down the runs of large clusters.
+    if index == 1 && users == 1 && !service.mode.is_job() {
+        let host = format!("{stack}.test");
+        service.routes.push(RouteSpec { host, target: 80, tls: RouteTls::Off, ..RouteSpec::default() });
+    }
     service
 }
 

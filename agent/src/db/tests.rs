@@ -240,6 +240,8 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
         configs: [(config, b"a-config-with-it".to_vec())].into(),
         ..Assignments::default()
     };
+    let pair = model::proxy::KeyedCertificate { chain: String::new(), key: assigned.secrets[&secret].clone() };
+    assigned.hosts.entry("a.test".into()).or_default().certificate = Some(pair);
     let on_disk = || {
         let bytes = std::fs::read(&path).unwrap();
         [&b"a-very-secret-word"[..], b"a-config-with-it"]
@@ -249,6 +251,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
     {
         let (db, contents) = Db::open(&path).unwrap();
         assert_eq!(contents.assigned, None, "a new database has no assignments");
+        db.save_networks(&assigned);
         db.save_assigned(&assigned, true);
         db.flush().await.unwrap();
     }
@@ -259,6 +262,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
         let stored = contents.assigned.unwrap();
         assert_eq!(stored.tasks, [&one, &other].map(|task| (task.id, plain(task).into())).into());
         assert_eq!((&stored.secrets, &stored.configs), (&assigned.secrets, &assigned.configs));
+        assert_eq!(stored.hosts, assigned.hosts);
         assert_eq!(startable_assignments(&stored), stored);
         // Status reports come back with every assignment update. They must not cause a write.
         std::sync::Arc::make_mut(assigned.tasks.get_mut(&one.id).unwrap()).status.revision += 1;
@@ -273,6 +277,7 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
     let stored = contents.assigned.unwrap();
     assert_eq!(stored.tasks, [(one.id, plain(&one).into())].into());
     assert!(stored.secrets.is_empty() && stored.configs.is_empty() && startable_assignments(&stored).tasks.is_empty());
+    assert!(stored.hosts.is_empty());
     // Empty assignments are different from no stored assignments.
     db.save_assigned(&Assignments::default(), true);
     drop(db);

@@ -193,7 +193,8 @@ impl World {
                 mutant.mutate_backends(state, next);
             }
             if waits_for_drain {
-                again = balancers.delay_shutdowns(state, next, now);
+                let mutated = mutant.and_then(|mutant| mutant.state_for_drain(state));
+                again = balancers.delay_shutdowns(mutated.as_ref().unwrap_or(state), next, now);
             }
         });
         if let Some(at) = again {
@@ -255,7 +256,7 @@ impl World {
         let (after, is_assigned) = (live(assignments), |id: &TaskId| assignments.tasks.contains_key(id));
         let stopping: Vec<TaskId> = before.difference(&after).copied().filter(is_assigned).collect();
         let backends = assignments.endpoints.values().flat_map(|endpoint| &endpoint.backends);
-        let tasks = backends.filter(|backend| backend.is_serving).map(|backend| backend.task).collect();
+        let tasks = backends.filter(|backend| backend.accepts_requests()).map(|backend| backend.task).collect();
         let saved = assignments.clone();
         self.nodes[node].saved_assignments = Some(saved);
         self.assign_moves(node);

@@ -36,3 +36,61 @@ pub(super) fn credentials<'a>(
     let routed = hosts.filter(|host| state.routes_of_host(host).next().is_some());
     routed.map(|host| (host.to_owned(), state.host_credentials(host))).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::{EndpointMode, Health, SecretData, ServiceSpec, Stack};
+
+    use super::*;
+    use crate::assignment::{AffectedNodes, AssignmentTracker, Changes, assignments};
+    use crate::test_fixture::{TestCluster, node, secret, service, stack};
+
+    /// Builds a cluster in which node 1 runs a Compose container with a route, and node 2 runs nothing.
+    fn routed() -> TestCluster {
+        let route = RouteSpec { target: 80, basic_auth: Some("users".into()), ..RouteSpec::named("a.test") };
+        let mut spec = ServiceSpec { routes: vec![route], endpoint_mode: EndpointMode::Container, ..service("web") };
+        spec.placement.node = Some(node(1));
+        let users = secret("users", &format!("ann:$2y$05${}", ".".repeat(53)));
+        let mut world = TestCluster::new(2);
+        world.up(Stack { secrets: vec![users], ..stack([spec]) }).unwrap();
+        world.converge();
+        world
+    }
+
+    /// Returns the assignments of node 2 after `change`, and checks that an incremental update delivers them.
+    fn after(world: &mut TestCluster, change: impl FnOnce(&mut TestCluster)) -> model::Assignments {
+        let (before, mut tracker, mut due) = (world.state.clone(), AssignmentTracker::default(), Changes::default());
+        tracker.update(&before, node(2), &Changes::everything(), |_| ());
+        change(world);
+        let affected = AffectedNodes::between(&before, &world.state);
+        due.merge(&affected, node(2));
+        assert!(affected.contains(node(2)) && !due.everything);
+        tracker.update(&world.state, node(2), &due, |_| ());
+        assert!(tracker.current().diff(&assignments(&world.state, node(2))).is_empty());
+        tracker.current().clone()
+    }
+
+    #[test]
+    fn unhealthy_compose_container_keeps_its_name_but_gets_no_requests() {
+        let mut world = routed();
+        for (health, is_ready) in [(Health::Unhealthy, false), (Health::Healthy, true)] {
+            let task = world.task("web");
+            let assigned = after(&mut world, |world| world.run(&task, health));
+            let backend = &assigned.endpoints[&task.service].backends[0];
+            assert_eq!((backend.is_serving, backend.accepts_requests()), (true, is_ready));
+        }
+    }
+
+    #[test]
+    fn credentials_follow_their_secret_and_route() {
+        let mut world = routed();
+        let id = *world.state.secrets.keys().next().unwrap();
+        let data = SecretData::new(b"changed".to_vec());
+        let assigned = after(&mut world, |world| Arc::make_mut(&mut world.state.secrets[&id]).spec.data = data.clone());
+        assert!(assigned.hosts["a.test"].htpasswd.values().eq([&data]));
+        let assigned = after(&mut world, |world| drop(world.up(stack([service("web")])).unwrap()));
+        assert!(assigned.hosts.is_empty());
+    }
+}

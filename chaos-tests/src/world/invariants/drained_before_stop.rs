@@ -1,4 +1,4 @@
-//! A task is stopped only after every reachable node's load balancer has stopped routing to it.
+//! A task is stopped only after every reachable node's load balancer and HTTP proxy have stopped routing to it.
 
 use std::time::Duration;
 
@@ -29,7 +29,9 @@ impl Invariant for DrainedBeforeStop {
             let shim = container.and_then(|it| world.node(task.node?)?.shims.get(&it.id));
             shim.is_none_or(|shim| shim.since + SETTLE_TIME > world.now())
         };
-        let is_balanced = |task: &model::Task| !task.spec.has_own_endpoint && runs(task) && !is_new(task);
+        let is_routed = |task: &model::Task| state.routed_services().any(|service| service.id == task.service);
+        let is_balanced =
+            |task: &model::Task| (!task.spec.has_own_endpoint || is_routed(task)) && runs(task) && !is_new(task);
         let Some(task) = state.tasks.get(&id).filter(|task| is_balanced(task)) else { return Ok(()) };
         for (index, session) in &world.manager.sessions {
             let node = &world.nodes[*index];
@@ -37,10 +39,11 @@ impl Invariant for DrainedBeforeStop {
             let is_reachable = node.alive && !node.partitioned && session.since + SETTLE_TIME <= world.now();
             if is_ready && is_reachable && node.backends.contains(&id) {
                 // A node that is not on the service's network, or has just left it, can route there only through an
-                // ingress port.
+                // ingress port or its proxy.
                 let assigned = assignments(state, node.id);
                 let is_routable = |endpoint: &ServiceEndpoint| {
                     endpoint.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+                        || !endpoint.routes.is_empty()
                         || endpoint.networks.iter().any(|on| assigned.networks.contains_key(&on.network))
                 };
                 if assigned.endpoints.get(&task.service).is_some_and(is_routable) {
