@@ -74,6 +74,7 @@ mod registry;
 mod releases;
 mod remote_containers;
 mod route_certificates;
+mod route_cluster;
 mod routes;
 mod runtimes;
 mod schedules;

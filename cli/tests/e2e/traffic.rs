@@ -11,7 +11,7 @@ use crate::load::LoadGenerator;
 
 /// HTTP server script that responds after a delay, keeps connections alive, and has no graceful shutdown. It exits at
 /// startup if `RELEASE` is `bad-4`, which makes replica 4 of a bad release fail.
-const SERVER: &str = r#"
+pub const SERVER: &str = r#"
 import http.server, os, socketserver, time
 if os.environ['RELEASE'] == 'bad-4': raise SystemExit(1)
 class Handler(http.server.BaseHTTPRequestHandler):

@@ -83,6 +83,7 @@ fn kernel_and_userspace_wireguard_interoperate() {
     let repaired = ["back", "back", "was removed from the node", "was changed in the node", passwd, passwd];
     assert_eq!(guest.lines("mended"), repaired, "{guest}");
     assert_eq!(guest.lines("published"), [passwd; 32], "the port works whichever task it is routed to: {guest}");
+    assert_eq!(guest.lines("routed"), ["2"], "{guest}");
     assert_eq!(guest.lines("sctp"), ["heard"; 3], "{guest}");
     assert_eq!(guest.lines("full"), ["True"; 4], "{guest}");
 }

@@ -26,6 +26,7 @@ services:
     command: [httpd, -f, -h, /etc]
     stop_grace_period: 0s
     ports: ['8080:80', '5060:5060/sctp']
+    x-orca-routes: [{host: shop, target: 80, tls: off}]
     deploy: {mode: global}
 S
 section deployed
@@ -68,6 +69,10 @@ section published
 for address in 10.9.0.1 10.9.0.2; do
   for n in 1 2 3 4 5 6 7 8; do ask $address:8080; two curl -sm 5 "http://$address:8080/passwd" | head -n 1; done
 done
+# The doctor connects from each node to both tasks in the same way as the proxy.
+section routed
+routed() { orca net doctor shop_web | grep -c 'proxy reaches 2 of 2' | grep 2; }
+for n in 1 2 3 4 5; do routed && break; done
 # Runs an SCTP server in both containers, and connects from one of them to each node's published port and to the VIP.
 cat >"$vm/sctp.py" <<'P'
 import socket, sys

@@ -1,0 +1,173 @@
+//! Tests that the HTTP proxy of every node reaches routed tasks on all nodes, and nothing else.
+
+use std::process::Command;
+
+use crate::cluster::{self, task_nodes, with_busybox};
+use crate::hosts::{Cluster, Host};
+use crate::traffic::{SERVER, start_load};
+
+const CLIENT: &str = "10.77.0.200";
+
+/// A server on ports 80 and 81 that responds with its hostname and the forwarded client address.
+const WHOAMI: &str = "mkdir -p /www/cgi-bin; cd /www; \
+    echo '#!/bin/sh\necho Content-Type: text/plain; echo; hostname; env | sed -n s/^HTTP_X_FORWARDED_FOR=//p' \
+    >cgi-bin/who; chmod +x cgi-bin/who; httpd -p 81; exec httpd -f";
+
+/// Connects to ports 80 and 81 of an address on every other node, as a compromised proxy could. Prints the open ports.
+const SCAN: &str = r#"
+import re, socket, subprocess, sys
+rules = subprocess.check_output(['nft', 'list', 'ruleset'], text=True)
+for source in set(re.findall(r'127\.111\.\d+\.\d+', rules)):
+    for port in 80, 81:
+        s = socket.socket(); s.settimeout(1); s.bind((source, 0))
+        s.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, re.search(r'"(o\w+ingress)"', rules)[1].encode())
+        if s.connect_ex((sys.argv[1], port)) == 0: print(port)
+"#;
+
+fn start(managers: usize) -> Cluster {
+    let mut cluster = cluster::start(3);
+    with_busybox(&cluster);
+    cluster.form(managers, 3 - managers);
+    cluster.outside(&format!("{CLIENT}/24"), "fd77::200/64");
+    cluster
+}
+
+/// Runs `orca` with the words of `command`, followed by `last`.
+fn run(host: &Host, command: &str, last: &str) -> String {
+    host.ok(&command.split_whitespace().chain([last]).collect::<Vec<_>>()).trim().to_owned()
+}
+
+/// Requests the route `name` at `address`. Returns the response body followed by the status, which is 000 on failure.
+fn get(mut curl: Command, address: &str, name: &str) -> String {
+    curl.args(["-s", "--noproxy", "*", "-m", "2", "-w", "%{http_code}", "-H", &format!("Host: {name}")]);
+    String::from_utf8(curl.arg(format!("http://{address}/cgi-bin/who")).output().unwrap().stdout).unwrap()
+}
+
+fn wait_for_route(cluster: &Cluster, name: &str) {
+    for host in &cluster.hosts {
+        cluster.wait_for(&format!("{} serves {name}", host.name()), || {
+            get(cluster.outside_command("curl"), &host.address(), name) == format!("{name}\n{CLIENT}\n200")
+        });
+    }
+}
+
+#[test]
+fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
+    let cluster = start(1);
+    let (first, third) = (cluster.host(1), cluster.host(3));
+    run(first, "network create -d overlay", "front");
+    run(first, "network create -d overlay --internal", "back");
+    for (name, options) in
+        [("plain", ""), ("dnsrr", "--network front --endpoint-mode dnsrr"), ("closed", "--network back")]
+    {
+        let create = format!(
+            "service create -d --name {name} --hostname {name} --constraint node.hostname==host3 {options} \
+            --route host={name},target=80,tls=off --stop-grace-period 0s busybox sh -c"
+        );
+        run(first, &create, WHOAMI);
+        wait_for_route(&cluster, name);
+    }
+    let inspect = |name: &str, format: &str| {
+        third.ok(&["inspect", "-f", format, &run(third, "ps -q --filter", &format!("name={name}"))]).trim().to_owned()
+    };
+    let address = inspect("dnsrr", "{{.NetworkSettings.Networks.front.IPAddress}}");
+    cluster.wait_for("only the target port is open", || first.run(&["python3", "-c", SCAN, &address]) == "80\n");
+
+    let from_task = |name: &str, address: &str| {
+        let mut curl = third.command("nsenter");
+        curl.args(["-t", &inspect(name, "{{.State.Pid}}"), "--net", "curl"]);
+        get(curl, address, "plain")
+    };
+    cluster.wait_for("a task can use a route", || from_task("dnsrr", &third.address()).ends_with("200"));
+    assert_eq!(from_task("closed", &inspect("closed", "{{.NetworkSettings.Networks.back.Gateway}}")), "000");
+
+    let is_open = || get(cluster.outside_command("curl"), &first.address(), "plain") != "000";
+    run(first, "firewall allow --port 80", "203.0.113.0/24");
+    cluster.wait_for("the firewall blocks the client", || !is_open());
+    run(first, "firewall allow --port 80", CLIENT);
+    wait_for_route(&cluster, "plain");
+
+    run(first, "service update -d --route-add host=wrong,target=82,tls=off", "dnsrr");
+    cluster.wait_for("the doctor reports the wrong target on every node", || {
+        let found = String::from_utf8(first.orca(&["network", "doctor", "dnsrr"]).stdout).unwrap();
+        ["responds on port 80", "1 of 1 tasks on port 80", "port 82: Connection refused"]
+            .iter()
+            .all(|finding| found.matches(finding).count() >= 3)
+    });
+}
+
+#[test]
+fn compose_containers_with_the_same_address_get_their_own_requests_while_healthy() {
+    let cluster = start(2);
+    let command = serde_json::to_string(WHOAMI).unwrap();
+    // The subnet has room for one container, so both containers get the same address.
+    for (number, name, internal) in [(1, "one", false), (2, "two", true)] {
+        let text = format!(
+            "
+services:
+  web:
+    image: busybox
+    hostname: {name}
+    command: [sh, -c, {command}]
+    stop_grace_period: 0s
+    healthcheck: {{test: 'test ! -e /sick', interval: 500ms, retries: 1}}
+    x-orca-routes: [{{host: {name}, target: 80, tls: off}}]
+networks:
+  default: {{internal: {internal}, ipam: {{config: [{{subnet: 172.30.0.0/30}}]}}}}
+"
+        );
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        cluster.host(number).ok(&["compose", "-p", name, "-f", file.path().to_str().unwrap(), "up", "-d"]);
+    }
+    wait_for_route(&cluster, "one");
+    wait_for_route(&cluster, "two");
+
+    run(cluster.host(1), "exec one-web-1 touch", "/sick");
+    for host in &cluster.hosts {
+        cluster.wait_for("the unhealthy container gets no requests", || {
+            get(cluster.outside_command("curl"), &host.address(), "one").ends_with("503")
+        });
+    }
+    run(cluster.host(1), "exec one-web-1 rm", "/sick");
+    wait_for_route(&cluster, "one");
+}
+
+#[test]
+fn no_routed_request_is_lost_in_an_update_or_a_node_drain() {
+    let cluster = start(1);
+    let first = cluster.host(1);
+    run(first, "swarm update --proxy-http-port", "8080");
+    let server = serde_json::to_string(SERVER).unwrap();
+    let text = format!(
+        "
+services:
+  web:
+    image: busybox
+    command: [chroot, /host, python3, -c, {server}]
+    stop_signal: SIGKILL
+    environment: {{RELEASE: one}}
+    volumes: ['/:/host:ro']
+    healthcheck: {{test: nc 127.0.0.1 80 < /dev/null, start_period: 60s, start_interval: 200ms}}
+    x-orca-routes: [{{host: web, target: 80, tls: off, connect_timeout: 15s}}]
+    deploy:
+      mode: global
+      update_config: {{order: start-first, parallelism: 0, monitor: 0s}}
+"
+    );
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    run(first, "stack deploy shop -c", file.path().to_str().unwrap());
+    for host in &cluster.hosts {
+        let address = format!("{}:8080", host.address());
+        // Consecutive requests go to different tasks.
+        let responds = |_| get(cluster.outside_command("curl"), &address, "web") == "ok200";
+        cluster.wait_for("the node reaches every task", || (0..3).all(responds));
+    }
+    let clients = start_load(&cluster, &[1, 2, 3]);
+    run(first, "service update -q --env-add RELEASE=two", "shop_web");
+    run(first, "node update --availability drain", "host3");
+    cluster.wait_for("host3 has no tasks", || task_nodes(first) == ["host1", "host2"]);
+    let stats = clients.finish();
+    assert!(stats.lost.is_empty() && stats.succeeded > 0, "{stats:?}");
+}
