@@ -107,6 +107,7 @@ fn routes_cannot_use_the_hosts_or_secrets_of_another_stack() {
         assert!(route(taken).unwrap_err().to_string().contains("belongs to stack shop_eu"));
     }
     assert_denied(route("host=shop.test,target=80,basic-auth=shop_eu_key"), "secret shop_eu_key does not belong");
+    assert_denied(route("host=example.com,target=80,tls=local"), "public host name");
     route("shop.test:80").unwrap();
 }
 
