@@ -20,7 +20,7 @@ use crate::networks::{self, NetworkChanges};
 use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
 use crate::progress::{Baseline, Progress};
-use crate::routes::locate_rejection;
+use crate::routes::{check_conflicts, locate_rejection};
 use crate::session::Session;
 use crate::startup::Startup;
 use crate::state::{ProjectState, StateWatch};
@@ -119,6 +119,10 @@ pub async fn create<H: Hooks>(
         orphans.remove(lifecycle, &view).await?;
     }
     local_node::preflight(session, app.project, &foreign.without_held_ports(options.checkable(&stack))).await?;
+    if stack.services.iter().any(|spec| !spec.routes.is_empty()) {
+        let request = options.request(&stack, &containers, &stale, options.kept_replicas(app.kept_replicas.clone()));
+        check_conflicts(session, app.project, request).await?;
+    }
     networks.check_endpoints(session, &stack, &[&containers[..], &foreign.0[..]].concat()).await?;
     foreign.apply(lifecycle, Action::Remove, false).await?;
     let mut is_recreated = !networks.diverged.is_empty();

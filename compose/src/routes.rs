@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, RouteBackend, ServiceRoutes};
+use api::control::plan_request::Change;
+use api::control::{
+    ApplyStackRequest, ListRoutesRequest, ListRoutesResponse, PlanRequest, ProxyFailure, RouteBackend, ServiceRoutes,
+};
 use api::node::PreflightRequest;
 use api::rejected_setting::RejectedSetting;
 use compose_spec::Project;
@@ -96,6 +99,15 @@ pub async fn check_proxy_ports(session: &Session, project: Option<&Project>, ser
         None => finding.reason,
     }));
     if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
+}
+
+/// Fails if the managers would reject a route of `request`, so that `up` stops before it recreates networks or volumes.
+/// Other rejections are ignored, because those steps may resolve them.
+pub(crate) async fn check_conflicts(session: &Session, project: &Project, request: ApplyStackRequest) -> Result<()> {
+    match session.control().plan(PlanRequest { change: Some(Change::ApplyStack(request)), save: false }).await {
+        Err(status) if RejectedSetting::from_status(&status).is_some() => Err(locate_rejection(project, status.into())),
+        _ => Ok(()),
+    }
 }
 
 /// Reports the URLs of the services with these full names, and warns about known problems. A failed request is only a

@@ -57,6 +57,9 @@ fn routes_and_their_secrets_change_without_recreating_containers() {
     let list = || node.ok(&["route", "ls", "-fstack=shop", "--format={{.URL}} {{.Backends}} {{.Certificate}}"]);
     node.wait_for("the route is listed", || list() == format!("{url} 1/1 local\n"));
 
+    assert_contains(&node.fails(1, &["up", "-d", "-pblog", "-f", &base]), &["compose.yml:7:", "project shop"]);
+    assert!(!node.ok(&["network", "ls"]).contains("blog"));
+
     let container = node.ok(&["ps", "-aq"]);
     for password in ["old", "new"] {
         write(&node, "users", &node.in_host(&["htpasswd", "-nbB", "ann", password]));
