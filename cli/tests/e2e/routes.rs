@@ -93,6 +93,8 @@ fn conflicts_are_rejected_with_file_and_line() {
     cluster.wait_for("the other node reports its conflict", has_failed);
     drop(there);
     cluster.wait_for("the conflict is gone", || !has_failed());
+    let responds = || host.command("curl").args(["-sm5", "http://127.0.0.1"]).output().unwrap().status.success();
+    cluster.wait_for("the proxy has started", responds);
 
     assert_contains(&host.fails(&deploy("blog")), &["compose.yml:7:", "belongs to stack shop"]);
     std::fs::write(&file, "services:\n  edge:\n    image: x\n    ports:\n      - 81:1\n      - 80:2\n").unwrap();
