@@ -125,7 +125,8 @@ fn update_config(config: UpdateConfig) -> Vec<String> {
     lines.push(format!("On failure:\t{}", config.failure_action));
     lines.push(format!("Monitoring Period: {:?}", config.monitor));
     lines.push(format!("Max failure ratio: {}", f64::from(config.max_failure_ratio) / 1e6));
-    lines.push(format!("Update order:      {}", config.order));
+    let order = if config.canary.is_some() { model::UpdateOrder::StartFirst } else { config.order };
+    lines.push(format!("Update order:      {order}"));
     lines
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use compose::ProjectState;
 use model::{CanaryPhase, DependencyCondition, Service, Task, TaskState};
 
+use crate::commands::service::wait::WaitError;
 use crate::output::options::{self, Style};
 use crate::output::{canary, progress};
 
@@ -47,9 +48,16 @@ pub fn progress_line(service: &Service) -> Option<(String, String)> {
     })
 }
 
-/// Prints the verdict and the evidence of a canary that has not failed.
-pub fn report(service: &Service) {
-    let Some(text) = canary::report(service) else { return };
+/// Returns whether the message of `error` contains the evidence of the service's canary.
+pub fn is_reported_by(error: &WaitError, service: &Service) -> bool {
+    let (WaitError::Failed(message) | WaitError::RolledBack(message)) = error else { return false };
+    canary::report(service).is_some_and(|report| message.contains(&report))
+}
+
+/// Prints the phase and the evidence of the service's canary, unless it ended before the state version `since`.
+pub fn report(service: &Service, since: u64) {
+    let is_recent = service.stable().is_some() || service.meta.version > since;
+    let Some(text) = canary::report(service).filter(|_| is_recent) else { return };
     match options::style() {
         Style::Json => progress::report("Service", &service.spec.name, &text, true),
         Style::Quiet => {}

@@ -34,7 +34,7 @@ pub enum Operation {
     Rollback,
     /// The promotion of a canary.
     Promote,
-    /// The latest change, whoever made it.
+    /// The latest change by any user.
     Wait,
 }
 
@@ -71,6 +71,10 @@ pub async fn wait_for_services(
         }
         return Ok(());
     };
+    if flags.shows_progress() {
+        let others = view.services.iter().filter(|service| !canary::is_reported_by(&error, service));
+        others.for_each(|service| canary::report(service, since));
+    }
     let mut names: Vec<String> = view.services.iter().map(|service| service.spec.name.clone()).collect();
     if names.is_empty() {
         names = ids.iter().map(ToString::to_string).collect();
@@ -286,11 +290,9 @@ fn report_progress(view: &ProjectState, progress: &mut Progress, reported: &mut 
     }
 }
 
-/// Reports the end of a successful wait. A canary is left out if it ended before the state version `since`.
+/// Reports the end of a successful wait.
 fn report_outcome(view: &ProjectState, service: &Service, since: u64) {
-    if service.stable().is_some() || service.meta.version > since {
-        canary::report(service);
-    }
+    canary::report(service, since);
     if !canary::awaits_promotion(view, service) {
         report_converged(service);
     } else if service.stable().is_none() {
