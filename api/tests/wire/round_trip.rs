@@ -68,6 +68,7 @@ round_trips! {
     note: AuditEvent
     api_user: ApiUser
     release: Release
+    certificate_status: CertificateStatus
 }
 
 #[test]

@@ -20,6 +20,7 @@ use proptest::prelude::*;
 
 pub use container::*;
 pub use object::*;
+pub use route::certificate_status;
 pub use security::security_options;
 pub use service::*;
 

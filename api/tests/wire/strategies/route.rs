@@ -1,9 +1,9 @@
 //! Strategies for HTTP routes.
 
-use model::{BackendProtocol, RouteSpec, RouteTls};
+use model::{BackendProtocol, CertificateSource, CertificateStatus, RouteSpec, RouteTls};
 use proptest::prelude::*;
 
-use super::{duration, few, maybe, one_of, subnet, text};
+use super::{duration, few, maybe, one_of, subnet, text, timestamp};
 
 fn tls() -> impl Strategy<Value = RouteTls> {
     let secrets = (text(), text()).prop_map(|(certificate, key)| RouteTls::Secrets { certificate, key });
@@ -22,5 +22,14 @@ prop_compose! {
             host, path, strip_path, target, protocol, redirect, tls, allow_http, basic_auth, allow, sticky_cookie,
             connect_timeout, response_timeout, max_body_size,
         }
+    }
+}
+
+prop_compose! {
+    pub fn certificate_status()(
+        source in one_of(&[CertificateSource::Acme, CertificateSource::Local, CertificateSource::Secrets]),
+        (issuer, expires_at, error, next_attempt) in (text(), timestamp(), text(), timestamp()),
+    ) -> CertificateStatus {
+        CertificateStatus { source, issuer, expires_at, error, next_attempt }
     }
 }
