@@ -14,8 +14,7 @@ use tonic::{Status, Streaming};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::log_mux::write_raw;
-use crate::output::safe::is_control;
+use crate::output::safe::{SafeText, is_control};
 
 /// How long the merge waits for one node's next lines.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,7 +73,7 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let request = AccessLogsRequest { host: args.route_host.unwrap_or_default(), tail, follow: args.follow };
     let nodes = nodes(Client::connect(host).await?).await?;
     let mut sources = join_all(nodes.into_iter().map(|(node, client)| Source::open(node, client, &request))).await;
-    let print = |entry: &Entry| write_raw(false, entry.line(args.format == "json").as_bytes());
+    let print = |entry: &Entry| SafeText::new(&entry.line(args.format == "json")).print().is_ok();
     let mut last = VecDeque::new();
     while let Some(entry) = pop_oldest(&mut sources).await {
         last.push_back(entry);
