@@ -36,12 +36,6 @@ pub struct MembershipApi {
     throttle: Throttle,
 }
 
-/// Returns the listen addresses of the cluster's managers.
-pub fn manager_addresses(state: &State) -> Vec<String> {
-    let managers = state.nodes.values().filter(|node| node.spec.role == NodeRole::Manager);
-    managers.filter_map(|node| node.manager.as_ref()).map(|manager| manager.address.clone()).collect()
-}
-
 /// Returns the commands for a leaving node. A node that never connected is left over from a failed join, so it is also
 /// removed.
 fn leave_commands(state: &State, node: NodeId) -> Vec<Command> {

@@ -60,7 +60,7 @@ pub async fn receive(mut parts: Streaming<RestoreRequest>) -> Result<(RestoreHea
 
 /// Returns the addresses of the managers recorded in `state`.
 fn managers(state: &State) -> BTreeSet<String> {
-    manager::membership::manager_addresses(state).into_iter().collect()
+    state.manager_addresses().into_iter().collect()
 }
 
 /// Returns the addresses of the managers in `state` that respond with a certificate from this cluster's CA.

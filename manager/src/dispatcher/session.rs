@@ -25,7 +25,6 @@ use crate::assignment::{AssignmentTracker, Event};
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
 use crate::liveness;
-use crate::membership::manager_addresses;
 use crate::raft::Leadership;
 use crate::state::{Command, State};
 use crate::worker_input::{Sender, validate_description};
@@ -278,7 +277,7 @@ fn cluster_view(state: &State, node: NodeId) -> Option<ClusterView> {
     let node = state.nodes.get(&node)?;
     let role = if node.manager.is_some() { NodeRole::Manager } else { node.spec.role };
     Some(ClusterView {
-        managers: manager_addresses(state),
+        managers: state.manager_addresses(),
         role: api::types::NodeRole::from(role).into(),
         ca: identity.trust_bundle(),
         persist_secrets: identity.unlock_key().is_none(),

@@ -7,7 +7,7 @@ use model::{Availability, NodeId, NodeRole, RootCa};
 use ring::digest::{SHA256, digest};
 use tonic::Status;
 
-use super::{MembershipApi, manager_addresses};
+use super::MembershipApi;
 use crate::authz::Caller;
 use crate::ca;
 use crate::grpc_status::to_status;
@@ -58,7 +58,7 @@ impl MembershipApi {
             role: api::types::NodeRole::from(role).into(),
             issued_at: issued_at.0,
             expires_at: issued.expires_at.0,
-            managers: manager_addresses(&self.store.snapshot()),
+            managers: self.store.snapshot().manager_addresses(),
         })
     }
 

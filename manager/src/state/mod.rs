@@ -393,4 +393,10 @@ impl State {
             self.index.configs_by_name.remove(&NameKey::new(&config.spec.name));
         }
     }
+
+    /// Returns the listen addresses of the cluster's managers.
+    pub fn manager_addresses(&self) -> Vec<String> {
+        let managers = self.nodes.values().filter(|node| node.spec.role == model::NodeRole::Manager);
+        managers.filter_map(|node| node.manager.as_ref()).map(|manager| manager.address.clone()).collect()
+    }
 }
