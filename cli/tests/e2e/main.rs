@@ -96,3 +96,4 @@ mod vm;
 mod volume_backups;
 mod volume_moves;
 mod volumes;
+mod web_example;
