@@ -136,7 +136,9 @@ pub fn after_failure(record: &HostCertificate, kind: FailureKind, reason: &str, 
             }
         }
     };
-    if !matches!(kind, FailureKind::Unavailable { .. }) || count.is_multiple_of(RESUMES_MAX) {
+    // The failed challenges belonged to earlier orders. This one may already have a certificate at the server.
+    let is_stuck = count.saturating_sub(validations).is_multiple_of(RESUMES_MAX);
+    if !matches!(kind, FailureKind::Unavailable { .. }) || is_stuck {
         next.order = None;
     }
     HostCertificate { failure: Some(OrderFailure { count, validations, reason, retry_at: now.plus(delay) }), ..next }

@@ -84,6 +84,16 @@ fn failed_challenges_alternate_and_back_off() {
 }
 
 #[test]
+fn failed_challenges_do_not_count_against_the_next_order() {
+    let fail = |record, kind, times| (0..times).fold(record, |it, _| after_failure(&it, kind, "no", Timestamp(1)));
+    let outage = FailureKind::Unavailable { retry_after: Duration::ZERO };
+    let mut record = fail(HostCertificate::default(), FailureKind::Validation, 9);
+    record.order =
+        Some(AcmeOrder { account: "a".into(), url: "b".into(), key: SecretData::default(), challenge: None });
+    assert_eq!([9, 10].map(|times| fail(record.clone(), outage, times).order.is_some()), [true, false]);
+}
+
+#[test]
 fn unusable_certificates_have_a_reason() {
     let pair = issue("*.example.com", Timestamp(1)).pair;
     assert!(inspect(&pair, HOST).unwrap().0.starts_with("Orca Local CA"));
