@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use manager::state::{Command, IdSource};
+use manager::state::{ApplyStack, Command, IdSource, Recreate};
 use manager::worker_input::CanaryLedger;
 use model::proxy::{CanaryStats, RequestCounts};
 use model::{
-    AttachmentSpec, Availability, CanaryConfig, CanaryPhase, NetworkMode, NetworkSpec, Promotion, RestartCondition,
-    RouteSpec, RouteTls, Service, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder,
+    AttachmentSpec, CanaryConfig, CanaryPhase, NetworkMode, NetworkSpec, Promotion, RestartCondition, RouteSpec,
+    RouteTls, Service, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
 };
 
 use crate::event::Author;
@@ -17,7 +17,9 @@ use crate::stacks::Behaviour;
 use crate::world::World;
 use crate::{CHAOS_DURATION, Failure, RunConfig, Summary, converge, run_phases, simulate_with};
 
-const NAME: &str = "canary";
+const STACK: &str = "canary";
+const NAME: &str = "canary_web";
+const NETWORK: &str = "canary_default";
 /// The images of versions that answer every request, that answer with errors, and that get no requests.
 const GOOD: &str = "image:good";
 const BAD: &str = "image:bad";
@@ -41,31 +43,43 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
             user_action(world);
         }
         world.heal();
-        for node in Vec::from_iter(world.state().nodes.keys().copied()) {
-            world.set_availability(node, Availability::Active);
-        }
         converge(world, divergence)?;
-        remove(world)?;
+        release_good_version(world)?;
         run_phases(world)
     })
 }
 
 fn create(world: &mut World) {
-    let network = Box::new(NetworkSpec { name: NAME.into(), driver: "overlay".into(), ..NetworkSpec::default() });
-    let spec = Box::new(version(GOOD, Behaviour::Serves, &mut world.random));
-    let ids = IdSource::new(world.random.next_u128());
-    world.commit(
-        Author::User,
-        vec![Command::CreateNetwork { spec: network, ids }, Command::CreateService { spec, ids }],
-    );
+    let networks = vec![NetworkSpec { name: NETWORK.into(), stack: Some(STACK.into()), ..NetworkSpec::default() }];
+    let services = vec![version(GOOD, Behaviour::Serves, &mut world.random)];
+    let apply = ApplyStack {
+        stack: Stack { name: STACK.into(), services, networks, ..Stack::default() },
+        recreate: Recreate::Changed,
+        remove_orphans: true,
+        start_stopped: true,
+        no_start: false,
+        force: Vec::new(),
+        stale_tasks: Vec::new(),
+        renew_volumes: false,
+        keep_replicas: Vec::new(),
+        expected_version: None,
+        ids: IdSource::new(world.random.next_u128()),
+    };
+    world.commit(Author::User, vec![Command::ApplyStack(Box::new(apply))]);
 }
 
-fn remove(world: &mut World) -> Result<(), String> {
-    let Service { id, meta, .. } = *world.state().service_named(NAME).ok_or("the service was not created")?;
-    world.commit(Author::User, vec![Command::WithdrawService { service: id, expected_version: meta.version }]);
-    converge(world, |world| world.state().service_named(NAME).map(|_| "the service still exists".into()))?;
-    let network = world.state().network_named(NAME).ok_or("the network no longer exists")?.id;
-    world.commit(Author::User, vec![Command::WithdrawNetwork { network }]);
+/// Deploys and promotes a new version, which must work whatever the earlier releases have left behind.
+fn release_good_version(world: &mut World) -> Result<(), String> {
+    let current = |world: &World| world.state().service_named(NAME).cloned().ok_or("the service was not created");
+    let Service { id: service, meta, .. } = current(world)?;
+    let spec = Box::new(version("image:last", Behaviour::Serves, &mut world.random));
+    world.commit(Author::User, vec![Command::UpdateService { service, spec, expected_version: meta.version }]);
+    converge(world, divergence)?;
+    let waiting = current(world)?;
+    if !awaits_user(&waiting) {
+        return Err(format!("a good version cannot be promoted: {:?}", waiting.update));
+    }
+    world.commit(Author::User, vec![Command::PromoteService { service, expected_version: waiting.meta.version }]);
     Ok(())
 }
 
@@ -76,8 +90,9 @@ fn version(image: &str, behaviour: Behaviour, random: &mut Random) -> ServiceSpe
     let rollback = UpdateConfig { order: UpdateOrder::StartFirst, monitor: REPORT_INTERVAL, ..UpdateConfig::default() };
     let mut spec = ServiceSpec {
         name: NAME.into(),
+        stack: Some(StackMember { stack: STACK.into(), key: "web".into() }),
         mode: ServiceMode::Replicated { replicas: 2 },
-        network: NetworkMode::Networks(vec![AttachmentSpec { network: NAME.into(), ..AttachmentSpec::default() }]),
+        network: NetworkMode::Networks(vec![AttachmentSpec { network: NETWORK.into(), ..AttachmentSpec::default() }]),
         routes: vec![RouteSpec { host: "canary.test".into(), target: 80, tls: RouteTls::Off, ..RouteSpec::default() }],
         update: Some(UpdateConfig { canary, ..rollback }),
         rollback: Some(rollback),
@@ -135,7 +150,7 @@ fn awaits_user(service: &Service) -> bool {
 fn divergence(world: &World) -> Option<String> {
     let service = world.state().service_named(NAME)?;
     if let Some(update) = service.update.as_ref().filter(|it| it.state.is_in_progress() && !awaits_user(service)) {
-        return Some(format!("the release has not ended: {}", update.message));
+        return Some(format!("the release has not ended: {}; {}", update.message, world.describe_tasks(service)));
     }
     let mut canaries = world.state().tasks_of(service.id).filter(|task| task.is_canary() && task.is_live());
     let left = canaries.next().filter(|_| service.unfinished_canary().is_none())?;

@@ -109,7 +109,7 @@ impl World {
         })
     }
 
-    fn describe_tasks(&self, service: &Service) -> String {
+    pub(crate) fn describe_tasks(&self, service: &Service) -> String {
         let describe = |task: &Task| {
             let (slot, version, status) = (task.slot_key(), task.spec_version, &task.status);
             let container = status.container.as_ref().map(|container| (container.phase, container.health));

@@ -1,6 +1,6 @@
 //! A paused update does not keep its old tasks on a drained node.
 
-use model::{Availability, TaskState};
+use model::{Availability, Task, TaskState};
 
 use super::{Invariant, Observation};
 use crate::world::World;
@@ -17,7 +17,10 @@ impl Invariant for PausedDrain {
             let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
             let stays = task.is_live() && task.status.state == TaskState::Running;
             // During a canary release, a stable task stays until its replacement is serving.
-            if is_paused && service.stable().is_none() && stays && task.spec_version != service.spec_version {
+            let is_replacement = |other: &Task| other.id != task.id && other.is_live();
+            let is_moving =
+                service.stable().is_some() && state.tasks_in_slot(service.id, task.slot_key()).any(is_replacement);
+            if is_paused && !is_moving && stays && task.spec_version != service.spec_version {
                 return Err(format!("a paused update keeps {} on a drained node", task.name));
             }
         }
