@@ -68,8 +68,8 @@ record-docker: ## Record how real Docker behaves in the scenarios of compat/ (ne
 test-all: record-docker test test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) chaos MINUTES=0 SEED=1
 
-sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n]
-	cargo run $(if $(NODES),--release) --locked -q -p chaos-tests --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES))
+sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n] [SCENARIO=name]
+	cargo run $(if $(NODES),--release) --locked -q -p chaos-tests --bin sim -- $(if $(SEED),--seed $(SEED)) $(if $(SEEDS),--seeds $(SEEDS)) $(if $(NODES),--nodes $(NODES)) $(if $(SCENARIO),--scenario $(SCENARIO))
 
 sim-scale: ## Measure a simulated leader's time and memory to start 10,000 to 1,000,000 tasks
 	for tasks in 10000 100000 1000000; do cargo run --release --locked -q -p chaos-tests --bin sim -- --scale $$tasks || exit 1; done

@@ -31,7 +31,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// # Errors
 /// Returns the violated invariant or the reason for not converging, with the last events.
 pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
-    simulate_with(run, |world| {
+    simulate_with(Some("canary"), run, |world| {
         create(world);
         let mut ledger = CanaryLedger::default();
         while world.now() < CHAOS_DURATION * 2 && world.violation().is_none() {

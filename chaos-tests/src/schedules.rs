@@ -17,7 +17,7 @@ use crate::{CHAOS_DURATION, Failure, RunConfig, Summary, converge, run_phases, s
 /// # Errors
 /// Returns the violated invariant or the reason for not converging, with the last events.
 pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
-    simulate_with(run, |world| {
+    simulate_with(Some("schedules"), run, |world| {
         for overlap in [OverlapPolicy::Skip, OverlapPolicy::Queue, OverlapPolicy::Replace] {
             let spec = Box::new(job(overlap, &mut world.random));
             let ids = IdSource::new(world.random.next_u128());

@@ -1,5 +1,5 @@
-//! `sim [--seed N] [--seeds N] [--nodes N]` replays one run, or searches many seeds for a failure and prints its last
-//! events.
+//! `sim [--seed N] [--seeds N] [--nodes N] [--scenario NAME]` replays one run, or searches many seeds for a failure and
+//! prints its last events.
 //!
 //! `sim --scale TASKS` measures the time and memory that a leader needs to get that many tasks running, and prints one
 //! line of JSON.
@@ -7,22 +7,24 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use chaos_tests::{RunConfig, scale, simulate};
+use chaos_tests::{Failure, RunConfig, Summary, canary, scale, schedules, simulate, simulate_removal};
 
-const USAGE: &str = "usage: sim [--seed N] [--seeds N] [--nodes N] | sim --scale TASKS";
+const USAGE: &str = "usage: sim [--seed N] [--seeds N] [--nodes N] [--scenario NAME] | sim --scale TASKS";
 /// The default number of seeds to run.
 const SEEDS: u64 = 1000;
 
+type Scenario = fn(RunConfig) -> Result<Summary, Failure>;
+
 /// The mode selected on the command line.
 enum Mode {
-    Runs { seeds: std::ops::Range<u64>, nodes: Option<u64> },
+    Runs { scenario: Scenario, seeds: std::ops::Range<u64>, nodes: Option<u64> },
     Scale(u32),
 }
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let done = match parse(&arguments) {
-        Ok(Mode::Runs { seeds, nodes }) => search(seeds, nodes),
+        Ok(Mode::Runs { scenario, seeds, nodes }) => search(scenario, seeds, nodes),
         Ok(Mode::Scale(tasks)) => measure(tasks),
         Err(error) => {
             eprintln!("{error}\n{USAGE}");
@@ -41,10 +43,10 @@ fn main() -> ExitCode {
     }
 }
 
-fn search(seeds: std::ops::Range<u64>, nodes: Option<u64>) -> Result<String, String> {
+fn search(scenario: Scenario, seeds: std::ops::Range<u64>, nodes: Option<u64>) -> Result<String, String> {
     let (mut events, mut count) = (0, 0u64);
     for seed in seeds {
-        let summary = simulate(RunConfig { seed, nodes, mutant: None }).map_err(|failure| failure.to_string())?;
+        let summary = scenario(RunConfig { seed, nodes, mutant: None }).map_err(|failure| failure.to_string())?;
         (events, count) = (events + summary.events, count + 1);
     }
     Ok(format!("{count} runs, {events} events: all converged"))
@@ -75,10 +77,24 @@ fn peak_memory() -> Result<u64, String> {
     peak.ok_or_else(|| "/proc/self/status has no VmHWM".into())
 }
 
+fn scenario_named(name: &str) -> Result<Scenario, String> {
+    match name {
+        "canary" => Ok(canary::simulate),
+        "removal" => Ok(simulate_removal),
+        "schedules" => Ok(schedules::simulate),
+        _ => Err(format!("unknown scenario {name}; use canary, removal or schedules")),
+    }
+}
+
 fn parse(arguments: &[String]) -> Result<Mode, String> {
     let (mut first, mut count, mut nodes, mut tasks) = (None, None, None, None);
+    let mut scenario: Scenario = simulate;
     for pair in arguments.chunks(2) {
-        let [name, value] = pair else { return Err(format!("{} needs a number", pair[0])) };
+        let [name, value] = pair else { return Err(format!("{} needs a value", pair[0])) };
+        if name == "--scenario" {
+            scenario = scenario_named(value)?;
+            continue;
+        }
         let number: u64 = value.parse().map_err(|_| format!("{value} is not a number"))?;
         let option = match name.as_str() {
             "--seed" => &mut first,
@@ -94,5 +110,5 @@ fn parse(arguments: &[String]) -> Result<Mode, String> {
     }
     let start = first.unwrap_or(0);
     let count = count.unwrap_or(if first.is_some() { 1 } else { SEEDS });
-    Ok(Mode::Runs { seeds: start..start.saturating_add(count), nodes })
+    Ok(Mode::Runs { scenario, seeds: start..start.saturating_add(count), nodes })
 }
