@@ -5,6 +5,12 @@ use model::{RouteSpec, Service};
 
 use super::State;
 
+/// Returns [`Service::claimed_routes`] with duplicates. Removing them takes quadratic time, which is too slow for a
+/// lookup that runs once per host.
+pub(super) fn all_routes(service: &Service) -> impl Iterator<Item = &RouteSpec> {
+    service.stable().into_iter().flat_map(|stable| &stable.spec.routes).chain(&service.spec.routes)
+}
+
 impl State {
     /// Returns the ports on which the proxy listens while any route exists.
     pub fn proxy_ports(&self) -> ProxyPorts {
@@ -41,11 +47,11 @@ impl State {
         hosts.into_iter().flat_map(|host| self.routes_of_host(host))
     }
 
-    /// Returns the routes whose host is exactly `host`, each with its service.
+    /// Returns the routes whose host is exactly `host`, each with its service. A canary release may repeat a route.
     pub fn routes_of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = (&'a Service, &'a RouteSpec)> {
         let services =
             self.index.services_by_host.get(host).into_iter().flatten().filter_map(|id| self.services.get(id));
-        let routes = services.flat_map(|service| service.claimed_routes().map(move |route| (service, route)));
+        let routes = services.flat_map(|service| all_routes(service).map(move |route| (service, route)));
         routes.filter(move |(_, route)| route.host == host)
     }
 }

@@ -73,6 +73,7 @@ impl Draft<'_> {
         for service in others.filter(|service| !service.removing).cloned().collect::<Vec<_>>() {
             self.put_service(Service { removing: true, ..service });
         }
+        self.check_size_of_routes()?;
         for spec in &found.services {
             self.check_conflicts(&spec.name)?;
         }

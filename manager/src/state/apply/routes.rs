@@ -1,11 +1,16 @@
 //! Checks for HTTP routes. A host belongs to one stack, and no service may publish a port that the proxy needs.
 
+use std::collections::BTreeSet;
+
 use model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceSpec};
 
 use super::{ApplyError, Draft};
+use crate::state::routes::all_routes;
 
 /// More than the longest valid route name, so only an invalid name is truncated in an error.
 const NAME_CHARS_MAX: usize = 512;
+/// The limit on all routes and their secrets. Every node receives them in one message, together with its tasks.
+const CLUSTER_BYTES_MAX: usize = 16 << 20;
 
 pub(super) fn reject(spec: &ServiceSpec, route: &RouteSpec, reason: impl ToString) -> ApplyError {
     let route = route.name().chars().take(NAME_CHARS_MAX).collect();
@@ -43,7 +48,7 @@ impl Draft<'_> {
         let reachable =
             spec.check_routes_reachable(|on| self.state.network_of(on).is_some_and(|it| it.spec.bypasses_host()));
         spec.validate_routes().and(reachable).map_err(|(index, error)| reject(spec, &spec.routes[index], error))?;
-        let mut parsed = std::collections::BTreeSet::new();
+        let mut parsed = BTreeSet::new();
         for (route, name) in spec.routes.iter().flat_map(|route| route.secrets().map(move |name| (route, name))) {
             let invalid = |reason: &str| reject(spec, route, format!("secret {name} {reason}"));
             let secret = self.state.secret_named(name);
@@ -75,6 +80,33 @@ impl Draft<'_> {
             }
         }
         self.check_proxy_ports().map_err(|error| reject(spec, first, error))
+    }
+
+    /// Checks the total size of the cluster's routes. Call this once, after a change to services or secrets.
+    pub(super) fn check_size_of_routes(&self) -> Result<(), ApplyError> {
+        let kept = self.state.routed_services().filter(|it| !it.removing);
+        let sizes = Vec::from_iter(kept.filter_map(|it| Some((self.size_of_routes(it), it, all_routes(it).next()?))));
+        let total: usize = sizes.iter().map(|(size, ..)| size).sum();
+        let largest = sizes.into_iter().max_by_key(|(size, ..)| *size);
+        let Some((size, service, route)) = largest.filter(|_| total > CLUSTER_BYTES_MAX) else { return Ok(()) };
+        let (limit, own) = (CLUSTER_BYTES_MAX >> 20, size >> 10);
+        let reason = format!(
+            "the cluster's routes and their secrets exceed {limit} MiB, and this service has the most ({own} KiB); \
+             a secret counts once for each host, so use a wildcard host or smaller secrets"
+        );
+        Err(reject(&service.spec, route, reason))
+    }
+
+    /// Estimates the bytes that the routes of `service` add to a node's assignments.
+    fn size_of_routes(&self, service: &Service) -> usize {
+        let (mut size, mut counted) = (0, BTreeSet::new());
+        for route in all_routes(service) {
+            let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);
+            let names = route.secrets().filter(|name| counted.insert((&route.host, *name)));
+            let secrets = names.filter_map(|name| self.state.secret_named(name)).map(|it| it.spec.data.reveal().len());
+            size += 256 + text + 48 * route.allow.len() + secrets.sum::<usize>();
+        }
+        size
     }
 
     /// Checks that no service publishes a port of the proxy.

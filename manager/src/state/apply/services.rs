@@ -26,6 +26,7 @@ impl Draft<'_> {
         let id = ServiceId::from_random(ids.next_unused(is_taken));
         let name = spec.name.clone();
         self.put_service(Service::new(id, self.new_meta(), spec, false));
+        self.check_size_of_routes()?;
         self.check_conflicts(&name)
     }
 
@@ -55,6 +56,7 @@ impl Draft<'_> {
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
         after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
         self.put_service(after);
+        self.check_size_of_routes()?;
         self.check_conflicts(&name)
     }
 
@@ -151,6 +153,7 @@ impl Draft<'_> {
             update: Some(update).filter(|_| !before.spec.mode.is_job()),
             ..before.clone()
         });
+        let checked = checked.and_then(|()| self.check_size_of_routes());
         match (checked.and_then(|()| self.check_conflicts(&name)), failed) {
             (Ok(()), _) => Ok(()),
             (Err(error), None) => Err(error),

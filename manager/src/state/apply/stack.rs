@@ -89,6 +89,7 @@ impl Draft<'_> {
         if apply.remove_orphans {
             self.remove_orphans(&apply.stack);
         }
+        self.check_size_of_routes()?;
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name)?;
         }

@@ -45,6 +45,7 @@ impl Draft<'_> {
         for service in &projects.services {
             self.import_service(node, service, &imported)?;
         }
+        self.check_size_of_routes()?;
         for service in &projects.services {
             self.check_conflicts(&service.spec.name)?;
         }

@@ -120,3 +120,19 @@ fn route_secret_is_kept_rotated_and_available_for_a_rollback() {
     assert_eq!((world.task("web").id, world.state.secrets.len()), (task, 1));
     assert_eq!(world.state.host_credentials("a.test").htpasswd["users"].reveal(), users("bob").as_bytes());
 }
+
+#[test]
+fn secret_of_many_hosts_cannot_overflow_the_assignments() {
+    let mut world = TestCluster::new(1);
+    let users = |padding| vec![secret("users", &format!("ann:$2y$05${}\n{}", ".".repeat(53), "#".repeat(padding)))];
+    let web = |prefix: &str| {
+        let routes = (0..40).map(|number| format!("{prefix}{number},target=1,basic-auth=users").parse().unwrap());
+        ServiceSpec { routes: routes.collect(), ..rolling("web", |_| ()) }
+    };
+    world.up(Stack { secrets: users(480_000), ..stack([web("host=a.test,path=/")]) }).unwrap();
+    assert_rejected(world.up(Stack { secrets: users(480_000), ..stack([web("host=h")]) }), "exceed 16 MiB");
+    let spec = Box::new(ServiceSpec { name: "solo".into(), stack: None, ..web("host=h") });
+    assert_rejected(world.try_apply([Command::CreateService { spec, ids: IdSource::new(5) }]), "exceed 16 MiB");
+    world.up(Stack { secrets: users(0), ..stack([web("host=h")]) }).unwrap();
+    assert_rejected(world.up(Stack { secrets: users(480_000), ..stack([]) }), "exceed 16 MiB");
+}
