@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::counts::GaugeGuard;
 use crate::handler::Handler;
+use crate::memory::Reservation;
 use crate::options::{BUFFER_MAX, HEADER_MAX, Scheme};
 use crate::source::Source;
 use crate::state::{Activity, Client, Local};
@@ -144,6 +145,7 @@ async fn supervise<C: Future + Unpin>(
     let mut watchdog = Watchdog { client, idle_timeout: client.local.shared.limits.idle_timeout, phase: Phase::Open };
     let mut timer = pin!(sleep_until(client.accepted));
     let mut verdict = watchdog.check();
+    let mut memory = Reservation::new(client);
     loop {
         match verdict {
             Verdict::CheckAt(time) => timer.as_mut().reset(time),
@@ -158,7 +160,10 @@ async fn supervise<C: Future + Unpin>(
             if client.activity.cancellations.get() > CANCELLATIONS_MAX {
                 return Poll::Ready(false);
             }
-            Pin::new(&mut *connection).poll(context).map(|_| true)
+            match Pin::new(&mut *connection).poll(context) {
+                Poll::Pending if !memory.update() => Poll::Ready(false),
+                polled => polled.map(|_| true),
+            }
         });
         // The connection comes last, because a flood of frames uses up the task's cooperative scheduling budget.
         verdict = tokio::select! {

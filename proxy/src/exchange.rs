@@ -12,6 +12,8 @@ use tokio::time::Instant;
 use crate::access_log::{self, Entry};
 use crate::balancer::Backend;
 use crate::counts::GaugeGuard;
+use crate::memory;
+use crate::options::BUFFER_MAX;
 use crate::pool::Upstream;
 use crate::rejection::Rejection;
 use crate::state::Client;
@@ -39,6 +41,9 @@ pub struct Exchange {
     started: Instant,
     status: Option<StatusCode>,
     is_blocked: bool,
+    /// The estimated memory of the request, and of the response body.
+    request_bytes: usize,
+    response_bytes: usize,
 }
 
 /// A request's use of a backend.
@@ -52,6 +57,8 @@ pub struct Lease {
 impl Exchange {
     pub fn new(client: Rc<Client>, head: &request::Parts) -> Self {
         client.activity.requests.update(|count| count + 1);
+        let request_bytes = memory::request_bytes(head);
+        client.activity.buffered_bytes.update(|total| total + request_bytes);
         Self {
             client,
             authority: None,
@@ -65,6 +72,8 @@ impl Exchange {
             started: Instant::now(),
             status: None,
             is_blocked: false,
+            request_bytes,
+            response_bytes: 0,
         }
     }
 
@@ -85,7 +94,14 @@ impl Exchange {
         self.is_blocked = is_blocked;
         if is_blocked {
             activity.last_progress.set(Some(Instant::now()));
+        } else {
+            self.set_response_bytes(0);
         }
+    }
+
+    fn set_response_bytes(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.response_bytes, bytes);
+        self.client.activity.buffered_bytes.update(|total| total + bytes - before);
     }
 
     /// Returns the connection to the pool. The task's response must be complete.
@@ -132,6 +148,7 @@ impl Drop for Exchange {
         self.set_blocked(false);
         let (activity, now) = (&self.client.activity, Instant::now());
         activity.requests.update(|count| count - 1);
+        activity.buffered_bytes.update(|total| total - self.request_bytes);
         activity.last_progress.set(Some(now));
         activity.cancellations.update(|count| count.saturating_add_signed(if is_cancelled { 1 } else { -1 }));
         if let Some(log) = &self.client.local.log {
@@ -174,6 +191,13 @@ impl ResponseBody {
         if is_complete {
             exchange.release_upstream();
         }
+        // If the client stops reading now, the buffers before and after this frame fill up too.
+        let buffered = match exchange.lease.as_ref().and_then(|lease| lease.upstream.as_ref()) {
+            Some(Upstream::Http1(_)) => 3 * bytes,
+            Some(Upstream::Http2(_)) => 2 * bytes + BUFFER_MAX as usize,
+            None => bytes,
+        };
+        exchange.set_response_bytes(buffered);
     }
 }
 

@@ -21,6 +21,7 @@ mod forward;
 mod handler;
 mod headers;
 mod io_thread;
+mod memory;
 mod options;
 mod outbound;
 mod path;

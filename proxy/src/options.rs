@@ -45,6 +45,8 @@ impl Default for Options {
 pub struct Limits {
     /// The most client connections, and also the most requests in progress. Each needs one file descriptor.
     pub max_connections: usize,
+    /// The most memory for request headers and unread responses. A connection that needs more is closed.
+    pub max_buffered_bytes: usize,
     /// The time from accepting a connection to the end of its first request header, including the TLS handshake.
     pub header_timeout: Duration,
     /// The time from the end of a response to the end of the next request header.
@@ -61,8 +63,11 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
+        let system = rustix::system::sysinfo();
+        let memory = (system.totalram as usize).saturating_mul(system.mem_unit as usize);
         Self {
             max_connections: 50_000,
+            max_buffered_bytes: (memory / 4).max(512 << 20),
             header_timeout: Duration::from_secs(30),
             idle_timeout: Duration::from_secs(75),
             stall_timeout: Duration::from_secs(60),

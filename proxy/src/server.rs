@@ -50,6 +50,7 @@ impl Proxy {
             hashers: Arc::new(Semaphore::new((options.threads / 2).max(1))),
             sources: Sources::default(),
             forwarded_requests: Gauge::default(),
+            buffered_bytes: 0.into(),
             accepted_connections: Counter::default(),
             failed_handshakes: Counter::default(),
             unrouted_requests: Counter::default(),

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ use crate::counts::Gauge;
 #[derive(Default)]
 pub struct Source {
     pub forwarded_requests: Gauge,
+    pub buffered_bytes: AtomicUsize,
     pub waiting_logins: Gauge,
     /// Held while a password from this source is queued or being verified.
     pub login: tokio::sync::Mutex<()>,

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use http::HeaderValue;
 use parking_lot::RwLock;
@@ -29,6 +30,7 @@ pub struct Shared {
     pub hashers: Arc<Semaphore>,
     pub sources: Sources,
     pub forwarded_requests: Gauge,
+    pub buffered_bytes: AtomicUsize,
     pub accepted_connections: Counter,
     pub failed_handshakes: Counter,
     pub unrouted_requests: Counter,
@@ -67,6 +69,8 @@ pub struct Activity {
     pub requests: Cell<u32>,
     /// The number of those requests that wait for the client to read the response.
     pub blocked: Cell<u32>,
+    /// The estimated memory of the requests in progress.
+    pub buffered_bytes: Cell<usize>,
     /// When a response last advanced.
     pub last_progress: Cell<Option<Instant>>,
     /// Rises with each request that the client cancels before its response, and falls with each other request.

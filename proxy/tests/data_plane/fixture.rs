@@ -18,6 +18,7 @@ pub const SHORT: Duration = Duration::from_millis(50);
 pub const NEVER: Duration = Duration::from_secs(3600);
 pub const NO_LIMITS: Limits = Limits {
     max_connections: 1000,
+    max_buffered_bytes: usize::MAX,
     header_timeout: NEVER,
     idle_timeout: NEVER,
     stall_timeout: NEVER,

@@ -1,5 +1,6 @@
 //! Slow clients, oversized input, request smuggling and HTTP/2 floods.
 
+use model::BackendProtocol;
 use proxy::Limits;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpSocket;
@@ -47,6 +48,27 @@ async fn rapid_reset_and_continuation_floods_close_the_connection() {
     flood(&site, |round| frame(if round == 0 { HEADERS } else { CONTINUATION }, 0, 1, &[])).await;
     eventually(|| site.proxy.in_flight().is_empty()).await;
     assert_eq!(site.get("/").await.status, 200);
+}
+
+#[tokio::test]
+async fn compressed_headers_and_unread_responses_cannot_exhaust_memory() {
+    let mut site = Fixture::with_limits(Limits { max_buffered_bytes: 1 << 20, ..NO_LIMITS }).await;
+    site.route().protocol = BackendProtocol::H2c;
+    site.apply();
+    // In HPACK, this byte is a whole `accept` field.
+    let many_fields = [HANG, &[0x93; 300]].concat();
+    for head in [many_fields.as_slice(), b"\x82\x86\x04\x08/endless\x01\x06a.test"] {
+        let request = |round| frame(HEADERS, COMPLETE, 2 * round + 1, head);
+        flood(&site, |round| if round < 30 { request(round) } else { frame(PING, 0, 0, &[0; 8]) }).await;
+        eventually(|| site.proxy.counters().open_connections == 0).await;
+    }
+    // Closed connections and finished requests release their memory.
+    site.route().protocol = BackendProtocol::Http;
+    site.apply();
+    let (mut client, path) = (site.connect().await, "/x".repeat(20_000));
+    for _ in 0..20 {
+        assert_eq!(client.get("a.test", &path).await.status, 200);
+    }
 }
 
 #[tokio::test]
