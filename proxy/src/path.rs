@@ -31,7 +31,7 @@ impl Prefix {
     }
 }
 
-/// A path as the most lenient servers read it: decoded, and without empty segments or `;` parameters.
+/// A path as the most lenient servers read it: decoded, and without empty segments, padding or `;` parameters.
 pub struct LenientPath(Vec<u8>);
 
 impl LenientPath {
@@ -40,13 +40,18 @@ impl LenientPath {
         let new = |path: &str| {
             let decoded: Vec<u8> = percent_decode_str(path).collect();
             let segments = decoded.split(|byte| b"/\\".contains(byte));
-            let segments = segments.filter_map(|segment| segment.split(|byte| b";\0".contains(byte)).next());
+            let segments =
+                segments.filter_map(|segment| segment.split(|byte| b";?#\0".contains(byte)).next()).map(trim);
             Self(segments.filter(|segment| !segment.is_empty()).collect::<Vec<_>>().join(&b'/'))
         };
         let servlet = path.contains(';').then(|| {
             new(&path.split('/').filter_map(|segment| segment.split(';').next()).collect::<Vec<_>>().join("/"))
         });
-        std::iter::once(new(path)).chain(servlet)
+        // `new URL(request.url, base)` in Node.js reads `//x/admin` as the host `x` and the path `/admin`.
+        let rest = path.trim_start_matches(['/', '\\']);
+        let after_host =
+            rest.split_once(['/', '\\']).filter(|_| path.len() - rest.len() > 1).map(|(_, path)| new(path));
+        std::iter::once(new(path)).chain(servlet).chain(after_host)
     }
 
     pub fn has_dot_segment(&self) -> bool {
@@ -62,4 +67,10 @@ impl LenientPath {
         });
         rest.is_some()
     }
+}
+
+/// Removes the white space around a segment, as Java's and JavaScript's `trim` do.
+fn trim(segment: &[u8]) -> &[u8] {
+    let is_padding = |c: char| c.is_whitespace() || c.is_control() || c == '\u{feff}';
+    str::from_utf8(segment).map_or(segment, |text| text.trim_matches(is_padding).as_bytes())
 }

@@ -50,7 +50,8 @@ async fn path_variants_cannot_bypass_a_restricted_route() {
     site.add("a.test", "/admin", 1).allow = vec!["10.0.0.0/8".parse().unwrap()];
     site.apply();
     let paths = r"/x/../admin /./admin /x/%2e%2E/admin /x/..;/admin /x%2f..%2fadmin //admin /%61dmin /admin%2fx
-        /%2fadmin /admin;x /;x/admin /;a%2fb/admin /admin\x /admin%5cx /admin%00 /ADMIN /admin/.. *";
+        /%2fadmin /admin;x /;x/admin /;a%2fb/admin /admin\x /admin%5cx /admin%00 /ADMIN /admin/.. *
+        //x/admin /\x/admin ///x\admin /admin%20 /%09admin /admin%c2%a0 /admin%3fx /admin%23 /x/..%20/admin";
     for path in paths.split_whitespace() {
         assert_eq!(site.get(path).await.status, 400, "{path}");
     }
