@@ -87,6 +87,7 @@ pub async fn forward(
 /// Returns the status that an attempt contributes to the evaluation of a canary.
 fn version_status(result: &Result<Response<Incoming>, Failure>) -> Option<StatusCode> {
     match result {
+        Ok(response) if headers::has_grpc_server_error(response.headers()) => Some(StatusCode::INTERNAL_SERVER_ERROR),
         Ok(response) => Some(response.status()),
         Err(Failure::Connect(error) | Failure::Task(error)) => Some(error.status()),
         Err(Failure::Removed | Failure::External(_)) => None,

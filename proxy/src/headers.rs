@@ -95,6 +95,12 @@ pub fn is_grpc(head: &request::Parts) -> bool {
     head.version == Version::HTTP_2 && matches!(suffix(), Some([] | [b'+' | b';', ..]))
 }
 
+/// Returns whether the gRPC status is UNKNOWN, INTERNAL, UNAVAILABLE or DATA_LOSS. DEADLINE_EXCEEDED and UNIMPLEMENTED
+/// are excluded, because the client chooses the deadline and the method.
+pub fn has_grpc_server_error(headers: &HeaderMap) -> bool {
+    headers.get("grpc-status").is_some_and(|status| matches!(status.as_bytes(), b"2" | b"13" | b"14" | b"15"))
+}
+
 /// Removes the fields that apply to a single connection (RFC 9110, section 7.6.1).
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let listed = elements(headers, header::CONNECTION, b',').filter_map(|name| str::from_utf8(name).ok());

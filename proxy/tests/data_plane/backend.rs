@@ -57,6 +57,7 @@ async fn respond(number: u8, request: Request<Incoming>, is_reused: bool) -> io:
         "/echo" => response.body(request.into_body().map_err(io::Error::other).boxed()),
         "/endless" => response.body(Body::new(StreamBody::new(chunks))),
         "/fail" => response.status(500).body(full("")),
+        "/grpc" => response.header("grpc-status", request.uri().query().unwrap()).body(full("")),
         "/hang" => std::future::pending().await,
         "/crash" => return Err(io::Error::other("crashed")),
         "/stale" if is_reused => return Err(io::Error::other("keep-alive timeout")),

@@ -144,3 +144,13 @@ async fn client_failures_do_not_count_against_the_canary() {
     assert_eq!(site.proxy.canary_stats()[0].canary.responses, [0, 0, 0, 0, 2]);
     assert_eq!(site.proxy.route_stats()[0].counts.responses, [0, 0, 0, 3, 3]);
 }
+
+#[tokio::test]
+async fn grpc_server_errors_count_against_the_canary() {
+    let mut site = Fixture::new().await;
+    site.apply_canary(1, 2, 1, 100);
+    for code in [0, 5, 12, 13, 14] {
+        assert_eq!(site.get(&format!("/grpc?{code}")).await.status, 200);
+    }
+    assert_eq!(site.proxy.canary_stats()[0].canary.responses, [0, 3, 0, 0, 2]);
+}
