@@ -13,10 +13,11 @@ const WHOAMI: &str = "mkdir -p /www/cgi-bin; cd /www; \
     echo '#!/bin/sh\necho Content-Type: text/plain; echo; hostname; env | sed -n s/^HTTP_X_FORWARDED_FOR=//p' \
     >cgi-bin/who; chmod +x cgi-bin/who; httpd -p 81; exec httpd -f";
 
-/// Connects to ports 80 and 81 of an address on every other node, as a compromised proxy could. Prints the open ports.
+/// Connects to ports 80 and 81 of an address on every other node, as the user with the given ID. Prints the open ports.
 const SCAN: &str = r#"
-import re, socket, subprocess, sys
+import encodings.idna, os, re, socket, subprocess, sys
 rules = subprocess.check_output(['nft', 'list', 'ruleset'], text=True)
+os.setuid(int(sys.argv[2]))
 for source in set(re.findall(r'127\.111\.\d+\.\d+', rules)):
     for port in 80, 81:
         s = socket.socket(); s.settimeout(1); s.bind((source, 0))
@@ -71,7 +72,9 @@ fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
         third.ok(&["inspect", "-f", format, &run(third, "ps -q --filter", &format!("name={name}"))]).trim().to_owned()
     };
     let address = inspect("dnsrr", "{{.NetworkSettings.Networks.front.IPAddress}}");
-    cluster.wait_for("only the target port is open", || first.run(&["python3", "-c", SCAN, &address]) == "80\n");
+    let scan = |user: u32| first.run(&["python3", "-c", SCAN, &address, &user.to_string()]);
+    cluster.wait_for("only the target port is open", || scan(model::proxy::PROXY_UID) == "80\n");
+    assert_eq!(scan(1000), "");
 
     let from_task = |name: &str, address: &str| {
         let mut curl = third.command("nsenter");

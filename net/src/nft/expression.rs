@@ -20,6 +20,7 @@ const META_PROTOCOL: u32 = 1;
 const META_MARK: u32 = 3;
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
+const META_SKUID: u32 = 10;
 const META_PKTTYPE: u32 = 19;
 const CT_STATE: u32 = 0;
 const CT_DIRECTION: u32 = 1;
@@ -138,6 +139,10 @@ fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
         Match::Marked(mark) => {
             meta(a, META_MARK, FIRST_REGISTER);
             compare(a, CMP_EQ, &mark.to_ne_bytes());
+        }
+        Match::NotFromUser(user) => {
+            meta(a, META_SKUID, FIRST_REGISTER);
+            compare(a, CMP_NEQ, &user.to_ne_bytes());
         }
         Match::IsSyn => {
             const FLAGS: u32 = 13;

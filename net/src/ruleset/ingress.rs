@@ -237,7 +237,7 @@ impl IngressRules {
             rule("set a placeholder mark until DNAT selects a backend", matches, Action::Mark(unmarked))
         });
         let mut own = mark_remote.to_vec();
-        own.extend(self.proxy.iter().map(ProxyRules::mark_rule));
+        own.extend(self.proxy.iter().flat_map(ProxyRules::mark_rules));
         own.extend([
             rule("clear the placeholder mark for a local backend", vec![Match::Marked(unmarked)], Action::Mark(0)),
             mark_reply(reply()),

@@ -271,6 +271,8 @@ pub enum Match {
     HasZone,
     /// The packet has this mark.
     Marked(u32),
+    /// The packet comes from a socket of another user. A packet of a closed socket does not match.
+    NotFromUser(u32),
     /// The TCP SYN flag is set (SYN or SYN-ACK).
     IsSyn,
     /// The conntrack state is established or related.

@@ -7,6 +7,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use model::Protocol;
+use model::proxy::PROXY_UID;
 
 use super::build::{REJECT_CHAIN, in_set, map, rule, set};
 use super::{Action, Datum, Field, Match, Rule, Set, Type};
@@ -20,6 +21,8 @@ const TRANSIT_SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 0, 8));
 const MARKS_MAP: &str = "proxy_marks";
 /// Maps each of the proxy's source addresses to [`TRANSIT_SOURCE`].
 const SOURCES_MAP: &str = "proxy_sources";
+/// The set of the proxy's source addresses. Older kernels cannot use a map as a set.
+const RESERVED_SET: &str = "proxy_reserved";
 /// The set of local containers' addresses and ports that are the targets of routes.
 const TARGETS_SET: &str = "proxy_targets";
 
@@ -57,7 +60,7 @@ pub(super) fn input_rules(family: Family, plan: &NodePlan) -> Vec<Rule> {
 /// Builds the sets and rules for connections between a proxy and a task on different nodes.
 pub(super) struct ProxyRules {
     device: String,
-    pub(super) sets: [Set; 3],
+    pub(super) sets: [Set; 4],
 }
 
 impl ProxyRules {
@@ -71,9 +74,11 @@ impl ProxyRules {
         };
         let targets = proxy.targets.iter().filter(|target| target.is_ipv4());
         let targets = targets.map(|target| vec![Datum::Address(target.ip()), Datum::Port(target.port())]);
+        let sources = mesh.peers.iter().map(|peer| vec![Datum::Address(peer.zone.proxy_source().into())]);
         let sets = [
             by_source(MARKS_MAP, Type::Slot, |zone| Datum::Slot(zone.mark())),
             by_source(SOURCES_MAP, Type::Address, |_| Datum::Address(TRANSIT_SOURCE)),
+            set(RESERVED_SET, &[Type::Address], sources),
             set(TARGETS_SET, &[Type::Address, Type::Port], targets),
         ];
         Some(Self { device: mesh.ingress.as_ref()?.device.clone(), sets })
@@ -83,9 +88,19 @@ impl ProxyRules {
         Match::ToDevice(self.device.clone())
     }
 
-    pub(super) fn mark_rule(&self) -> Rule {
+    /// Returns the rules that route the connections of the proxy, and those of the network doctor, which runs as root.
+    pub(super) fn mark_rules(&self) -> [Rule; 2] {
         let mark = Action::MarkFromMap { fields: vec![Field::Source], map: MARKS_MAP.into() };
-        rule("route the proxy to the node that runs the task", vec![self.match_output()], mark)
+        let other_user = vec![
+            self.match_output(),
+            in_set(&[Field::Source], RESERVED_SET),
+            Match::NotFromUser(PROXY_UID),
+            Match::NotFromUser(0),
+        ];
+        [
+            rule("other users may not pose as the proxy", other_user, Action::Drop),
+            rule("route the proxy to the node that runs the task", vec![self.match_output()], mark),
+        ]
     }
 
     /// Returns the rule that keeps clients of published ports from posing as a proxy, whose headers tasks trust.

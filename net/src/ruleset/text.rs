@@ -197,6 +197,7 @@ impl fmt::Display for Match {
             Self::ReplyDirection => f.write_str("ct direction reply"),
             Self::HasZone => f.write_str("ct original zone != 0"),
             Self::Marked(mark) => write!(f, "meta mark 0x{mark:08x}"),
+            Self::NotFromUser(user) => write!(f, "meta skuid != {user}"),
             Self::IsSyn => f.write_str("tcp flags syn"),
             Self::Established => f.write_str("ct state established,related"),
             Self::IsDnat => f.write_str("ct status dnat"),
