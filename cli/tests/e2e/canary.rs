@@ -14,7 +14,9 @@ services:
     image: busybox
     command: [httpd, -f, -h, /www]
     configs: [{{source: script, target: /www/cgi-bin/version, mode: 0755}}]
-    stop_grace_period: 0s
+    stop_signal: SIGKILL
+    stop_grace_period: 30s
+    healthcheck: {{test: nc 127.0.0.1 80 < /dev/null, start_period: 60s, start_interval: 200ms}}
     ports: ["8080:80"]
     x-orca-routes: [{{host: shop.localhost, target: 80, tls: off}}]
     deploy:
