@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use http::{HeaderValue, Response, StatusCode, Version, header};
 use hyper::body::{Body, Incoming};
 use model::{BackendProtocol, TaskId};
@@ -15,7 +16,7 @@ use crate::exchange::{Exchange, Lease};
 use crate::headers;
 use crate::options::Scheme;
 use crate::outbound::Outbound;
-use crate::pool::{SendResult, Upstream};
+use crate::pool::{self, SendResult, Upstream};
 use crate::rejection::Rejection;
 use crate::source::exceeds_share;
 use crate::state::Client;
@@ -33,7 +34,7 @@ const SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
 enum Failure {
     /// The backend was removed from the configuration before the request was sent.
     Removed,
-    /// The task received nothing, so another task may take the request.
+    /// The task is unreachable. It received nothing or the request is replayable, so another task may take the request.
     Connect(Rejection),
     /// The task may have processed the request.
     Task(Rejection),
@@ -129,7 +130,7 @@ impl Forwarder<'_> {
                 return Err(Failure::Removed);
             }
             let sent = pin!(upstream.send(self.request.request()));
-            let result = self.within_response_timeout(sent).await;
+            let result = self.await_response(sent, &lease.backend).await;
             if let Some(error) = self.request.upload.as_ref().and_then(|upload| upload.client_error.get()) {
                 return Err(Failure::External(error));
             }
@@ -159,9 +160,12 @@ impl Forwarder<'_> {
         self.client.local.pool.take(backend, self.request.is_http2, max_idle)
     }
 
+    fn connect_timeout(&self) -> Duration {
+        self.route.spec.connect_timeout.filter(|limit| !limit.is_zero()).unwrap_or(DEFAULT_CONNECT_TIMEOUT)
+    }
+
     async fn connect(&self, backend: &Arc<Backend>) -> Result<Upstream, Failure> {
-        let limit = self.route.spec.connect_timeout.filter(|limit| !limit.is_zero()).unwrap_or(DEFAULT_CONNECT_TIMEOUT);
-        let connected = self.client.local.pool.connect(backend, self.request.is_http2, limit).await;
+        let connected = self.client.local.pool.connect(backend, self.request.is_http2, self.connect_timeout()).await;
         connected.inspect(|_| backend.restore()).map_err(|error| match error {
             Rejection::Overloaded => Failure::External(error),
             _ if backend.is_removed() => Failure::Removed,
@@ -183,18 +187,27 @@ impl Forwarder<'_> {
         }
     }
 
-    async fn within_response_timeout(
+    /// Waits for the response header until the response timeout, or until the task turns out to be lost.
+    async fn await_response(
         &self,
         mut sent: Pin<&mut impl Future<Output = SendResult>>,
+        backend: &Backend,
     ) -> Result<SendResult, Failure> {
         let limit = self.route.spec.response_timeout.unwrap_or(DEFAULT_RESPONSE_TIMEOUT);
-        if limit.is_zero() {
-            return Ok(sent.await);
-        }
+        let limit = if limit.is_zero() { Duration::MAX } else { limit };
+        let probe_interval = self.client.local.shared.limits.ejection_time;
         let (started, mut remaining) = (Instant::now(), limit);
         while !remaining.is_zero() {
-            if let Ok(result) = tokio::time::timeout(remaining, &mut sent).await {
+            if let Ok(result) = tokio::time::timeout(remaining.min(probe_interval), &mut sent).await {
                 return Ok(result);
+            }
+            // A node that loses power closes no connection. A task that is only being drained answers the probe.
+            if backend.is_removed() && self.request.is_replayable() {
+                match select(sent.as_mut(), Box::pin(pool::is_lost(backend, self.connect_timeout()))).await {
+                    Either::Left((result, _)) => return Ok(result),
+                    Either::Right((true, _)) => return Err(Failure::Connect(Rejection::ConnectTimeout)),
+                    Either::Right((false, _)) => {}
+                }
             }
             remaining = limit.saturating_sub(self.waiting_time(started));
         }

@@ -155,6 +155,15 @@ impl Pool {
     }
 }
 
+/// Returns whether the backend's address neither accepts nor refuses a connection within `limit`.
+pub async fn is_lost(backend: &Backend, limit: Duration) -> bool {
+    match tokio::time::timeout(limit, connect_tcp(backend)).await {
+        Ok(Ok(_)) => false,
+        Ok(Err(error)) => error.kind() != io::ErrorKind::ConnectionRefused && classify(error) == Rejection::Unreachable,
+        Err(_) => true,
+    }
+}
+
 async fn connect_tcp(backend: &Backend) -> io::Result<TcpStream> {
     let Some(source) = backend.source else { return TcpStream::connect(backend.address).await };
     let socket = TcpSocket::new_v4()?;

@@ -1,6 +1,7 @@
 //! Pooling, retries, sticky cookies and canary releases.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use http::Request;
 use proxy::Limits;
@@ -57,6 +58,23 @@ async fn unresponsive_address_times_out() {
     site.route().connect_timeout = Some(SHORT);
     site.apply();
     assert_eq!(site.get("/").await.status, 504);
+}
+
+#[tokio::test]
+async fn request_to_a_lost_task_moves_to_another_task() {
+    let mut site = Fixture::with_limits(Limits { ejection_time: SHORT, ..NO_LIMITS }).await;
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 3], site.target).into()).unwrap();
+    let listener = socket.listen(0).unwrap();
+    site.route().connect_timeout = Some(Duration::from_secs(2));
+    site.apply_backends(&[3]);
+    let mut client = site.connect().await;
+    client.write("GET / HTTP/1.1\nHost: a.test\n\n").await;
+    let (silent, _) = bounded(listener.accept()).await.unwrap();
+    bounded(silent.peek(&mut [0])).await.unwrap();
+    // The first probe fills the backlog, so that Linux ignores the second one.
+    site.apply_backends(&[1, 2]);
+    assert_eq!(client.send("").await.status, 200);
 }
 
 #[tokio::test]
