@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header, request};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use model::RouteTls;
 
@@ -18,7 +18,7 @@ use crate::outbound::{self, Outbound};
 use crate::rejection::Rejection;
 use crate::state::Client;
 use crate::table::Route;
-use crate::{headers, tunnel};
+use crate::{headers, tunnel, upload};
 
 /// The hyper service of one connection.
 pub struct Handler(pub Rc<Client>);
@@ -33,17 +33,22 @@ impl hyper::service::Service<Request<Incoming>> for Handler {
         let (mut head, body) = request.into_parts();
         let mut exchange = Box::new(Exchange::new(Rc::clone(&self.0), &head));
         Box::pin(async move {
-            let result = respond(&mut exchange, &mut head, body).await;
+            let mut body = Some(body);
+            let result = respond(&mut exchange, &mut head, &mut body).await;
+            if let Some(unread) = body.filter(|body| head.version == Version::HTTP_2 && !body.is_end_stream()) {
+                tokio::task::spawn_local(upload::discard(unread, exchange.client.local.shared.limits.shutdown_grace));
+            }
             exchange.error = result.as_ref().err().copied();
             Ok(finish(exchange, result.unwrap_or_else(error_response), head.extensions.remove()))
         })
     }
 }
 
+/// Takes `body` only if the request is forwarded.
 async fn respond(
     exchange: &mut Exchange,
     head: &mut request::Parts,
-    body: Incoming,
+    body: &mut Option<Incoming>,
 ) -> Result<Response<Content>, Rejection> {
     let authority = headers::authority(head)?;
     let host = headers::host_name(&authority)?;
@@ -64,6 +69,8 @@ async fn respond(
     if let Some(url) = &route.spec.redirect {
         return redirect(format!("{}{}", url.trim_end_matches('/'), outbound::target(&head.uri, &route)?));
     }
+    let max_size = route.spec.max_body_size.unwrap_or(u64::MAX);
+    let body = body.take_if(|body| body.size_hint().lower() <= max_size).ok_or(Rejection::BodyTooLarge)?;
     let mut request = Outbound::new(head, body, authority, &route, &exchange.client)?;
     if let Some(user) = user {
         request.headers.insert(headers::X_FORWARDED_USER, user);

@@ -53,11 +53,13 @@ pub struct Limits {
     pub idle_timeout: Duration,
     /// How long a client may pause while it sends or receives a body.
     pub stall_timeout: Duration,
-    /// How long an idle HTTP/1 connection stays open during a graceful shutdown.
+    /// How long an idle HTTP/1 connection stays open during a graceful shutdown, and a rejected HTTP/2 upload after its
+    /// response.
     pub shutdown_grace: Duration,
     /// How long an unused connection to a task stays open.
     pub pool_timeout: Duration,
-    /// How long a task is avoided after a connection to it has failed.
+    /// How long a task is avoided after a connection to it has failed. Also the time between the probes of a removed
+    /// task that still owes a response.
     pub ejection_time: Duration,
 }
 

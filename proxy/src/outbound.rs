@@ -40,7 +40,7 @@ impl Outbound {
         let is_http2 = !is_websocket && (is_grpc || route.spec.protocol == BackendProtocol::H2c);
         // A gRPC stream may be silent for any length of time.
         let stall_timeout = (!is_grpc).then_some(client.local.shared.limits.stall_timeout);
-        let body = RequestBody::new(body, route.spec.max_body_size, stall_timeout)?;
+        let body = RequestBody::new(body, route.spec.max_body_size, stall_timeout);
         let mut headers = sanitize(head, &body);
         if is_websocket {
             headers::set_websocket_upgrade(&mut headers);

@@ -1,6 +1,7 @@
 //! Streams a request body to a task, within the limits on its size and pauses.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -33,21 +34,12 @@ struct Upload {
 }
 
 impl RequestBody {
-    pub fn new(source: Incoming, max_size: Option<u64>, stall_timeout: Option<Duration>) -> Result<Self, Rejection> {
+    pub fn new(source: Incoming, max_size: Option<u64>, stall_timeout: Option<Duration>) -> Self {
         let remaining_bytes = max_size.unwrap_or(u64::MAX);
         if source.is_end_stream() {
-            return Ok(Self(None));
+            return Self(None);
         }
-        if source.size_hint().lower() > remaining_bytes {
-            return Err(Rejection::BodyTooLarge);
-        }
-        Ok(Self(Some(Box::new(Upload {
-            source,
-            remaining_bytes,
-            stall_timeout,
-            stall: None,
-            progress: Rc::default(),
-        }))))
+        Self(Some(Box::new(Upload { source, remaining_bytes, stall_timeout, stall: None, progress: Rc::default() })))
     }
 
     /// Returns `None` if the body is empty.
@@ -106,4 +98,12 @@ impl Body for RequestBody {
     fn size_hint(&self) -> SizeHint {
         self.0.as_ref().map_or(SizeHint::with_exact(0), |upload| upload.source.size_hint())
     }
+}
+
+/// Reads the body of an HTTP/2 request that is not forwarded, for at most `limit`.
+///
+/// Dropping the body resets the stream. RFC 9113 allows that, but clients such as curl 7.88 then lose the response.
+pub async fn discard(mut body: Incoming, limit: Duration) {
+    let read = async { while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {} };
+    let _ = tokio::time::timeout(limit, read).await;
 }

@@ -1,8 +1,9 @@
 //! HTTP/1, HTTP/2, gRPC and WebSocket.
 
+use futures::stream;
 use http::{HeaderMap, Request};
-use http_body_util::BodyExt;
-use hyper::body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Bytes, Frame};
 use model::BackendProtocol;
 use tokio::io::BufReader;
 use tokio::net::TcpListener;
@@ -148,4 +149,20 @@ async fn malformed_responses_are_reframed_or_rejected() {
         let received = client.closed().await;
         assert!(received.ends_with(expected), "{response}: {received}");
     }
+}
+
+#[tokio::test]
+async fn rejected_http2_upload_is_not_reset() {
+    let site = Fixture::new().await;
+    let (sent, mut progress) = tokio::sync::watch::channel(0);
+    // The body is larger than the flow control window.
+    let frames = (1..=256).map(move |count| {
+        sent.send_replace(count);
+        std::io::Result::Ok(Frame::data(Bytes::from_static(&[0; 16 << 10])))
+    });
+    let request = Request::post("http://unknown.test/").body(StreamBody::new(stream::iter(frames)).boxed()).unwrap();
+    let mut client = site.connect().await.http2().await;
+    let response = bounded(client.send_request(request)).await.unwrap();
+    assert_eq!(response.status(), 404);
+    assert!(bounded(progress.wait_for(|count| *count == 256)).await.is_ok());
 }
