@@ -105,7 +105,23 @@ impl ConvergenceTracker {
         if view.version < self.since {
             return Convergence::Pending(None);
         }
-        ids.iter().fold(Convergence::Converged, |convergence, id| convergence.and(self.check_service(view, *id, now)))
+        let (mut combined, mut dependents) = (Convergence::Converged, Convergence::Converged);
+        let mut has_failed_canary = false;
+        for &id in ids {
+            let status = self.check_service(view, id, now);
+            let service = view.services.iter().find(|service| service.id == id);
+            let state = service.and_then(|service| Some(service.update.as_ref()?.state));
+            let is_rolled_back = state == Some(UpdateState::RollbackStarted)
+                || matches!(status, Convergence::Failed(WaitError::RolledBack(_)));
+            has_failed_canary |= is_rolled_back && service.and_then(Service::canary).is_some();
+            if state == Some(UpdateState::Paused) && service.is_some_and(|it| !it.spec.depends_on.is_empty()) {
+                dependents = dependents.and(status);
+            } else {
+                combined = combined.and(status);
+            }
+        }
+        // The rollback of a canary pauses the updates that depend on it. Report the cause.
+        if has_failed_canary { combined } else { combined.and(dependents) }
     }
 
     fn check_service(&mut self, view: &ProjectState, id: ServiceId, now: Duration) -> Convergence {
@@ -377,6 +393,28 @@ pub mod tests {
             panic!("not rolled back")
         };
         assert_eq!(words, "service web: the update failed and was rolled back: web.1: it ended with code 3");
+    }
+
+    #[test]
+    fn failed_canary_takes_precedence_over_a_paused_dependent() {
+        let updated = |state, canary| {
+            let update = Some(UpdateStatus { canary, ..UpdateStatus::started(state, Timestamp(1)) });
+            Service { update, meta: Meta { version: 6, ..Meta::default() }, ..service(ServiceMode::default()) }
+        };
+        let evaluate = |state, phase| {
+            let canary = updated(state, Some(model::CanaryStatus { phase, ..Default::default() }.into()));
+            let mut dependent = Service { id: ServiceId::from_random(2), ..updated(UpdateState::Paused, None) };
+            let dependency = model::Dependency { condition: Default::default(), restart: false, required: true };
+            dependent.spec.depends_on.insert("web".into(), dependency);
+            let ids = [dependent.id, ID];
+            let view = ProjectState { services: vec![dependent, canary], version: 6, ..ProjectState::default() };
+            ConvergenceTracker::new(5, false).evaluate(&view, &ids, Duration::ZERO)
+        };
+        assert_eq!(evaluate(UpdateState::RollbackStarted, CanaryPhase::Failed), Convergence::Pending(None));
+        let ended = evaluate(UpdateState::RollbackCompleted, CanaryPhase::Failed);
+        assert!(matches!(ended, Convergence::Failed(WaitError::RolledBack(_))));
+        let promoted = evaluate(UpdateState::Completed, CanaryPhase::Promoted);
+        assert!(matches!(promoted, Convergence::Failed(WaitError::Failed(_))));
     }
 
     #[test]
