@@ -76,3 +76,14 @@ fn service_run_prints_the_logs_and_returns_the_exit_code() {
     assert!(node.fails(124, &["service", "run", "job"]).contains("run 3 of job timed out"));
     assert!(String::from_utf8_lossy(&node.orca(&["service", "logs", "job"]).stderr).contains("oops"));
 }
+
+#[test]
+fn prune_keeps_the_network_of_an_idle_job() {
+    let node = Node::start().with_busybox();
+    let file = node.file("compose.yml", &PROJECT.replace("* * * * * *", RARELY));
+    node.ok(&["compose", "-f", file.to_str().unwrap(), "up", "--wait"]);
+    node.ok(&["network", "create", "unused"]);
+    let pruned = node.ok(&["system", "prune", "-f"]);
+    assert!(pruned.contains("unused") && !pruned.contains("app_default"), "{pruned}");
+    assert_eq!(node.ok(&["service", "run", "app-tick"]), "tock\n");
+}

@@ -4,7 +4,7 @@ mod filter;
 mod overlay;
 
 use api::client::Connection;
-use api::control::RemoveNetworkRequest;
+use api::control::{ListServicesRequest, RemoveNetworkRequest};
 use api::network::{
     CreateRequest, CreateResponse, InspectRequest, LabelFilter, ListRequest, Network, PruneRequest, RemoveRequest,
 };
@@ -112,7 +112,9 @@ pub async fn remove(client: &mut Connection, network: &Network) -> Result<(), St
 
 /// Removes unused local and cluster networks, and returns their sorted names.
 pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -> Result<Vec<String>, Status> {
-    let mut names = client.networks.prune_networks(request.clone()).await?.into_inner().names;
+    let mut local = request.clone();
+    local.labels.extend(exclude_scheduled_projects(client).await);
+    let mut names = client.networks.prune_networks(local).await?.into_inner().names;
     let standalone =
         overlay::list_or_warn(client, warn).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
     let matches_filter = |network: &LocalNetwork| request.matches(Timestamp(network.created_at), &network.labels);
@@ -126,6 +128,18 @@ pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -
     }
     names.sort();
     Ok(names)
+}
+
+/// Returns filters that keep the networks of projects with an active schedule, which look unused between runs.
+/// Returns none if this node cannot list the services.
+async fn exclude_scheduled_projects(client: &mut Connection) -> Vec<LabelFilter> {
+    let Ok(reply) = client.control.list_services(ListServicesRequest { stack: None }).await else { return Vec::new() };
+    let exclude = |service: api::types::Service| {
+        let job = model::Service::try_from(service).ok().filter(model::Service::has_active_schedule)?;
+        let project = job.spec.owning_stack()?.to_owned();
+        Some(LabelFilter { key: model::compose_label::PROJECT.into(), value: Some(project), negate: true })
+    };
+    reply.into_inner().services.into_iter().filter_map(exclude).collect()
 }
 
 /// Builds a prune request from filters in the syntax of [`PruneFilter::parse`].
