@@ -1,5 +1,5 @@
 //! Durability: an acknowledged change persists until a user makes another one. No leader loses or modifies a declared
-//! spec.
+//! spec, except by rolling back a canary.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +37,11 @@ impl Invariant for Durability {
                 }
             }
         }
+        if let Observation::Entry { before, entry, author, .. } = observation {
+            for name in entry.commands.iter().filter_map(|command| updated_stack(before, *author, command)) {
+                self.0.entry(name.clone()).and_modify(|specs| *specs = declared(state, name).cloned().collect());
+            }
+        }
         if !is_due {
             return Ok(());
         }
@@ -47,6 +52,17 @@ impl Invariant for Durability {
             None => Ok(()),
         }
     }
+}
+
+/// Returns the stack of the service that `command` changes, if `author` may make that change.
+fn updated_stack<'a>(before: &'a State, author: Author, command: &Command) -> Option<&'a String> {
+    let (Command::UpdateService { service, .. } | Command::RollbackService { service, .. }) = command else {
+        return None;
+    };
+    let service = before.services.get(service)?;
+    let rejects_canary = service.stable().is_some() && matches!(command, Command::RollbackService { .. });
+    let member = service.spec.stack.as_ref()?;
+    (author == Author::User || rejects_canary).then_some(&member.stack)
 }
 
 fn declared<'a>(state: &'a State, stack: &str) -> impl Iterator<Item = &'a ServiceSpec> {

@@ -36,7 +36,10 @@ impl Invariant for NoSpuriousRestart {
             }
             let is_stopping = now.is_none_or(|task| !task.is_live());
             let known = base_state.tasks.get(id).filter(|known| **known == *old);
-            if is_stopping && known.is_some_and(|task| should_keep_running(base_state, task)) {
+            // The rollback of a canary also restores the replica count.
+            let versions = before.services.get(&old.service).zip(world.state().services.get(&old.service));
+            let is_surplus = versions.is_some_and(|(was, is)| was.stable().is_some() && !is.has_slot(old.slot));
+            if is_stopping && !is_surplus && known.is_some_and(|task| should_keep_running(base_state, task)) {
                 return Err(format!("task {} ({}) was stopped for no reason", short_id(id), old.name));
             }
         }
