@@ -112,11 +112,12 @@ async fn acknowledged_writes_survive_sigkill() {
             .spawn()
             .unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
-        let reader = std::thread::spawn(move || {
-            let number = |line: String| line.rsplit_once("acknowledged ")?.1.parse().ok();
-            output.lines().map_while(Result::ok).filter_map(number).collect::<Vec<u128>>()
-        });
-        tokio::time::sleep(Duration::from_millis(300 + round * 37)).await;
+        let number = |line: String| line.rsplit_once("acknowledged ")?.1.parse::<u128>().ok();
+        let mut numbers = output.lines().map_while(Result::ok).filter_map(number);
+        // On a busy machine, a fixed delay could end before the child writes anything.
+        acknowledged.extend(numbers.by_ref().take(16));
+        let reader = std::thread::spawn(move || numbers.collect::<Vec<_>>());
+        tokio::time::sleep(Duration::from_millis(round * 37)).await;
         child.kill().unwrap();
         child.wait().unwrap();
         acknowledged.extend(reader.join().unwrap());
