@@ -32,7 +32,31 @@ impl ContainerManagerInner {
         let drained = |found: &[Connection]| {
             drain.get_or_insert_with(|| Drain::new(found)).poll_complete(found) && !found.iter().any(&is_proxied)
         };
-        tokio::join!(self.wait_for_connections(record, record.lifecycle.generation, drained), self.drain_proxy(record));
+        let generation = record.lifecycle.generation;
+        let connections = async {
+            match self.routed_project_grace(record) {
+                Some(grace) => {
+                    // A closed connection may still have to deliver the end of its response.
+                    let is_busy = |it: &Connection| is_proxied(it) || it.pending && !it.open;
+                    self.poll_connections(record, generation, grace, |found| !found.iter().any(is_busy)).await;
+                }
+                None => self.wait_for_connections(record, generation, drained).await,
+            }
+        };
+        tokio::join!(connections, self.drain_proxy(record));
+    }
+
+    /// Returns how long a routed container of `orca up` waits for the proxies of other nodes. Returns `None` for other
+    /// containers, and if those proxies still use the container.
+    fn routed_project_grace(&self, record: &ContainerRecord) -> Option<Duration> {
+        let owner = record.task.filter(|_| !record.drains())?;
+        let assigned = self.executor.networks().assignments();
+        let endpoint = assigned.endpoints.get(&owner.service).filter(|it| !it.routes.is_empty())?;
+        let is_withdrawn = endpoint.backends.iter().all(|it| it.task != owner.task || it.is_unready);
+        let state = self.state.lock();
+        let machine = &state.entries.get(&record.id)?.machine;
+        let is_ending = matches!(machine.desired_state(), DesiredState::Shutdown | DesiredState::Remove { .. });
+        (!assigned.peers.is_empty() && (is_withdrawn || is_ending)).then(|| machine.drain_timeout())
     }
 
     /// Returns a test for the open connections from the proxy of any node, which arrive from the network's gateway.
@@ -105,7 +129,7 @@ impl ContainerManagerInner {
         &self,
         record: &ContainerRecord,
         generation: u64,
-        mut done: impl FnMut(&[Connection]) -> bool,
+        done: impl FnMut(&[Connection]) -> bool,
     ) {
         let grace = {
             let state = self.state.lock();
@@ -120,6 +144,16 @@ impl ContainerManagerInner {
                 _ => return,
             }
         };
+        self.poll_connections(record, generation, grace, done).await;
+    }
+
+    async fn poll_connections(
+        &self,
+        record: &ContainerRecord,
+        generation: u64,
+        grace: Duration,
+        mut done: impl FnMut(&[Connection]) -> bool,
+    ) {
         let netns = self.executor.paths().netns(record.id, generation);
         let Ok(Ok(mut connections)) = tokio::task::spawn_blocking(move || Connections::open(&netns)).await else {
             return;
