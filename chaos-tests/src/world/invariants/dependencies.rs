@@ -79,6 +79,13 @@ impl Dependencies {
         if service.spec.uses_rolling_updates() && before.tasks_of(service.id).any(has_started) {
             return Ok(());
         }
+        // The leader completes a user's restart that raced with the container's exit. As with `docker restart`, such a
+        // request does not wait for dependencies.
+        let has_open_restart =
+            |old: &Task| old.status.container.as_ref().is_some_and(|it| it.restarts_done < old.intent.restarts);
+        if task.predecessor.and_then(|id| before.tasks.get(&id)).is_some_and(|old| has_open_restart(old)) {
+            return Ok(());
+        }
         for (key, dependency) in &service.spec.depends_on {
             let Some(other) = state.service_of_stack(&member.stack, key).filter(|other| !other.removing) else {
                 continue;
