@@ -47,6 +47,7 @@ redact_fields! {
     types::Cluster: identity;
     types::Config: spec;
     types::PreviousSpec: spec;
+    types::Release: services;
 }
 
 fn owns(reader: &Principal, stack: Option<&String>) -> bool {

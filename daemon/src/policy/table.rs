@@ -18,6 +18,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/GetCluster", VIEWER.redact::<control::GetClusterResponse>()),
     ("/orca.control.v1.Control/WatchAuditLog", VIEWER),
     ("/orca.control.v1.Control/ListReleases", VIEWER),
+    ("/orca.control.v1.Control/GetRelease", VIEWER.redact::<api::types::Release>()),
     ("/orca.control.v1.Control/ListSecrets", VIEWER),
     ("/orca.control.v1.Control/ListConfigs", VIEWER.redact::<control::ListConfigsResponse>()),
     ("/orca.control.v1.Control/ListServices", VIEWER.redact::<control::ListServicesResponse>()),

@@ -94,6 +94,7 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     }));
     let stack = Some(message!(types::StackMember { stack: "shop".into() }));
     let spec = Some(message!(types::ServiceSpec { stack, container: container.clone(), verbatim: CANARY.into() }));
+    let release = message!(types::Release { services: Vec::from_iter(spec.clone()) });
     let previous = Some(message!(types::PreviousSpec { spec: spec.clone() }));
     let probe = format!("db: {}: {CANARY}", agent::health::FAILURE_PREFIX);
     let error = Some(format!("post_start hook 1 (a:b) {} 1: {CANARY}", agent::health::HOOK_EXIT));
@@ -115,6 +116,7 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
         ("/ListTasks", message!(control::ListTasksResponse { tasks: tasks.clone() }).encode_to_vec()),
         ("/WatchStack", message!(control::StackState { services, tasks, waiting }).encode_to_vec()),
         ("/ListConfigs", message!(control::ListConfigsResponse { configs }).encode_to_vec()),
+        ("/GetRelease", release.encode_to_vec()),
         ("/InspectContainer", container.encode_to_vec()),
         ("/ListContainers", message!(node::ListContainersResponse { containers: vec![container] }).encode_to_vec()),
     ] {

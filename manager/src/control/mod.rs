@@ -337,6 +337,14 @@ impl Control for ControlApi {
         Ok(Response::new(releases::list(&self.store.snapshot(), &request.into_inner().stack)))
     }
 
+    async fn get_release(
+        &self,
+        request: Request<api::control::GetReleaseRequest>,
+    ) -> Result<Response<api::types::Release>, Status> {
+        let request = request.into_inner();
+        Ok(Response::new(releases::get(&self.store.snapshot(), &request.stack, request.number)?.into()))
+    }
+
     async fn rollback_stack(
         &self,
         request: Request<RollbackStackRequest>,

@@ -28,6 +28,13 @@ pub fn list(state: &State, stack: &str) -> ListReleasesResponse {
     ListReleasesResponse { releases: releases().zip(before).map(summary).collect() }
 }
 
+/// Returns one release of the stack, or `NotFound` if it never existed or is no longer retained.
+pub fn get(state: &State, stack: &str, number: u64) -> Result<Release, Status> {
+    let found = state.releases.get(stack).into_iter().flatten().find(|release| release.number == number);
+    let message = || format!("stack {stack} has no release {number}; `orca stack history {stack}` lists its releases");
+    found.map(|release| Release::clone(release)).ok_or_else(|| Status::not_found(message()))
+}
+
 fn changes(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ServicePlan> {
     let by_name = |specs: &[ServiceSpec]| -> BTreeMap<String, ServiceSpec> {
         specs.iter().map(|spec| (spec.name.clone(), spec.clone())).collect()
@@ -173,6 +180,14 @@ mod tests {
         assert!(error.message().contains("was already rolled back to release 2"), "{error}");
         deploy(&mut world, "eight", true);
         assert_eq!(last_good(&world.state, STACK).unwrap(), 7, "the rollback has converged");
+    }
+
+    #[test]
+    fn earlier_release_keeps_its_specs() {
+        let mut world = TestCluster::new(1);
+        ["one", "two"].iter().for_each(|image| deploy(&mut world, image, true));
+        assert_eq!(get(&world.state, STACK, 1).unwrap().services[0].container.image, "one");
+        assert_eq!(get(&world.state, STACK, 3).unwrap_err().code(), tonic::Code::NotFound);
     }
 
     #[test]
