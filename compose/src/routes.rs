@@ -44,10 +44,10 @@ impl RouteStatus {
     }
 }
 
-impl RouteTable {
-    /// Fetches the routes of the services with these full names, or all routes if there are no names.
-    pub async fn fetch(session: &Session, services: Vec<String>) -> Result<Self> {
-        let reply = session.control().list_routes(ListRoutesRequest { services }).await?.into_inner();
+impl TryFrom<ListRoutesResponse> for RouteTable {
+    type Error = api::Error;
+
+    fn try_from(reply: ListRoutesResponse) -> std::result::Result<Self, api::Error> {
         let ListRoutesResponse { services, ports, certificates, failures } = reply;
         let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
         let mut table = Self { routes: Vec::new(), failures };
@@ -62,6 +62,13 @@ impl RouteTable {
         }
         table.routes.sort_by(|a, b| (&a.spec.host, &a.spec.path).cmp(&(&b.spec.host, &b.spec.path)));
         Ok(table)
+    }
+}
+
+impl RouteTable {
+    /// Fetches the routes of the services with these full names, or all routes if there are no names.
+    pub async fn fetch(session: &Session, services: Vec<String>) -> Result<Self> {
+        Ok(session.control().list_routes(ListRoutesRequest { services }).await?.into_inner().try_into()?)
     }
 
     /// Describes each certificate and proxy that has failed, as a phrase that follows the word "the".
