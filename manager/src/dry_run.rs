@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::{
-    ContainerId, ContainerPhase, ContainerStatus, DependencyCondition, Health, NodeId, ServiceId, Task, TaskId,
-    TaskState, TaskStatus, Timestamp, UpdateConfig,
+    ContainerId, ContainerPhase, ContainerStatus, DependencyCondition, Health, NodeId, Service, ServiceId, ServiceSpec,
+    Task, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,
 };
 
 use crate::leader::plan::WorkQueue;
@@ -72,9 +72,11 @@ pub struct DryRunResult {
     pub steps: Vec<Step>,
     /// The changes to each affected service, including services of other stacks, sorted by name.
     pub services: Vec<ServiceDiff>,
+    /// For the rollback of a stack, the resulting specs. They differ from the release in secrets and replica counts.
+    pub restored: Vec<ServiceSpec>,
 }
 
-/// Predicts the effects of `command` on a stack.
+/// Predicts the effects of `command` on a stack or, if `stack` is empty, on the services that the command affects.
 ///
 /// # Errors
 /// Returns the error that applying the command would return.
@@ -86,13 +88,25 @@ pub fn dry_run(
     ids: &mut IdSource,
 ) -> Result<DryRunResult, ApplyError> {
     let lists_unchanged = matches!(command, Command::ApplyStack(_));
+    let is_rollback = matches!(command, Command::RollbackStack { .. });
+    let mut touched = match &command {
+        Command::UpdateNode { node, .. } => services_affected_by_node(state, *node),
+        _ => BTreeSet::new(),
+    };
     let mut draft = state.clone();
     let mut previous = state.clone();
     let mut steps = Vec::new();
     let events = apply(&mut draft, &Entry::new(now, vec![command]))?;
     let declared = draft.clone();
     compare(ObjectKind::Route, &routes(state, stack), &routes(&declared, stack), &mut steps);
-    let touched = service_diff::affected_services(&declared, &events);
+    touched.extend(service_diff::affected_services(&declared, &events));
+    // Scaling a service or draining a node does not decide a canary release that is in progress.
+    let keeps_canary = |id: &ServiceId| {
+        let both = state.services.get(id).zip(declared.services.get(id));
+        stack.is_empty()
+            && both.is_some_and(|(old, new)| new.stable().is_some() && old.spec_version == new.spec_version)
+    };
+    promote_canaries(&mut draft, touched.iter().copied().filter(|id| !keeps_canary(id)));
     skip_update_delays(&mut draft, &touched);
     pause_schedules(&mut draft);
     let mut queue = WorkQueue::default();
@@ -107,7 +121,11 @@ pub fn dry_run(
         let is_due = queue.mark_committed();
         diff_objects(&previous, &draft, stack, &mut steps);
         previous = draft.clone();
-        let commands = simulate_agents(&draft, stack, &mut steps);
+        let simulated: Vec<&Service> = match stack {
+            "" => touched.iter().filter_map(|id| draft.services.get(id)).collect(),
+            _ => draft.services_of_stack(stack).collect(),
+        };
+        let commands = simulate_agents(&draft, &simulated, &mut steps);
         if !commands.is_empty() {
             apply(&mut draft, &Entry::new(now, commands))?;
         }
@@ -118,7 +136,25 @@ pub fn dry_run(
     if lists_unchanged {
         prepend_unchanged(&draft, stack, &mut steps);
     }
-    Ok(DryRunResult { steps, services: service_diff::diff_services(state, &declared, &draft, &touched) })
+    let restored = declared.services_of_stack(stack).filter(|service| is_rollback && !service.removing);
+    let restored = restored.map(|service| service.spec.clone()).collect();
+    Ok(DryRunResult { steps, services: service_diff::diff_services(state, &declared, &draft, &touched), restored })
+}
+
+/// Returns the services whose tasks may leave `node` or start on it when its spec changes.
+fn services_affected_by_node(state: &State, node: NodeId) -> BTreeSet<ServiceId> {
+    let tasks = state.tasks_on(node).map(|task| &**task).chain(state.unassigned_tasks()).filter(|task| task.is_live());
+    let global = state.services.values().filter(|service| service.spec.mode.is_global());
+    tasks.map(|task| task.service).chain(global.map(|service| service.id)).collect()
+}
+
+/// Ends the canary releases of `services`, to predict the state after their promotion.
+fn promote_canaries(draft: &mut State, services: impl Iterator<Item = ServiceId>) {
+    for id in services {
+        if let Some(update) = draft.services.get_mut(&id).and_then(|service| service.update.as_mut()) {
+            update.canary = None;
+        }
+    }
 }
 
 /// Keeps occurrences from starting runs, which are not an effect of the change.
@@ -140,8 +176,6 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
             monitor: Duration::ZERO,
             ..config
         };
-        // Predict the state after a promotion.
-        service.update.iter_mut().for_each(|update| update.canary = None);
         service.spec.update = service.spec.update.map(without_delays);
         service.spec.rollback = service.spec.rollback.map(without_delays);
     }
@@ -204,18 +238,18 @@ fn compare<T: PartialEq>(
     before.keys().filter(|name| !after.contains_key(*name)).for_each(|name| push_step(name, Action::Removed));
 }
 
-/// Simulates the agents: advances each task of the stack by one step and returns the resulting status reports.
-fn simulate_agents(state: &State, stack: &str, steps: &mut Vec<Step>) -> Vec<Command> {
+/// Simulates the agents: advances each task of `services` by one step and returns the resulting status reports.
+fn simulate_agents(state: &State, services: &[&Service], steps: &mut Vec<Step>) -> Vec<Command> {
     let mut reports: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
     let (mut health, mut end) = (BTreeSet::new(), BTreeSet::new());
-    for (key, dependency) in state.services_of_stack(stack).flat_map(|service| &service.spec.depends_on) {
+    for (key, dependency) in services.iter().flat_map(|service| &service.spec.depends_on) {
         match dependency.condition {
             DependencyCondition::ServiceStarted => {}
             DependencyCondition::ServiceHealthy => drop(health.insert(key.as_str())),
             DependencyCondition::ServiceCompletedSuccessfully => drop(end.insert(key.as_str())),
         }
     }
-    for service in state.services_of_stack(stack) {
+    for service in services {
         let key = service.spec.key();
         let is_job = service.spec.uses_rolling_updates() && service.spec.mode.is_job();
         let awaits = AwaitedConditions { health: health.contains(key), completion: end.contains(key) || is_job };
@@ -326,8 +360,8 @@ fn prepend_unchanged(state: &State, stack: &str, steps: &mut Vec<Step>) {
 mod tests {
     use super::*;
     use crate::state::IntentAction;
-    use crate::test_fixture::{STACK, TestCluster, dependency, replicas, service, stack};
-    use model::{ServiceSpec, Stack};
+    use crate::test_fixture::{STACK, TestCluster, dependency, node, replicas, rolling, service, stack};
+    use model::{Availability, NodeSpec, Stack};
 
     fn shop() -> Stack {
         let mut web = ServiceSpec { mode: replicas(2), ..service("web") };
@@ -359,6 +393,53 @@ mod tests {
         let create_only = world.apply_command(shop(), |apply| apply.no_start = true);
         let steps = planned_steps(&world, create_only);
         assert!(steps.iter().all(|step| step.ends_with("Created")) && steps.len() == 5, "{steps:?}");
+    }
+
+    fn task_changes(world: &TestCluster, command: Command) -> Vec<TaskChange> {
+        let result = dry_run(&world.state, "", command, world.now, &mut IdSource::new(99)).unwrap();
+        result.services.into_iter().flat_map(|service| service.task_changes).collect()
+    }
+
+    fn two_replicas(nodes: u128) -> TestCluster {
+        let mut world = TestCluster::new(nodes);
+        world.up(stack([ServiceSpec { mode: replicas(2), ..rolling("web", |_| ()) }])).unwrap();
+        world.converge();
+        world
+    }
+
+    fn set_availability(world: &TestCluster, availability: Availability) -> Command {
+        let first = world.state.nodes.get(&node(1)).unwrap();
+        let spec = NodeSpec { availability, ..first.spec.clone() };
+        Command::UpdateNode { node: first.id, spec, expected_version: first.meta.version }
+    }
+
+    #[test]
+    fn forced_update_replaces_every_batch() {
+        let world = two_replicas(1);
+        let web = world.service("web");
+        let spec = Box::new(ServiceSpec { force_update: 1, ..web.spec.clone() });
+        let changes =
+            task_changes(&world, Command::UpdateService { service: web.id, spec, expected_version: web.meta.version });
+        assert_eq!(Vec::from_iter(changes.iter().map(|it| it.action)), [Action::Replaced; 2]);
+    }
+
+    #[test]
+    fn drain_moves_only_the_tasks_of_the_node() {
+        let world = two_replicas(2);
+        let changes = task_changes(&world, set_availability(&world, Availability::Drain));
+        assert_eq!(Vec::from_iter(changes.iter().map(|it| (it.from, it.to))), [(Some(node(1)), Some(node(2)))]);
+    }
+
+    #[test]
+    fn tasks_of_the_last_node_stay_pending_until_it_is_activated() {
+        let mut world = two_replicas(1);
+        let drain = set_availability(&world, Availability::Drain);
+        let changes = task_changes(&world, drain.clone());
+        assert_eq!(changes.iter().filter(|it| it.pending_reason.is_some()).count(), 2, "{changes:?}");
+        world.apply([drain]);
+        world.converge();
+        let changes = task_changes(&world, set_availability(&world, Availability::Active));
+        assert_eq!(Vec::from_iter(changes.iter().map(|it| (it.action, it.to))), [(Action::Started, Some(node(1))); 2]);
     }
 
     #[test]

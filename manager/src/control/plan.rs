@@ -1,14 +1,17 @@
 //! Runs a dry run of a change and converts the result to protobuf.
 
+use std::collections::BTreeMap;
+
 use api::control::{
-    FieldDiff as WireDifference, PlanAction, PlanKind, PlanRequest, PlanResponse, PlanStep, ServicePlan, TaskPlan,
-    plan_request::Change,
+    FieldDiff as WireDifference, MoveVolumeRequest, PlanAction, PlanKind, PlanRequest, PlanResponse, PlanStep,
+    ServicePlan, TaskPlan, plan_request::Change,
 };
-use model::FieldDiff;
+use model::{FieldDiff, NodeSpec};
 use tonic::Status;
 
-use super::{ControlApi, intent_command, saved_plan, stacks, to_status};
+use super::{ControlApi, intent_command, parse, releases, saved_plan, services, stacks, to_status, volumes};
 use crate::dry_run::{Action, DryRunResult, ObjectKind, ServiceDiff, Step, TaskChange, dry_run};
+use crate::scheduler::volume_move;
 use crate::state::{Command, State};
 use crate::store::{id_source, now};
 
@@ -35,6 +38,20 @@ pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Stat
             let command = intent_command(request)?;
             (stack_of(&state, &command).unwrap_or_default(), command)
         }
+        Change::UpdateService(request) => (String::new(), services::update_command(&state, request)?),
+        Change::RunJob(request) => (String::new(), Command::RunJob { service: parse(&request.service)?, request: 0 }),
+        Change::RollbackStack(request) => {
+            let release =
+                if request.release == 0 { releases::last_good(&state, &request.stack)? } else { request.release };
+            let ids = id_source().map_err(|error| to_status(&error))?;
+            (request.stack.clone(), Command::RollbackStack { stack: request.stack, release, ids })
+        }
+        Change::UpdateNode(request) => {
+            let spec = request.spec.ok_or_else(|| Status::invalid_argument("the request has no node spec"))?;
+            let (node, spec) = (parse(&request.node)?, NodeSpec::try_from(spec)?);
+            (String::new(), Command::UpdateNode { node, spec, expected_version: request.expected_version })
+        }
+        Change::MoveVolume(request) => return plan_move(api, &state, request),
     };
     api.admit(&state, std::slice::from_mut(&mut command))?;
     let mut reply = dry_run_reply(&state, &stack, command)?;
@@ -44,16 +61,42 @@ pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Stat
     Ok(reply)
 }
 
+/// Returns the move that would start, and the tasks that would follow the volumes.
+fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Result<PlanResponse, Status> {
+    let planned = volumes::requested_move(state, request)?;
+    api.admit(state, &mut [Command::PutMove(Box::new(planned.clone()))])?;
+    let mut tasks: BTreeMap<String, Vec<TaskPlan>> = BTreeMap::new();
+    let source = state.nodes.get(&planned.source);
+    for task in source.into_iter().flat_map(|source| volume_move::tasks(state, &planned.volumes, source)) {
+        let Some(service) = state.services.get(&task.service) else { continue };
+        tasks.entry(service.spec.name.clone()).or_default().push(TaskPlan {
+            name: format!("{}.{}", service.spec.name, task.slot),
+            action: PlanAction::Moved.into(),
+            from: planned.source.to_string(),
+            to: planned.target.to_string(),
+            pending_reason: None,
+        });
+    }
+    Ok(PlanResponse {
+        version: state.version,
+        services: tasks.into_iter().map(|(name, tasks)| ServicePlan { name, tasks, ..Default::default() }).collect(),
+        volume_move: Some(planned.into()),
+        ..PlanResponse::default()
+    })
+}
+
 /// Returns the effects that `command` would have on `state`.
 pub fn dry_run_reply(state: &State, stack: &str, command: Command) -> Result<PlanResponse, Status> {
     let mut ids = id_source().map_err(|error| to_status(&error))?;
     let result = dry_run(state, stack, command, now(), &mut ids);
-    let DryRunResult { steps, services } = result.map_err(|refusal| to_status(&refusal.into()))?;
+    let DryRunResult { steps, services, restored } = result.map_err(|refusal| to_status(&refusal.into()))?;
     Ok(PlanResponse {
         steps: steps.into_iter().map(step_to_proto).collect(),
         version: state.version,
         services: services.into_iter().map(service_to_proto).collect(),
         saved: Vec::new(),
+        specs: restored.into_iter().map(Into::into).collect(),
+        volume_move: None,
     })
 }
 

@@ -67,7 +67,7 @@ fn changes(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ServicePlan> {
 ///
 /// Fails if the current release is itself a rollback, so that the second of two concurrent rollbacks does not undo the
 /// first. Returns 0 if there is no earlier release, which the state machine then rejects.
-fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
+pub fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
     let releases: Vec<&Release> = state.releases.get(stack).into_iter().flatten().map(Arc::as_ref).collect();
     let [.., _, present] = releases.as_slice() else { return Ok(0) };
     let hint = format!("specify a release: `orca stack history {stack}` lists them");

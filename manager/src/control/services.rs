@@ -65,16 +65,20 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
     Ok(CreateServiceResponse { id: service.id.to_string(), version: applied.after.version })
 }
 
-pub async fn update(api: &ControlApi, request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
+/// Converts the request to a state machine command.
+pub fn update_command(state: &State, request: UpdateServiceRequest) -> Result<Command, Status> {
     let UpdateServiceRequest { service, spec: wanted, expected_version, rollback, promote } = request;
     let service = parse(&service)?;
-    let command = match rollback {
+    Ok(match rollback {
         true => Command::RollbackService { service, failed: None, expected_version },
         false if promote => Command::PromoteService { service, expected_version },
-        false => Command::UpdateService { service, spec: parse_spec(&api.store.snapshot(), wanted)?, expected_version },
-    };
-    let applied = api.propose(command).await?;
-    Ok(UpdateServiceResponse { version: applied.after.version })
+        false => Command::UpdateService { service, spec: parse_spec(state, wanted)?, expected_version },
+    })
+}
+
+pub async fn update(api: &ControlApi, request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
+    let command = update_command(&api.store.snapshot(), request)?;
+    Ok(UpdateServiceResponse { version: api.propose(command).await?.after.version })
 }
 
 pub async fn remove(api: &ControlApi, request: RemoveServiceRequest) -> Result<RemoveServiceResponse, Status> {

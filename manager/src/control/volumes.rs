@@ -30,17 +30,25 @@ pub async fn abandon(api: &ControlApi, request: AbandonVolumeRequest) -> Result<
     Ok(AbandonVolumeResponse {})
 }
 
-pub async fn start_move(api: &ControlApi, request: MoveVolumeRequest) -> Result<api::types::VolumeMove, Status> {
+/// Returns the move that the request asks for, which may already have started.
+pub fn requested_move(state: &State, request: MoveVolumeRequest) -> Result<VolumeMove, Status> {
     let MoveVolumeRequest { name, source, target } = request;
-    let (state, source, target) = (api.store.snapshot(), parse(&source)?, target.as_deref().map(parse).transpose()?);
+    let (source, target) = (parse(&source)?, target.as_deref().map(parse).transpose()?);
     if let Some(started) = state.move_of(&name, source).filter(|it| target.is_none_or(|target| target == it.target)) {
-        return Ok(started.clone().into());
+        return Ok(started.clone());
     }
     let id = MoveId::from_random(id_source().map_err(|error| to_status(&error))?.next_id());
     let refused = |reason| Status::failed_precondition(format!("cannot move volume {name}: {reason}"));
-    let new = prepare(&state, id, &name, source, target).map_err(refused)?;
-    api.propose(Command::PutMove(Box::new(new.clone()))).await?;
-    Ok(new.into())
+    prepare(state, id, &name, source, target).map_err(refused)
+}
+
+pub async fn start_move(api: &ControlApi, request: MoveVolumeRequest) -> Result<api::types::VolumeMove, Status> {
+    let state = api.store.snapshot();
+    let requested = requested_move(&state, request)?;
+    if state.volume_move(requested.id).is_none() {
+        api.propose(Command::PutMove(Box::new(requested.clone()))).await?;
+    }
+    Ok(requested.into())
 }
 
 pub async fn cancel_move(

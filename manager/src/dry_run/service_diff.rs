@@ -80,7 +80,10 @@ pub fn diff_services(
             if service.is_scheduled() && !service.removing && new.or(old).is_some_and(|task| task.run.is_some()) {
                 continue;
             }
-            let Some(action) = slot_action(old, new) else {
+            // A pending task starts because its new node was changed.
+            let is_placed = old.is_some_and(|task| task.node.is_none())
+                && new.and_then(|task| task.node).is_some_and(|id| before.nodes.get(&id) != declared.nodes.get(&id));
+            let Some(action) = slot_action(old, new).or(is_placed.then_some(Action::Started)) else {
                 unchanged_tasks += 1;
                 continue;
             };

@@ -102,7 +102,7 @@ fn group(state: &State, name: &str, node: &Node) -> VolumeClaims {
 }
 
 /// Returns one task for each slot that is bound to the volumes and should run.
-fn tasks<'a>(state: &'a State, volumes: &VolumeClaims, node: &Node) -> impl Iterator<Item = &'a Task> + use<'a> {
+pub fn tasks<'a>(state: &'a State, volumes: &VolumeClaims, node: &Node) -> impl Iterator<Item = &'a Task> + use<'a> {
     let users = volumes.keys().filter_map(|name| state.volumes.get(name, node.id)).flat_map(|volume| &volume.users);
     let services: BTreeSet<&str> = users.map(|user| user.service.as_str()).collect();
     let mut slots = BTreeMap::new();
