@@ -271,6 +271,12 @@ impl<'a> Lifecycle<'a> {
     }
 }
 
+/// Returns one request with the effect of [`Lifecycle::restart`], without its order, for a dry run.
+pub fn restart_request(view: &ProjectState, graph: &ServiceGraph) -> ControlTasksRequest {
+    let tasks = startup::runnable(view, &graph.keys(&[])).map(|task| task.id.to_string()).collect();
+    ControlTasksRequest { tasks, action: IntentAction::Restart.into() }
+}
+
 /// Runs `work` with the limit of `--wait-timeout`. As in Compose, zero means no limit.
 pub async fn with_wait_timeout(seconds: Option<u64>, work: impl Future<Output = Result<()>>) -> Result<()> {
     let Some(limit) = seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs) else { return work.await };

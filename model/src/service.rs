@@ -208,6 +208,17 @@ impl ServiceMode {
         }
     }
 
+    /// Returns the mode with `slots` slots, or `None` for the global modes, which cannot be scaled.
+    pub fn scaled(self, slots: u32) -> Option<Self> {
+        match self {
+            Self::Replicated { .. } => Some(Self::Replicated { replicas: slots }),
+            Self::ReplicatedJob { max_concurrent, .. } => {
+                Some(Self::ReplicatedJob { max_concurrent, total_completions: slots })
+            }
+            Self::Global | Self::GlobalJob => None,
+        }
+    }
+
     /// Returns Docker's name for the mode.
     pub fn as_str(self) -> &'static str {
         match self {

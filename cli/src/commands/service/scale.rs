@@ -1,6 +1,6 @@
 //! `orca service scale`.
 
-use model::{ServiceMode, ServiceSpec};
+use model::ServiceSpec;
 
 use super::combine_errors;
 use super::progress::{self, Operation};
@@ -36,18 +36,10 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
     let (mut failed, mut changed, mut version) = (Vec::new(), Vec::new(), 0);
     for (name, count) in scales {
         let scaled = update_with_retry(&mut client, name, |service| {
-            let mode = match service.spec.mode {
-                ServiceMode::Replicated { .. } => ServiceMode::Replicated { replicas: count },
-                ServiceMode::ReplicatedJob { max_concurrent, .. } => {
-                    ServiceMode::ReplicatedJob { max_concurrent, total_completions: count }
-                }
-                mode => {
-                    let mode_name = mode.as_str();
-                    let reason =
-                        format!("scale can only be used with replicated or replicated-job mode, not {mode_name}");
-                    return Err(Error::NotConverged(format!("{name}: {reason}")));
-                }
-            };
+            let mode = service.spec.mode.scaled(count).ok_or_else(|| {
+                let reason = "scale can only be used with replicated or replicated-job mode";
+                Error::NotConverged(format!("{name}: {reason}, not {}", service.spec.mode.as_str()))
+            })?;
             Ok(ServiceSpec { mode, ..service.spec.clone() })
         });
         match scaled.await {
