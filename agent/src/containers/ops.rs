@@ -169,6 +169,11 @@ impl ContainerManager {
         Some((record.name.clone(), pid, self.shared.executor.cgroup(record), record.network.clone()))
     }
 
+    /// Returns a container's resource limits, or `None` if it no longer exists.
+    pub(crate) fn limits(&self, id: ContainerId) -> Option<model::Limits> {
+        self.shared.state.lock().entries.get(&id).map(|entry| entry.record.spec.resources.limits.clone())
+    }
+
     /// Lists a container's processes, with the columns selected by the ps(1) arguments in `args`.
     ///
     /// # Errors

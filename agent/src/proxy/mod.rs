@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::proxy::control::{Reply, Request};
-use model::proxy::{CanaryStats, ProxyConfig, ProxyStatus};
+use model::proxy::{CanaryStats, ProxyConfig, ProxyStatus, RouteStats};
 use model::{Metric, TaskId};
 use tokio::sync::watch;
 
@@ -201,6 +201,19 @@ impl ProxySupervisor {
             _ if self.desired.borrow().has_routes() => vec![stats::up(false)],
             _ => Vec::new(),
         }
+    }
+
+    /// Returns the proxy's PID and the counts of the routes that have had requests. The PID is 0 if there are no
+    /// routes. Returns `None` if the proxy does not respond.
+    pub(crate) async fn route_stats(&self) -> Option<(u32, Vec<RouteStats>)> {
+        if !self.desired.borrow().has_routes() {
+            return Some((0, Vec::new()));
+        }
+        let process = self.observed.borrow().serving.clone()?;
+        let reply = tokio::time::timeout(STATS_TIMEOUT, process.call(&Request::Stats)).await.ok()?.ok()?;
+        let Reply::Stats { routes, .. } = reply else { return None };
+        let used = stats::configured(&self.config(), &routes).into_iter().filter(|it| it.counts.responses != [0; 5]);
+        Some((process.pid, used.cloned().collect()))
     }
 
     async fn query(&self, request: &Request) -> Option<Reply> {

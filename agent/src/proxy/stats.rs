@@ -28,19 +28,21 @@ pub fn totals(counters: Counters) -> Vec<Metric> {
     ]
 }
 
-pub fn per_route(config: &ProxyConfig, reported: &[RouteStats]) -> Vec<Metric> {
+/// Returns the first report for each configured route.
+pub fn configured<'a>(config: &ProxyConfig, reported: &'a [RouteStats]) -> Vec<&'a RouteStats> {
     let mut expected = BTreeSet::new();
     for service in &config.services {
         expected.extend(service.routes.iter().map(|route| (&service.name, &route.host, &route.path)));
     }
+    reported.iter().filter(|&it| expected.remove(&(&it.service, &it.host, &it.path))).collect()
+}
+
+pub fn per_route(config: &ProxyConfig, reported: &[RouteStats]) -> Vec<Metric> {
     let mut requests = Metric::counter("orca_proxy_requests_total", "Requests to a route, by status class.");
     let mut latency = Metric::histogram("orca_proxy_request_duration_seconds", "Time until the response header.");
     let seconds = |micros: u64| micros.into_f64() / 1e6;
     let bounds = LATENCY_BOUNDS_MICROS.map(seconds);
-    for RouteStats { service, host, path, counts } in reported {
-        if !expected.remove(&(service, host, path)) {
-            continue;
-        }
+    for RouteStats { service, host, path, counts } in configured(config, reported) {
         let path = if path.is_empty() { "/" } else { path };
         let labels = [("service", service.clone()), ("host", host.clone()), ("path", path.to_owned())];
         for (class, count) in (1..).zip(counts.responses) {

@@ -12,6 +12,7 @@ mod access_logs;
 mod attach;
 mod containers;
 mod convert;
+mod counters;
 mod disk_usage;
 mod events;
 mod exec;
@@ -166,6 +167,7 @@ delegate! {
     containers::update_container(wire::UpdateContainerRequest) -> wire::UpdateContainerResponse;
     containers::top_container(wire::TopContainerRequest) -> wire::TopContainerResponse;
     stats::stats(wire::StatsRequest) -> ResponseStream<wire::StatsResponse>;
+    counters::read_counters(wire::ReadCountersRequest) -> wire::ReadCountersResponse;
     events::events(wire::EventsRequest) -> ResponseStream<wire::Event>;
     containers::list_containers(wire::ListContainersRequest) -> wire::ListContainersResponse;
     containers::inspect_container(wire::InspectContainerRequest) -> wire::Container;
