@@ -188,12 +188,15 @@ impl Host {
 
     pub(super) fn start_daemon(&mut self) {
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
+        let level: &[&str] = if self.args.iter().any(|arg| arg == "--log") { &[] } else { &["--log", "debug"] };
         let daemon = self
             .namespaces
             .as_ref()
             .unwrap()
             .command(&self.program.display().to_string())
-            .args(["daemon", "--log", "debug", "--data-dir"])
+            .arg("daemon")
+            .args(level)
+            .arg("--data-dir")
             .arg(self.data_dir())
             .arg("--run-dir")
             .arg(self.run_dir())

@@ -17,15 +17,16 @@ use std::process::{Command, ExitCode, Stdio};
 
 use cluster::Cluster;
 
-const USAGE: &str = "usage: cluster up HOSTS [--managers N] [--disk SIZE] [--orca PROGRAM]\n\nStarts HOSTS daemons, each in separate namespaces, and joins them into one cluster.\n  --managers N    number of managers (default: 3, or 1 with fewer than 3 hosts)\n  --disk SIZE     give each host a data disk of this size, such as 256m, for use with fill\n  --orca PROGRAM  the orca binary (default: the one next to this program, which `cargo run` builds first)";
+const USAGE: &str = "usage: cluster up HOSTS [--managers N] [--disk SIZE] [--orca PROGRAM] [-- DAEMON FLAGS...]\n\nStarts HOSTS daemons, each in separate namespaces, and joins them into one cluster.\n  --managers N    number of managers (default: 3, or 1 with fewer than 3 hosts)\n  --disk SIZE     give each host a data disk of this size, such as 256m, for use with fill\n  --orca PROGRAM  the orca binary (default: the one next to this program, which `cargo run` builds first)";
 
-const HELP: &str = "orca N ARGUMENTS...          run orca against host N\nrun N PROGRAM ARGUMENTS...   run a program on host N\nkill N | term N | start N    kill, gracefully stop or start the daemon\nstop N | cont N              suspend or resume the daemon\ncut N | boot N               power the host off or on\nunplug N | plug N            take the network link down or up\nslow N KBIT | slow N off     set or remove an inbound bandwidth limit\nmute A B                     drop packets from A to B\npart A,B C,D                 partition two groups of hosts\nheal                         undo mute and part\nfill N | free N              fill or free the data disk (needs --disk)\nhosts                        list addresses and sockets\nquit                         remove everything and exit";
+const HELP: &str = "orca N ARGUMENTS...          run orca against host N\nrun N PROGRAM ARGUMENTS...   run a program on host N\nkill N | term N | start N    kill, gracefully stop or start the daemon\nstop N | cont N              suspend or resume the daemon\ncut N | boot N               power the host off or on\nunplug N | plug N            take the network link down or up\nslow N KBIT | slow N off     set or remove an inbound bandwidth limit\nmute A B                     drop packets from A to B\npart A,B C,D                 partition two groups of hosts\nheal                         undo mute and part\nfill N | free N              fill or free the data disk (needs --disk)\nhosts                        list addresses and sockets\nnetns N                      print the path of the host's network namespace\nquit                         remove everything and exit";
 
 struct Options {
     hosts: usize,
     managers: usize,
     disk: Option<String>,
     orca: PathBuf,
+    daemon_flags: Vec<String>,
 }
 
 fn main() -> ExitCode {
@@ -46,7 +47,9 @@ fn main() -> ExitCode {
         eprintln!("cannot install the SIGINT handler: {}", std::io::Error::last_os_error());
         return ExitCode::FAILURE;
     }
-    let mut cluster = Cluster::with_disks(&options.orca, options.hosts, options.disk.as_deref());
+    let mut cluster = Cluster::empty(&options.orca, options.disk.as_deref());
+    let daemon_flags: Vec<&str> = options.daemon_flags.iter().map(String::as_str).collect();
+    (0..options.hosts).for_each(|_| cluster.add(&daemon_flags));
     cluster.form(options.managers, options.hosts - options.managers);
     print_hosts(&cluster);
     println!("type help to list the commands, or quit to remove everything");
@@ -75,7 +78,9 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     };
     let hosts = count(hosts)?;
     let managers = if hosts < 3 { 1 } else { 3 };
-    let mut parsed = Options { hosts, managers, disk: None, orca: PathBuf::new() };
+    let mut parts = options.splitn(2, |option| option == "--");
+    let (options, daemon_flags) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default().to_vec());
+    let mut parsed = Options { hosts, managers, disk: None, orca: PathBuf::new(), daemon_flags };
     for pair in options.chunks(2) {
         let [name, value] = pair else { return Err(format!("{} needs a value", pair[0])) };
         match name.as_str() {
@@ -138,6 +143,7 @@ fn execute(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
         [] => {}
         ["help"] => println!("{HELP}"),
         ["hosts"] => print_hosts(cluster),
+        ["netns", n] => println!("{}", powered_host(cluster, number(n)?)?.network().display()),
         ["heal"] => cluster.heal(),
         ["mute", from, to] => cluster.mute(number(from)?, number(to)?),
         ["part", one, other] => cluster.partition(&numbers(one)?, &numbers(other)?),
