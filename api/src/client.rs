@@ -266,6 +266,7 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/ListImports",
     "orca.control.v1.Control/ListUsers",
     "orca.control.v1.Control/WatchStack",
+    "orca.control.v1.Control/WatchCluster",
     "orca.daemon.v1.Daemon/GetDaemon",
     "orca.daemon.v1.Daemon/GetState",
     "orca.daemon.v1.Daemon/ListAuditEvents",

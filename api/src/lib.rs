@@ -27,6 +27,7 @@ mod network_requests;
 pub mod rejected_setting;
 pub mod remote;
 pub mod removal;
+mod route_status;
 pub mod tls;
 pub mod tunnel;
 pub mod version;

@@ -54,6 +54,7 @@ const RAFT: &str = "/orca.swarm.v1.Raft/";
 const CONTROL: &str = "/orca.control.v1.Control/";
 const AUDIT_LOG: &str = "/orca.control.v1.Control/WatchAuditLog";
 const WATCH: &str = "/orca.control.v1.Control/WatchStack";
+const WATCH_CLUSTER: &str = "/orca.control.v1.Control/WatchCluster";
 
 /// Returns whether only the leader serves the RPC at `path`. Other managers forward such requests.
 pub fn requires_leader(path: &str) -> bool {
@@ -79,7 +80,7 @@ pub fn needs_dedicated_connection(path: &str) -> bool {
 
 /// Returns whether the RPC's response stream may stay open for days.
 pub fn is_long_lived(path: &str) -> bool {
-    path == AUDIT_LOG || path == WATCH
+    path == AUDIT_LOG || path == WATCH || path == WATCH_CLUSTER
 }
 
 /// Returns the largest request body that `caller` may send to the unary call `path`, in bytes.

@@ -152,6 +152,14 @@ impl Redact for control::StackState {
     }
 }
 
+impl Redact for control::ClusterUpdate {
+    fn redact(&mut self, reader: &Principal) {
+        self.cluster.iter_mut().for_each(|cluster| cluster.redact(reader));
+        self.services.iter_mut().for_each(|service| service.redact(reader));
+        redact_tasks(&mut self.tasks, &mut self.waiting, reader);
+    }
+}
+
 impl Redact for node::WaitContainerResponse {
     fn redact(&mut self, _: &Principal) {
         self.error.iter_mut().for_each(hide_output);

@@ -25,6 +25,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/ListTasks", VIEWER.redact::<control::ListTasksResponse>()),
     ("/orca.control.v1.Control/ListNetworks", VIEWER),
     ("/orca.control.v1.Control/WatchStack", VIEWER.redact::<control::StackState>()),
+    ("/orca.control.v1.Control/WatchCluster", VIEWER.redact::<control::ClusterUpdate>()),
     ("/orca.control.v1.Control/LocateContainer", VIEWER),
     ("/orca.control.v1.Control/ListRoutes", VIEWER),
     ("/orca.control.v1.Control/ListClusterVolumes", VIEWER),

@@ -105,7 +105,9 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let services = vec![message!(types::Service { spec, previous, update, runs })];
     let status = Some(message!(types::TaskStatus { message: probe.clone(), error: error.clone() }));
     let spec = Some(message!(types::TaskSpec { container: container.clone() }));
-    let (tasks, waiting) = (vec![message!(types::Task { spec, status })], [(String::new(), probe)].into());
+    let (tasks, waiting) = (vec![message!(types::Task { spec, status })], BTreeMap::from([(String::new(), probe)]));
+    let watched =
+        message!(control::ClusterUpdate { services: services.clone(), tasks: tasks.clone(), waiting: waiting.clone() });
     let health_log = vec![message!(node::HealthcheckResult { output: CANARY.into() })];
     let container =
         message!(node::Container { spec: container, task: Some(Default::default()), labels, health_log, error });
@@ -114,6 +116,7 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     for (method, message) in [
         ("/ListServices", message!(control::ListServicesResponse { services: services.clone() }).encode_to_vec()),
         ("/ListTasks", message!(control::ListTasksResponse { tasks: tasks.clone() }).encode_to_vec()),
+        ("/WatchCluster", watched.encode_to_vec()),
         ("/WatchStack", message!(control::StackState { services, tasks, waiting }).encode_to_vec()),
         ("/ListConfigs", message!(control::ListConfigsResponse { configs }).encode_to_vec()),
         ("/GetRelease", release.encode_to_vec()),

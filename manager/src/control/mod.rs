@@ -5,6 +5,8 @@ mod admission;
 mod audit;
 mod backup;
 mod certificates;
+mod cluster_diff;
+mod cluster_watch;
 mod imports;
 mod jobs;
 mod locate;
@@ -45,7 +47,7 @@ use api::control::{
     RemoveStackRequest, RemoveStackResponse, RollbackStackRequest, RollbackStackResponse, RotateCaRequest,
     RotateCaResponse, SetFirewallRuleRequest, SetFirewallRuleResponse, UnlockKeyRequest, UnlockKeyResponse,
     UpdateClusterRequest, UpdateClusterResponse, UpdateNodeRequest, UpdateNodeResponse, UpdateServiceRequest,
-    UpdateServiceResponse, WatchAuditLogRequest, WatchStackRequest,
+    UpdateServiceResponse, WatchAuditLogRequest, WatchClusterRequest, WatchStackRequest,
 };
 use api::control::{
     CreateUserRequest, CreateUserResponse, ListUsersRequest, ListUsersResponse, RevokeUserRequest, RevokeUserResponse,
@@ -163,6 +165,7 @@ fn tasks_of_services<'a>(state: &'a State, services: &[ServiceId], stack: Option
 #[tonic::async_trait]
 impl Control for ControlApi {
     type WatchStackStream = watch::StackStream;
+    type WatchClusterStream = cluster_watch::ClusterStream;
     type BackupStream = backup::BackupStream;
     type WatchAuditLogStream = audit::AuditStream;
 
@@ -493,6 +496,13 @@ impl Control for ControlApi {
     ) -> Result<Response<RemoveNetworkResponse>, Status> {
         networks::remove(&self.for_request(&request), request.into_inner()).await?;
         Ok(Response::new(RemoveNetworkResponse {}))
+    }
+
+    async fn watch_cluster(
+        &self,
+        _: Request<WatchClusterRequest>,
+    ) -> Result<Response<Self::WatchClusterStream>, Status> {
+        Ok(Response::new(cluster_watch::watch(self.store.clone(), self.nodes.clone())))
     }
 
     async fn watch_stack(

@@ -26,9 +26,8 @@ const MANAGER_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to check whether the managers have responded to a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns the cluster and its nodes, with the CA keys, join secrets and unlock key removed.
-pub fn cluster(api: &ControlApi) -> GetClusterResponse {
-    let state = api.store.snapshot();
+/// Returns the cluster object without the CA keys, join secrets and unlock key.
+pub fn public_cluster(state: &State) -> Option<api::types::Cluster> {
     let hidden = || SecretData::new(Vec::new());
     let public = |identity: RootCa| RootCa {
         ca: identity.ca,
@@ -40,10 +39,15 @@ pub fn cluster(api: &ControlApi) -> GetClusterResponse {
         next: identity.next.map(|next| RootRotation { ca_key: hidden(), ..next }),
     };
     let cluster = state.cluster.as_deref().cloned();
-    let cluster = cluster.map(|cluster| Cluster { identity: cluster.identity.clone().map(public), ..cluster });
+    cluster.map(|cluster| Cluster { identity: cluster.identity.clone().map(public), ..cluster }.into())
+}
+
+/// Returns the cluster and its nodes, without secrets.
+pub fn cluster(api: &ControlApi) -> GetClusterResponse {
+    let state = api.store.snapshot();
     let leader = api.store.is_leader().then(|| api.store.node().to_string());
     GetClusterResponse {
-        cluster: cluster.map(Into::into),
+        cluster: public_cluster(&state),
         nodes: state.nodes.values().cloned().map(Into::into).collect(),
         version: state.version,
         leader: leader.unwrap_or_default(),

@@ -17,14 +17,18 @@ pub struct PendingReasons {
     pub blocked: Vec<String>,
 }
 
+/// Returns whether `task` should run but has not started.
+pub fn is_pending(task: &Task) -> bool {
+    task.is_live() && task.status.state < TaskState::Starting
+}
+
 /// Explains why the pending tasks of `services` have not started.
 pub fn explain(state: &State, services: &[&Service]) -> PendingReasons {
     let mut waiting = PendingReasons::default();
     let refused = schedule(state).unschedulable;
     for service in services {
         let dependencies = check_start(state, service);
-        let not_started = |task: &&Task| task.desired <= TaskState::Running && task.status.state < TaskState::Starting;
-        for task in state.tasks_of(service.id).filter(not_started) {
+        for task in state.tasks_of(service.id).filter(|task| is_pending(task)) {
             let held = task.desired < TaskState::Running;
             let reason = match &dependencies {
                 DependencyStatus::Waiting(why) if held => Some(why),

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, RouteBackend, ServiceRoutes};
-use model::{Node, NodeState, Service, Task};
+use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, ServiceRoutes};
+use model::Service;
 
 use crate::state::State;
 
@@ -16,28 +16,12 @@ pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
     ListRoutesResponse {
         services: services().map(|service| describe(state, service)).collect(),
         ports: Some(state.proxy_ports().into()),
-        failures: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(failure).collect(),
+        failures: state.nodes.values().filter(|_| !hosts.is_empty()).filter_map(ProxyFailure::of).collect(),
         certificates: hosts.into_iter().filter_map(certificate).collect(),
     }
 }
 
 fn describe(state: &State, service: &Service) -> ServiceRoutes {
-    let backend = |task: &Task| {
-        let node = task.node.and_then(|id| state.nodes.get(&id));
-        let ready =
-            task.status.is_serving() && !task.intent.stopped && node.is_some_and(|it| it.state != NodeState::Down);
-        RouteBackend { task: task.name.clone(), node: node.map(Node::name).unwrap_or_default(), ready }
-    };
-    ServiceRoutes {
-        name: service.spec.name.clone(),
-        stack: service.spec.owning_stack().unwrap_or_default().to_owned(),
-        routes: service.active_routes().iter().cloned().map(Into::into).collect(),
-        backends: state.tasks_of(service.id).filter(|task| task.is_live()).map(backend).collect(),
-    }
-}
-
-fn failure(node: &Node) -> Option<ProxyFailure> {
-    let reason = &node.description.proxy.error;
-    (node.state != NodeState::Down && !reason.is_empty())
-        .then(|| ProxyFailure { node: node.name(), reason: reason.clone() })
+    let tasks = state.tasks_of(service.id).map(|task| (task, task.node.and_then(|id| state.nodes.get(&id))));
+    ServiceRoutes::new(service, tasks)
 }

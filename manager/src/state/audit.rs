@@ -28,8 +28,13 @@ impl AuditLog {
 
     /// Returns all events, oldest first.
     pub fn events(&self) -> impl Iterator<Item = &AuditEvent> {
-        let mut audit_events: Vec<&AuditEvent> =
-            self.users.iter().chain(self.managers.iter()).map(Arc::as_ref).collect();
+        self.events_from(0)
+    }
+
+    /// Returns the events of state version `version` and later, oldest first.
+    pub fn events_from(&self, version: u64) -> impl Iterator<Item = &AuditEvent> {
+        let all = self.users.iter().chain(self.managers.iter()).map(Arc::as_ref);
+        let mut audit_events: Vec<&AuditEvent> = all.filter(|event| event.version >= version).collect();
         audit_events.sort_by_key(|note| note.version);
         audit_events.into_iter()
     }

@@ -1,0 +1,31 @@
+//! Derives the status of routes from services, tasks and nodes, for the managers and for clients that cache the state.
+
+use model::{Node, NodeState, Service, Task};
+
+use crate::control::{ProxyFailure, RouteBackend, ServiceRoutes};
+
+impl ServiceRoutes {
+    /// Describes the routes of `service`, given each of its tasks with the task's node.
+    pub fn new<'a>(service: &Service, tasks: impl Iterator<Item = (&'a Task, Option<&'a Node>)>) -> Self {
+        let backend = |(task, node): (&Task, Option<&Node>)| {
+            let ready =
+                task.status.is_serving() && !task.intent.stopped && node.is_some_and(|it| it.state != NodeState::Down);
+            RouteBackend { task: task.name.clone(), node: node.map(Node::name).unwrap_or_default(), ready }
+        };
+        Self {
+            name: service.spec.name.clone(),
+            stack: service.spec.owning_stack().unwrap_or_default().to_owned(),
+            routes: service.active_routes().iter().cloned().map(Into::into).collect(),
+            backends: tasks.filter(|(task, _)| task.is_live()).map(backend).collect(),
+        }
+    }
+}
+
+impl ProxyFailure {
+    /// Returns the failure that `node` reports, unless the node is down.
+    pub fn of(node: &Node) -> Option<Self> {
+        let reason = &node.description.proxy.error;
+        (node.state != NodeState::Down && !reason.is_empty())
+            .then(|| Self { node: node.name(), reason: reason.clone() })
+    }
+}
