@@ -11,6 +11,7 @@ const PURE: &[&str] = &[
     "compose-spec/src",
     "docker-api/src/types",
     "docker-api/src/convert",
+    "explain/src/why",
     "manager/src/state",
     "manager/src/orchestrator",
     "manager/src/scheduler",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+pub use docker_api::convert::human::natural_key;
 use serde_json::Value as Json;
 use template::{FunctionMode, MissingField, Template, Value};
 
@@ -220,20 +221,6 @@ pub fn write_safe(text: &SafeText) -> Result<()> {
         }
         _ => Ok(()),
     }
-}
-
-/// Returns a key for natural sort order, as used by Docker's lists. Digits compare numerically, so `net2` sorts before
-/// `net10`.
-pub fn natural_key(name: &str) -> Vec<(u8, usize, &[u8])> {
-    let runs = name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() && b.is_ascii_digit());
-    runs.map(|run| match run {
-        [other] if !other.is_ascii_digit() => (*other, 0, &run[1..]),
-        _ => {
-            let zeros = run.iter().take_while(|digit| **digit == b'0').count();
-            (b'0', run.len() - zeros, &run[zeros..])
-        }
-    })
-    .collect()
 }
 
 fn lines(items: impl IntoIterator<Item = String>) -> String {

@@ -1,7 +1,6 @@
 //! User-facing output: tables, JSON, durations, sizes and progress.
 
 pub mod archive;
-pub mod canary;
 pub mod dry_run;
 pub mod format;
 pub mod human;

@@ -72,15 +72,6 @@ fn sorted_ports(container: &Container) -> Vec<(u32, String, u32, String)> {
     all
 }
 
-/// Describes each of the `nodes` that is up and cannot publish a port of `service`.
-pub fn conflicts(service: &model::Service, nodes: &[model::Node]) -> Vec<String> {
-    let describe = |node: &model::Node| {
-        let reason = node.description.port_conflicts.get(&service.id)?;
-        Some(format!("service {} cannot publish a port on node {}: {reason}", service.spec.name, node.name()))
-    };
-    nodes.iter().filter(|node| node.state == model::NodeState::Ready).filter_map(describe).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use api::types::{ContainerPhase, ContainerSpec, ContainerStatus, Protocol};

@@ -11,7 +11,6 @@ use serde_json::json;
 use template::Value;
 
 use crate::client::{Client, DaemonTarget, services};
-use crate::commands::node;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
 
@@ -63,12 +62,12 @@ impl ClusterView {
     /// Returns a finding for each node that advertises the same address as another node.
     fn duplicate_addresses(&self) -> Vec<(String, Finding)> {
         let check = |node: &Node| {
-            let (other, at) = node::find_duplicate_address(&self.nodes, node)?;
+            let (other, at) = explain::find_duplicate_address(&self.nodes, node)?;
             let finding = Finding {
                 hop: "mesh".into(),
                 subject: display_name(other),
                 message: format!("both nodes advertise the address {at}"),
-                advice: node::DUPLICATE_ADDRESS_HINT.into(),
+                advice: explain::DUPLICATE_ADDRESS_HINT.into(),
             };
             Some((display_name(node), finding))
         };

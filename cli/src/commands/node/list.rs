@@ -3,11 +3,12 @@
 use docker_api::convert::node_state;
 use docker_api::filters::Filters;
 use docker_api::select::node_matches;
+use explain::{DUPLICATE_ADDRESS_HINT, find_duplicate_address};
 use model::Node;
 use serde_json::{Value as Json, json};
 use template::Value;
 
-use super::{ClusterNodes, DUPLICATE_ADDRESS_HINT, capitalize, find_duplicate_address};
+use super::{ClusterNodes, capitalize};
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;

@@ -10,8 +10,6 @@ mod remove;
 mod role;
 mod update;
 
-use std::net::SocketAddr;
-
 use api::control::{GetClusterRequest, GetClusterResponse};
 use clap::Subcommand;
 use model::Node;
@@ -76,19 +74,6 @@ struct ClusterNodes {
 pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
     Ok(docker_api::select::node(nodes, if name == "self" { own } else { name })?)
 }
-
-/// Returns another node that advertises the same WireGuard endpoint as `node`, together with that address.
-pub fn find_duplicate_address<'a>(nodes: &'a [Node], node: &Node) -> Option<(&'a Node, SocketAddr)> {
-    let mesh_endpoint = |node: &Node| {
-        node.description.mesh.filter(|_| !node.key.is_empty()).map(|mesh_endpoint| mesh_endpoint.endpoint())
-    };
-    let own = mesh_endpoint(node)?;
-    let other = nodes.iter().find(|other| other.id != node.id && mesh_endpoint(other) == Some(own))?;
-    Some((other, own))
-}
-
-/// The hint shown when two nodes advertise the same address.
-pub const DUPLICATE_ADDRESS_HINT: &str = "if one of the nodes no longer exists, remove it with `orca node rm`; otherwise give each machine a unique address, or specify one with `--data-path-addr` when joining";
 
 /// Finds a node by name and returns it with a client whose requests are routed to that node.
 pub async fn connect_to(client: &mut Client, name: &str) -> Result<(Client, Node)> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use api::control::{GetClusterRequest, ListTasksRequest};
 use docker_api::filters::Filters;
 use docker_api::{convert, select};
+use explain::schedule;
 use model::{Node, PortSpec, PublishMode, Service, ServiceMode, Task};
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -15,7 +16,6 @@ use crate::docker_config::listing_format;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
 use crate::output::human::display_name;
-use crate::output::schedule;
 
 /// Flags shared by `orca service ls` and `orca stack services`.
 #[derive(Debug, Clone, clap::Args)]

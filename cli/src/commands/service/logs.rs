@@ -9,7 +9,7 @@ use compose::{ProjectState, StateWatch};
 use docker_api::log_mux::StartedTask;
 use model::{Node, NodeId, Service, ServiceId, Task, TaskId};
 
-use super::{combine_errors, ps};
+use super::combine_errors;
 use crate::client::services::{find, list_all};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::logs::{LogsFlags, wait_until};
@@ -188,7 +188,7 @@ impl LogPrinter {
         }
         // Fall back to the node ID, because the name of a new node cannot be looked up while no manager responds.
         let host = self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string());
-        let name = ps::short_name(service, task);
+        let name = explain::short_name(service, task);
         let source = format!("{name} on node {host}");
         let text = if self.args.raw { String::new() } else { prefix(&self.args, service, task, (&name, &host)) };
         LinePrefix { text: printable(&text), source }

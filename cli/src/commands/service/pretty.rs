@@ -43,7 +43,7 @@ pub fn pretty(service: &Service) -> String {
             line(" Completed:\t", &human::ago(update.completed_at, clock::now()));
         }
         line(" Message:\t", &update.message);
-        crate::output::canary::report(service).iter().flat_map(|it| it.lines()).for_each(|text| line(" ", text));
+        explain::canary::report(service).iter().flat_map(|it| it.lines()).for_each(|text| line(" ", text));
     }
     line("Placement:", "");
     let placement = &spec.placement;
@@ -62,7 +62,7 @@ pub fn pretty(service: &Service) -> String {
         if let Some(config) = config.filter(|_| !spec.mode.is_job()) {
             line(title, "");
             update_config(config).iter().for_each(|words| line(" ", words));
-            if let Some(settings) = config.canary.and(crate::output::canary::settings(spec)) {
+            if let Some(settings) = config.canary.and(explain::canary::settings(spec)) {
                 line(" Canary:\t", &settings);
             }
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::control::{GetClusterRequest, ListTasksRequest};
 use docker_api::filters::Filters;
+use explain::short_name;
 use model::{Node, Service, SlotKey, Task, TaskState};
 use serde_json::{Value as Json, json};
 use template::Value;
@@ -127,15 +128,6 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
     }
     LISTING.print(&format, &rows)
-}
-
-/// Returns Docker's name for a task: the service name followed by the slot number or node ID.
-pub fn short_name(service: &Service, task: &Task) -> String {
-    match (service.spec.uses_rolling_updates(), task.pinned_node) {
-        (false, _) => task.name.clone(),
-        (true, Some(node)) => format!("{}.{node}", service.spec.name),
-        (true, None) => format!("{}.{}", service.spec.name, model::slot_name(task.slot)),
-    }
 }
 
 fn error_cell(reason: &str, no_trunc: bool) -> Json {

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use api::control::{RunJobRequest, RunJobResponse};
 use compose::{ProjectState, StateWatch};
+use explain::schedule;
 use model::{RunState, RunStatus, Service, Task, TaskState};
 
 use super::logs::LogPrinter;
 use crate::client::{Client, DaemonTarget, services};
 use crate::error::{Error, Result};
 use crate::output::table::printable;
-use crate::output::{format, reporter, schedule};
+use crate::output::{format, reporter};
 
 /// The exit code after a run has timed out, as in timeout(1).
 const TIMED_OUT: u8 = 124;

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use compose::ProjectState;
+use explain::canary;
 use model::{CanaryPhase, DependencyCondition, Service, Task, TaskState};
 
 use crate::commands::service::wait::WaitError;
 use crate::output::options::{self, Style};
-use crate::output::{canary, progress};
+use crate::output::progress;
 
 /// Returns whether the service makes no more progress until a user promotes its canary, or that of a dependency.
 pub fn awaits_promotion(view: &ProjectState, service: &Service) -> bool {

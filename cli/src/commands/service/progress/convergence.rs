@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use compose::ProjectState;
+use explain::canary;
 use model::{
     Availability, CanaryPhase, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState, Timestamp, UpdateState,
 };
 
 use super::task::{TaskCriteria, TaskProgress};
 use crate::commands::service::wait::WaitError;
-use crate::output::canary;
 
 /// The convergence status of a task or a set of services.
 #[derive(Debug, Clone, PartialEq, Eq)]

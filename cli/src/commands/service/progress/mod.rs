@@ -19,7 +19,7 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::output::options::{self, Style};
 use crate::output::progress::{self, Progress};
-use crate::output::{ports, reporter};
+use crate::output::reporter;
 use convergence::{Convergence, ConvergenceTracker};
 
 /// The kind of change that a command is waiting for.
@@ -150,7 +150,10 @@ async fn converge(
     };
     if outcome.is_none() && view.services.iter().any(|service| !service.spec.ports.is_empty()) {
         let nodes = self::nodes(client).await;
-        view.services.iter().flat_map(|service| ports::conflicts(service, &nodes)).for_each(|it| options::warn(&it));
+        view.services
+            .iter()
+            .flat_map(|service| explain::port_conflicts(service, &nodes))
+            .for_each(|it| options::warn(&it));
     }
     if operation == Operation::Wait {
         return Ok(outcome);
@@ -305,7 +308,7 @@ fn report_converged(service: &Service) {
         Style::Json => progress::done("Service", &service.spec.name, "Converged"),
         Style::Quiet => {}
         _ if service.is_scheduled() => {
-            let next = crate::output::schedule::next_run(service, crate::clock::now());
+            let next = explain::schedule::next_run(service, crate::clock::now());
             eprintln!("verify: Service {} scheduled, next run: {next}", service.spec.name);
         }
         _ => eprintln!("verify: Service {} converged", service.spec.name),

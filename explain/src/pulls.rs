@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::client::Connection;
 use api::image::{ImagePull, ListPullsRequest};
 use api::node::GetNodeRequest;
+use docker_api::convert::human::{self, display_name};
 use futures::StreamExt;
 use image::Reference;
-use model::{Node, NodeId, Task, TaskId};
+use model::{Node, NodeId, Task, TaskId, TaskState};
 
-use crate::client::Client;
-use crate::output::human::{self, display_name};
+use crate::state::ClusterState;
 
 /// Maximum number of nodes to query concurrently.
 const MAX_CONCURRENT: usize = 16;
@@ -19,12 +20,9 @@ const MAX_CONCURRENT: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a description of each task's image pull. Omits tasks whose node does not respond or runs an older version.
-pub async fn fetch_progress<'a>(
-    client: &Client,
-    tasks: impl Iterator<Item = &'a Task> + Clone,
-    nodes: &[Node],
-) -> BTreeMap<TaskId, String> {
-    let node_ids: BTreeSet<NodeId> = tasks.clone().filter_map(|task| task.node).collect();
+pub async fn fetch_progress(client: &Connection, state: &ClusterState, tasks: &[&Task]) -> BTreeMap<TaskId, String> {
+    let tasks: Vec<&Task> = tasks.iter().copied().filter(|task| task.status.state == TaskState::Preparing).collect();
+    let node_ids: BTreeSet<NodeId> = tasks.iter().filter_map(|task| task.node).collect();
     if node_ids.is_empty() {
         return BTreeMap::new();
     }
@@ -32,7 +30,7 @@ pub async fn fetch_progress<'a>(
     let own = own.unwrap_or_default();
     let query = |node: NodeId| {
         let name = node.to_string();
-        let node_client = if name == own { Ok(client.clone()) } else { client.for_node(&name) };
+        let node_client = if name == own { Ok(client.clone()) } else { name.parse().map(|id| client.for_node(id)) };
         async move {
             let mut node_client = node_client.ok()?;
             let response = tokio::time::timeout(TIMEOUT, node_client.images.list_pulls(ListPullsRequest {})).await;
@@ -42,24 +40,24 @@ pub async fn fetch_progress<'a>(
     let response: Vec<Option<(NodeId, Vec<ImagePull>)>> =
         futures::stream::iter(node_ids).map(query).buffer_unordered(MAX_CONCURRENT).collect().await;
     let pulls: BTreeMap<NodeId, Vec<ImagePull>> = response.into_iter().flatten().collect();
-    let found = tasks.filter_map(|task| {
+    let found = tasks.iter().filter_map(|task| {
         let image = &task.spec.container.image;
         let name = image.parse::<Reference>().ok()?.to_string();
         let pull = pulls.get(&task.node?)?.iter().find(|pull| pull.image == name)?;
-        Some((task.id, describe_pull(display_name(image), pull, nodes)))
+        Some((task.id, describe_pull(display_name(image), pull, state)))
     });
     found.collect()
 }
 
 /// Describes a pull, such as `pulling web:2 (34MB of 200MB, from node b)`.
-fn describe_pull(image: &str, pull: &ImagePull, nodes: &[Node]) -> String {
+fn describe_pull(image: &str, pull: &ImagePull, state: &ClusterState) -> String {
     let source_name = |host: &String| {
         let serves_address = |node: &&Node| {
             let end = node.description.mesh.as_ref().and_then(|end| end.images);
             end.is_some_and(|address| address.to_string() == *host)
         };
-        nodes
-            .iter()
+        state
+            .nodes()
             .find(serves_address)
             .map_or_else(|| host.clone(), |node| format!("node {}", node.description.hostname))
     };
@@ -80,17 +78,15 @@ mod tests {
 
     #[test]
     fn describes_pull_progress_source_and_error() {
-        let mut node = crate::commands::why::tests::node(1, "b");
+        let mut node = crate::test_fixture::node(1, "b");
         let (key, address) = (model::MeshKey::new([1; 32]), [10, 0, 0, 2].into());
         let images = Some(std::net::SocketAddr::new(address, 2377));
         node.description.mesh = Some(model::WireGuardEndpoint { key, address, port: 2378, images, mtu: None });
+        let mut state = ClusterState::default();
+        state.put_node(node);
         let describe = |current, total, from: &str, retry_reason: Option<&str>| {
             let (from, retry_reason) = (vec![from.to_owned()], retry_reason.map(str::to_owned));
-            describe_pull(
-                "web:2",
-                &ImagePull { current, total, from, retry_reason, ..ImagePull::default() },
-                &[node.clone()],
-            )
+            describe_pull("web:2", &ImagePull { current, total, from, retry_reason, ..ImagePull::default() }, &state)
         };
         let (size, registry) = (200_000_000, "r.example:5000");
         assert_eq!(describe(34_000_000, size, "10.0.0.2:2377", None), "pulling web:2 (34MB of 200MB, from node b)");

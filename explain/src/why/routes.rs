@@ -1,13 +1,10 @@
 //! Explains the state of HTTP routes.
 
 use compose::routes::{RouteStatus, RouteTable};
+use docker_api::convert::human;
 use model::{RouteSpec, Service, Timestamp};
 
-use crate::client::Client;
-use crate::clock;
-use crate::error::Result;
-use crate::output::table::printable;
-use crate::output::{human, reporter};
+use crate::text::single_line;
 
 /// Returns whether `name` is the host, or the `HOST/PATH`, of a route of `service`.
 pub fn has_route(service: &Service, name: &str) -> bool {
@@ -15,14 +12,10 @@ pub fn has_route(service: &Service, name: &str) -> bool {
     !service.removing && service.claimed_routes().any(|route| route.host == name || route.name() == name)
 }
 
-/// Returns one line for each route of `service` and for each problem that affects them.
-pub async fn explain(client: &Client, service: &Service) -> Result<String> {
-    if service.spec.routes.is_empty() {
-        return Ok(String::new());
-    }
-    let table = RouteTable::fetch(&reporter::session(client), vec![service.spec.name.clone()]).await?;
-    let problems = table.problems().into_iter().map(|problem| format!("The {}.\n", printable(&problem)));
-    Ok(table.routes.iter().map(|route| explain_route(route, clock::now())).chain(problems).collect())
+/// Returns one sentence for each route in `table` and for each problem that affects them.
+pub fn explain(table: &RouteTable, now: Timestamp) -> Vec<String> {
+    let problems = table.problems().into_iter().map(|problem| format!("The {}.", single_line(&problem)));
+    table.routes.iter().map(|route| explain_route(route, now)).chain(problems).collect()
 }
 
 fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
@@ -41,5 +34,5 @@ fn explain_route(route: &RouteStatus, now: Timestamp) -> String {
         Some(it) if it.expires_at <= now => "; its certificate has expired".to_owned(),
         _ => String::new(),
     };
-    format!("Route {} {state}{certificate}.\n", route.url)
+    format!("Route {} {state}{certificate}.", route.url)
 }

@@ -1,0 +1,87 @@
+//! `orca why`: explains the state of a service, task or node in plain text.
+
+use api::control::{GetClusterRequest, ListTasksRequest};
+use compose::routes::RouteTable;
+use explain::why::{Explainer, routes};
+use explain::{ClusterState, pulls};
+use model::{Service, Task, Timestamp};
+
+use crate::client::{Client, DaemonTarget, services};
+use crate::clock;
+use crate::commands::system;
+use crate::error::{Error, Result};
+use crate::output::{format, reporter};
+
+/// Arguments of `orca why`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name or ID of a service, task or node, or the host of a route
+    #[arg(value_name = "SERVICE|TASK|NODE")]
+    name: String,
+}
+
+/// Prints an explanation of the state of the named service, task or node.
+pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
+    let mut client = Client::connect(host).await?;
+    let services = services::list_all(&mut client, None).await?;
+    let state = fetch_state(&mut client, &services).await?;
+    if let Ok(found) = services::find(&services, &args.name) {
+        return print_services(&client, &state, &[found]).await;
+    }
+    if let Some(node) = state.find_node(&args.name) {
+        return format::write(&Explainer::new(&state, clock::now()).node(node).to_string());
+    }
+    let routed: Vec<&Service> = services.iter().filter(|it| routes::has_route(it, &args.name)).collect();
+    if !routed.is_empty() {
+        return print_services(&client, &state, &routed).await;
+    }
+    let tasks: Vec<&Task> = state.tasks().filter(|task| task_matches(&state, task, &args.name)).collect();
+    match tasks.as_slice() {
+        [task] if !args.name.is_empty() => format::write(&(explainer(&client, &state, &tasks).await.task(task) + "\n")),
+        [] | [_] => Err(Error::NotFound { kind: "service, task or node", name: args.name }),
+        several => Err(Error::NotConverged(format!("{} is ambiguous: {} tasks match", args.name, several.len()))),
+    }
+}
+
+async fn fetch_state(client: &mut Client, services: &[Service]) -> Result<ClusterState> {
+    let mut state = ClusterState::default();
+    services.iter().for_each(|service| state.put_service(service.clone()));
+    for node in client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes {
+        state.put_node(node.try_into()?);
+    }
+    let mut reply = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner();
+    for task in reply.tasks {
+        let waiting = reply.waiting.remove(&task.id);
+        state.put_task(task.try_into()?, waiting);
+    }
+    system::audit_events(client, Timestamp(0)).await?.into_iter().for_each(|event| state.push_event(event));
+    Ok(state)
+}
+
+/// Returns an explainer that knows the image pulls of `tasks`.
+async fn explainer<'a>(client: &Client, state: &'a ClusterState, tasks: &[&Task]) -> Explainer<'a> {
+    let mut explainer = Explainer::new(state, clock::now());
+    explainer.pulls = pulls::fetch_progress(client, state, tasks).await;
+    explainer
+}
+
+async fn print_services(client: &Client, state: &ClusterState, services: &[&Service]) -> Result<()> {
+    for service in services {
+        let tasks: Vec<&Task> = state.tasks_of(service.id).filter(|task| task.is_live()).collect();
+        let mut explanation = explainer(client, state, &tasks).await.service(service, &tasks);
+        if !service.spec.routes.is_empty() {
+            let table = RouteTable::fetch(&reporter::session(client), vec![service.spec.name.clone()]).await?;
+            explanation.notes = routes::explain(&table, clock::now());
+        }
+        format::write(&explanation.to_string())?;
+    }
+    Ok(())
+}
+
+/// Returns whether `name` identifies the task: by its full name, by a prefix of its ID, or, for a live task, as
+/// `SERVICE.SLOT`.
+fn task_matches(state: &ClusterState, task: &Task, name: &str) -> bool {
+    let place = || state.service(task.service).map(|service| explain::short_name(service, task));
+    let is_named = task.name == name || task.id.to_string().starts_with(name);
+    is_named || (task.is_live() && place().as_deref() == Some(name))
+}

@@ -1,0 +1,24 @@
+//! Describes the state of services, tasks and nodes in plain English, for the CLI and the dashboard.
+//!
+//! The texts quote names and errors from untrusted sources. The caller escapes them for its medium.
+//!
+//! - [`ClusterState`]: a client's indexed copy of the cluster state
+//! - [`why`]: the explanations of `orca why`
+//! - [`canary`], [`schedule`]: the progress of canary releases and scheduled jobs
+//! - [`pulls`]: the progress of image pulls; the only module that sends requests
+#![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod canary;
+mod conflicts;
+pub mod pulls;
+pub mod schedule;
+mod state;
+#[cfg(test)]
+mod test_fixture;
+mod text;
+pub mod why;
+
+pub use conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address, port_conflicts};
+pub use state::ClusterState;
+pub use text::short_name;

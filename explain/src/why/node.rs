@@ -1,0 +1,178 @@
+//! Explains the state of a node: when and by whom the node was changed, which tasks moved to other nodes, and which
+//! tasks reserve its resources.
+
+use std::collections::BTreeSet;
+
+use api::types::AuditEvent;
+use docker_api::convert::human;
+use model::{Availability, Node, NodeState, Task, Timestamp};
+
+use super::{Explainer, Explanation};
+use crate::conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address};
+
+/// The number of tasks to list when a resource is nearly exhausted, largest reservation first.
+const TOP_TASKS: usize = 3;
+
+impl Explainer<'_> {
+    /// Explains the state of a node from its current and former tasks and the audit log.
+    pub fn node(&self, node: &Node) -> Explanation {
+        let tasks = || self.state.tasks_on(node.id);
+        let remaining: Vec<&Task> = tasks().filter(|task| task.is_live() && !task.status.state.is_terminal()).collect();
+        // Several former tasks of a slot have the same successor.
+        let mut listed = BTreeSet::new();
+        let moved = tasks().filter_map(|task| {
+            let next = self.successor(task).filter(|next| listed.insert(next.id))?;
+            let destination = self.state.node_of(next).map_or_else(|| "(not scheduled yet)".into(), Node::name);
+            Some((next.id, format!("{} moved to {destination} {}", short_name(task), self.ago(next.meta.created_at))))
+        });
+        let stranded = remaining.iter().filter(|_| node.state == NodeState::Down).map(|task| {
+            let text = match self.state.waiting(task.id) {
+                Some(reason) => format!("{} has not moved yet: {reason}", short_name(task)),
+                None => format!("{} is pinned to this node and waits for it to return", short_name(task)),
+            };
+            (task.id, text)
+        });
+        let mut all = stranded.chain(moved);
+        let items = all.by_ref().take(self.limit).collect();
+        let omitted = all.count();
+        Explanation { lines: self.describe_node(node), items, omitted, notes: describe_reservations(node, &remaining) }
+    }
+
+    fn describe_node(&self, node: &Node) -> Vec<String> {
+        let state = match node.state {
+            NodeState::Ready => "is ready".into(),
+            NodeState::Unknown => "has not sent a heartbeat yet".into(),
+            NodeState::Down => {
+                let event = self.last_change(node, "state.new", "down");
+                let since = event.map_or(node.meta.updated_at, |event| Timestamp(event.at));
+                format!("is down: it stopped sending heartbeats and was marked down {}", self.ago(since))
+            }
+        };
+        let mut lines = vec![format!("Node {} ({}) {state}.", node.name(), node.spec.role)];
+        let conditions = self.state.conditions(node);
+        lines.extend(conditions.active().map(|it| format!("The node has the condition {}: {}.", it.name, it.message)));
+        if !conditions.is_empty() {
+            lines.push("New tasks go to other nodes where possible.".into());
+        }
+        if let Some((other, at)) = find_duplicate_address(self.state.nodes(), node) {
+            lines.push(format!("Node {} also advertises the address {at}: {DUPLICATE_ADDRESS_HINT}.", other.name()));
+        }
+        let what = match node.spec.availability {
+            Availability::Active => return lines,
+            Availability::Pause => "accepts no new tasks: it was paused",
+            Availability::Drain => "accepts no tasks: it was drained",
+        };
+        let event = self.last_change(node, "availability.new", node.spec.availability.as_str());
+        let changed_by = event.map(|event| format!(" by {} {}", event.actor, self.ago(Timestamp(event.at))));
+        lines.push(format!("The node {what}{}.", changed_by.unwrap_or_default()));
+        lines
+    }
+
+    /// Returns the node's latest audit event whose attribute `key` is `value`.
+    fn last_change(&self, node: &Node, key: &str, value: &str) -> Option<&AuditEvent> {
+        let id = node.id.to_string();
+        self.state.events().rfind(|event| event.id == id && event.attributes.get(key).is_some_and(|it| it == value))
+    }
+
+    /// Returns the task that replaced `task` on another node.
+    fn successor(&self, task: &Task) -> Option<&Task> {
+        let is_next = |other: &&Task| {
+            other.meta.created_at > task.meta.created_at && other.is_live() && other.spec_version == task.spec_version
+        };
+        self.state.tasks_in_slot(task).find(is_next).filter(|next| next.node != task.node && !task.is_live())
+    }
+}
+
+/// Returns the name of a task without its ID suffix.
+fn short_name(task: &Task) -> &str {
+    task.name.strip_suffix(&format!(".{}", task.id)).unwrap_or(&task.name)
+}
+
+/// Describes the reserved resources of a node. If at least 90% of a resource is reserved, also lists the tasks that
+/// reserve the most.
+fn describe_reservations(node: &Node, tasks: &[&Task]) -> Vec<String> {
+    let reserved = |task: &Task| task.reservations().cloned().unwrap_or_default();
+    let cpus = |task: &Task| reserved(task).nano_cpus;
+    let memory = |task: &Task| reserved(task).memory;
+    let (all_cpus, all_memory) = (node.description.nano_cpus, node.description.memory);
+    let sum = |amount: &dyn Fn(&Task) -> u64| tasks.iter().map(|task| amount(task)).fold(0, u64::saturating_add);
+    let (used_cpus, used_memory) = (sum(&cpus), sum(&memory));
+    let in_cpus = |nano: u64| format!("{:.2}", nano as f64 / 1e9);
+    let mut lines = vec![format!(
+        "{} tasks on this node reserve {} of {} CPUs and {} of {} of memory.",
+        tasks.len(),
+        in_cpus(used_cpus),
+        in_cpus(all_cpus),
+        human::size(used_memory),
+        human::size(all_memory),
+    )];
+    let is_full = |used: u64, all: u64| all > 0 && used.saturating_mul(10) >= all.saturating_mul(9);
+    let mut name = |what: &str, amount: &dyn Fn(&Task) -> u64, format_amount: &dyn Fn(u64) -> String| {
+        let mut largest: Vec<&&Task> = tasks.iter().filter(|task| amount(task) > 0).collect();
+        largest.sort_by_key(|task| std::cmp::Reverse(amount(task)));
+        let largest = largest.into_iter().take(TOP_TASKS);
+        let largest: Vec<String> =
+            largest.map(|task| format!("{} {}", short_name(task), format_amount(amount(task)))).collect();
+        lines.push(format!("At least 90% of the node's {what} is reserved: {}.", largest.join(", ")));
+    };
+    if is_full(used_cpus, all_cpus) {
+        name("CPU", &cpus, &in_cpus);
+    }
+    if is_full(used_memory, all_memory) {
+        name("memory", &memory, &human::size);
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_fixture::{Objects, node, task};
+    use model::TaskState;
+
+    #[test]
+    fn explains_down_drained_and_full_nodes() {
+        let (mut gone, other) = (node(1, "host1"), node(2, "host2"));
+        (gone.state, gone.spec.availability) = (NodeState::Down, Availability::Drain);
+        let event = |key: &str, value: &str, by: &str| AuditEvent {
+            at: 5,
+            id: gone.id.to_string(),
+            actor: by.into(),
+            attributes: [(key.to_owned(), value.to_owned())].into(),
+            ..AuditEvent::default()
+        };
+        let audit_log = vec![event("availability.new", "drain", "ann@host2"), event("state.new", "down", "")];
+        let mut before = task(1, 1, Some(gone.id));
+        (before.desired, before.status.state) = (TaskState::Shutdown, TaskState::Orphaned);
+        let mut after = task(2, 1, Some(other.id));
+        after.meta.created_at = Timestamp(before.meta.created_at.0 + 1);
+        std::sync::Arc::make_mut(&mut after.spec).container.resources.reservations.memory = 950;
+        let tasks = vec![before, after];
+        let nodes = vec![gone.clone(), other.clone()];
+        let state = Objects { nodes, tasks, audit_log, ..Objects::default() }.into_state();
+        let explain = |node| Explainer::new(&state, Timestamp(10)).node(node).to_string();
+        let text = explain(&gone);
+        for expected in
+            ["host1 (worker) is down:", "drained by ann@host2", "- web.1 moved to host2", "0 tasks on this node"]
+        {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
+        let text = explain(&other);
+        assert!(text.contains("memory is reserved: web.1 950B.") && !text.contains("also advertises"), "{text}");
+    }
+
+    #[test]
+    fn reports_node_with_duplicate_address() {
+        let nodes = [1, 2].map(|number| {
+            let mut node = node(number, &format!("host{number}"));
+            let key = model::MeshKey::new([number as u8; 32]);
+            let end =
+                model::WireGuardEndpoint { key, address: [192, 0, 2, 1].into(), port: 2378, images: None, mtu: None };
+            (node.key, node.description.mesh) = (vec![1], Some(end));
+            node
+        });
+        let state = Objects { nodes: nodes.to_vec(), ..Objects::default() }.into_state();
+        let text = Explainer::new(&state, Timestamp(10)).node(&nodes[0]).to_string();
+        assert!(text.contains("host2 also advertises the address 192.0.2.1:2378: if one of the nodes"), "{text}");
+    }
+}

@@ -1,0 +1,65 @@
+//! Explains the state of a service: its last change, its update and its tasks.
+
+use model::{Service, Task, Timestamp};
+
+use super::{Explainer, Explanation};
+use crate::conflicts::port_conflicts;
+use crate::{canary, schedule};
+
+impl Explainer<'_> {
+    /// Explains the state of a service, with an item for each of `tasks`.
+    pub fn service(&self, service: &Service, tasks: &[&Task]) -> Explanation {
+        let item = |task: &&Task| {
+            let old = match service.stable() {
+                _ if task.spec_version == service.spec_version => "",
+                Some(stable) if task.spec_version == stable.spec_version => " (stable version)",
+                _ => " (outdated spec)",
+            };
+            (task.id, self.task(task) + old)
+        };
+        Explanation {
+            lines: [self.describe_replicas(service), self.describe_changes(service)].concat(),
+            items: tasks.iter().take(self.limit).map(item).collect(),
+            omitted: tasks.len().saturating_sub(self.limit),
+            notes: Vec::new(),
+        }
+    }
+
+    fn describe_replicas(&self, service: &Service) -> Vec<String> {
+        let (state, spec) = (self.state, &service.spec);
+        let serves = |task: &&Task| task.service == service.id && task.is_live() && task.status.is_serving();
+        let mut lines = schedule::explain(service, self.now).unwrap_or_else(|| {
+            let serving = state.tasks_of(service.id).filter(serves).filter(|task| !task.is_canary()).count();
+            let desired = spec.mode.slots().map_or_else(|| "one per eligible node".into(), |slots| slots.to_string());
+            let (name, mode) = (&spec.name, spec.mode.as_str());
+            vec![format!("Service {name} ({mode}) has a desired task count of {desired}; {serving} serve traffic.")]
+        });
+        for node in state.nodes().filter(|node| state.conditions(node).mesh_unreachable) {
+            let count = state.tasks_on(node.id).filter(serves).count();
+            if count > 0 {
+                lines.push(format!("Other nodes cannot reach {count} of them, on node {}.", node.name()));
+            }
+        }
+        lines
+    }
+
+    fn describe_changes(&self, service: &Service) -> Vec<String> {
+        let mut lines = Vec::new();
+        if service.removing {
+            lines.push("The service is being removed and is waiting for its tasks to stop.".into());
+        }
+        let id = service.id.to_string();
+        if let Some(event) = self.state.events().rfind(|event| event.id == id && !event.actor.is_empty()) {
+            let at = self.ago(Timestamp(event.at));
+            let keys = event.attributes.get("changed").map(|keys| format!(" ({keys})")).unwrap_or_default();
+            lines.push(format!("{} {}d the service {at}{keys}.", event.actor, event.action));
+        }
+        if let Some(update) = &service.update {
+            let at = if update.completed_at.is_set() { update.completed_at } else { update.started_at };
+            lines.push(format!("Update status ({}): {}.", self.ago(at), update.message));
+        }
+        lines.extend(canary::report(service).map(|report| format!("Latest release: {report}")));
+        lines.extend(port_conflicts(service, self.state.nodes()).iter().map(|conflict| format!("The {conflict}.")));
+        lines
+    }
+}
