@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use api::daemon::daemon_server::{Daemon, DaemonServer};
 use api::daemon::{
-    GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, ListAuditEventsRequest, UpgradeRequest,
-    UpgradeResponse,
+    Caller, GetDaemonRequest, GetDaemonResponse, GetStateRequest, GetStateResponse, ListAuditEventsRequest,
+    UpgradeRequest, UpgradeResponse,
 };
 use api::types::AuditEvent;
 use futures::stream::BoxStream;
 use manager::state::codec;
 use model::Timestamp;
+use model::access::Principal;
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -72,7 +73,7 @@ impl DaemonApi {
 impl Daemon for DaemonApi {
     type ListAuditEventsStream = BoxStream<'static, Result<AuditEvent, Status>>;
 
-    async fn get_daemon(&self, _: Request<GetDaemonRequest>) -> Result<Response<GetDaemonResponse>, Status> {
+    async fn get_daemon(&self, request: Request<GetDaemonRequest>) -> Result<Response<GetDaemonResponse>, Status> {
         let address = self.0.tcp.iter().flat_map(|tcp| &tcp.addresses).next();
         let operator = self.0.tcp.as_ref().and_then(|tcp| tcp.operator.as_ref());
         Ok(Response::new(GetDaemonResponse {
@@ -82,6 +83,11 @@ impl Daemon for DaemonApi {
             rollback_reason: self.0.rollback_reason.clone(),
             tcp_address: address.map(|it| self.0.cluster.reachable_address(*it).to_string()).unwrap_or_default(),
             tcp_ca: operator.map(|operator| api::tls::certificates_only(&operator.ca)).unwrap_or_default(),
+            caller: request.extensions().get::<Principal>().map(|principal| Caller {
+                name: principal.name.clone(),
+                role: principal.role.to_string(),
+                stacks: principal.stacks.iter().cloned().collect(),
+            }),
         }))
     }
 
