@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// Directories with build output or third-party code.
+const GENERATED: &[&str] = &["target", "node_modules", "web/dist", "test-results"];
+
 /// Returns the workspace root.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
@@ -29,7 +32,7 @@ pub fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
     let mut found = Vec::new();
     for path in entries.map(|entry| entry.unwrap().path()) {
-        if path.is_dir() && !path.ends_with("target") {
+        if path.is_dir() && !GENERATED.iter().any(|name| path.ends_with(name)) {
             found.extend(files(&path, suffix));
         } else if path.to_string_lossy().ends_with(suffix) {
             found.push(path);

@@ -1,0 +1,43 @@
+//! The paths of the API. Only requests from a signed-in browser reach them.
+
+use std::collections::BTreeSet;
+
+use axum::Router;
+use axum::extract::State;
+use axum::routing::get;
+use serde::Serialize;
+
+use crate::app::App;
+use crate::error::ApiError;
+use crate::json::Json;
+use crate::live;
+
+/// Returns the router of the API.
+pub fn router(app: App) -> Router {
+    Router::new()
+        .route("/api/session", get(session))
+        .route("/api/live", get(live::connect))
+        .fallback(async || ApiError::not_found("no such API path: reload the page"))
+        .with_state(app)
+}
+
+#[derive(Serialize)]
+struct Session {
+    context: String,
+    address: String,
+    user: String,
+    role: String,
+    stacks: BTreeSet<String>,
+    version: &'static str,
+}
+
+async fn session(State(app): State<App>) -> Json<Session> {
+    Json(Session {
+        context: app.context.name.clone(),
+        address: app.context.address.clone(),
+        user: app.principal.name.clone(),
+        role: app.principal.role.to_string(),
+        stacks: app.principal.stacks.clone(),
+        version: env!("CARGO_PKG_VERSION"),
+    })
+}

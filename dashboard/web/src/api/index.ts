@@ -1,0 +1,6 @@
+// The client of the server behind `orca dashboard`.
+
+export { ApiError, get, openSocket, post } from "./http";
+export { type Connection, type Query, reconnect, useConnection, useView, type ViewState } from "./live";
+export { type Auth, isAdmin, mayChange, type Role, type Session, signOut, useAuth, useSession } from "./session";
+export { useVisible } from "./visibility";
