@@ -23,6 +23,8 @@ use crate::shim_client::{self, Session, SessionOutput};
 const CHANNEL_CAPACITY: usize = 8;
 /// The number of execs that are listed before they start. Older ones can still be started.
 const MAX_CREATED: usize = 1024;
+/// The exit code of a process that SIGKILL terminated.
+const KILLED: u8 = 137;
 
 pub async fn create_exec(service: &NodeService, start: wire::ExecStart) -> Result<wire::CreateExecResponse, Status> {
     let container = running_container(service, &start)?;
@@ -64,7 +66,7 @@ pub async fn exec(
         return Err(Status::invalid_argument("protocol error: the first exec message must be a start message"));
     };
     let id = running_container(service, &start)?;
-    let (detach, tty) = (start.detach, start.tty);
+    let (detach, tty, kill_on_disconnect) = (start.detach, start.tty, start.kill_on_disconnect);
     let bundle = service.containers().bundle(id);
     let tracker = ExecTracker::create(service, id, &start)?;
     let pipes = service.pipe_broker.redeem(&start.pipes_ticket);
@@ -77,7 +79,7 @@ pub async fn exec(
     if detach {
         tokio::spawn(tracker.wait_detached(session.output));
     } else {
-        tokio::spawn(serve(session, tty, inputs, sender, tracker));
+        tokio::spawn(serve(session, tty, kill_on_disconnect, inputs, sender, tracker));
     }
     Ok(ReceiverStream::new(receiver))
 }
@@ -85,6 +87,7 @@ pub async fn exec(
 async fn serve(
     mut session: Session,
     tty: bool,
+    kill_on_disconnect: bool,
     inputs: Streaming<wire::ExecInput>,
     sender: OutputSender,
     tracker: ExecTracker,
@@ -105,6 +108,11 @@ async fn serve(
         }
         OutputEnd::Closed => Err(Status::aborted("the container stopped, which terminated the exec process")),
         OutputEnd::Failed(status) => Err(status),
+        OutputEnd::ClientGone if kill_on_disconnect => {
+            // The shim kills the process when both halves of the session have been dropped.
+            input_task.abort();
+            return tracker.exited(KILLED);
+        }
         OutputEnd::ClientGone => {
             tracker.emit_event("exec_detach", &[]);
             // As in Docker, the process keeps running and sees end of file on stdin.
@@ -228,6 +236,7 @@ fn exec_request(start: wire::ExecStart) -> Result<ExecRequest, Status> {
         size,
         pipes_ticket: _,
         id: _,
+        kill_on_disconnect,
     } = start;
     if args.first().is_none_or(String::is_empty) {
         return Err(Status::invalid_argument("no command specified"));
@@ -244,7 +253,7 @@ fn exec_request(start: wire::ExecStart) -> Result<ExecRequest, Status> {
         capabilities: None,
         no_new_privileges: None,
         privileged,
-        kill_on_disconnect: false,
+        kill_on_disconnect: kill_on_disconnect && !detach,
     })
 }
 

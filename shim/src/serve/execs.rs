@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use model::shim::frame::Kind;
 use model::shim::{ExecRequest, Reply, StdinMode};
+use nix::unistd::{Pid, getsid};
 
 use super::clients::Role;
 use super::splice::{Splicer, unread_bytes};
@@ -241,7 +242,20 @@ impl Supervisor {
         exec.splicer = None;
         exec.stdin = None;
         if exec.kill_on_disconnect && exec.is_alive() {
-            crate::cgroup::send_signal(exec.pid, libc::SIGKILL);
+            let (pid, is_terminal) = (exec.pid, exec.is_terminal);
+            crate::cgroup::send_signal(pid, libc::SIGKILL);
+            if is_terminal {
+                self.hang_up_session(pid);
+            }
+        }
+    }
+
+    /// Sends SIGHUP to the session of `leader`. The kernel signals only the foreground job when a shell is killed.
+    fn hang_up_session(&self, leader: i32) {
+        for pid in self.cgroup.processes() {
+            if getsid(Some(Pid::from_raw(pid))) == Ok(Pid::from_raw(leader)) {
+                crate::cgroup::send_signal(pid, libc::SIGHUP);
+            }
         }
     }
 

@@ -116,6 +116,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         detach: exec.detach,
         size: if exec.tty { terminal::size() } else { None },
         id: String::new(),
+        kill_on_disconnect: false,
         pipes_ticket: offer.as_ref().map(|offer| offer.ticket.to_vec()).unwrap_or_default(),
     };
     let (inputs, requests) = mpsc::channel::<ExecInput>(8);
