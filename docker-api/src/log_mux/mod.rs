@@ -24,8 +24,8 @@ use model::{Timestamp, rfc3339};
 use tokio::sync::{mpsc, watch};
 use tonic::{Code, Status};
 
-pub use lines::Line;
-use lines::{LineSplitter, LogCursor};
+use lines::LogCursor;
+pub use lines::{Line, LineSplitter};
 pub use live::LiveStream;
 use merge::LineMerger;
 pub use tasks::StartedTask;
@@ -95,6 +95,13 @@ pub struct LogSource {
     pub node: NodeClient<PolicyChannel>,
     /// Whether a manager proxies the requests, so that an error may be the manager's and not the node's.
     pub is_proxied: bool,
+}
+
+impl LogSource {
+    /// Returns whether an error is the node's own, as opposed to that of a manager that failed to reach the node.
+    pub fn is_origin_of(&self, status: &Status) -> bool {
+        !self.is_proxied || status.metadata().contains_key(api::tunnel::NODE_HEADER)
+    }
 }
 
 impl Default for LogMux {
@@ -279,7 +286,7 @@ impl LogReader {
 
     /// Reports a failed read and waits before the retry. Returns `None` if retrying cannot succeed.
     async fn handle_error(&mut self, status: Status, follows: bool) -> Option<()> {
-        let from_node = !self.client.is_proxied || status.metadata().contains_key(api::tunnel::NODE_HEADER);
+        let from_node = self.client.is_origin_of(&status);
         let is_permanent = from_node && !retry::is_transient(&status);
         let is_expected =
             |expected: &ExpectedRuns| expected.more_runs && expected.runs.contains_key(&self.request.container);
