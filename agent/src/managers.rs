@@ -53,13 +53,13 @@ impl ManagerEndpoints {
     }
 
     /// Returns the number of managers that [`connect`](Self::connect) rotates through.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         usize::from(self.socket.is_some()) + if self.tls.is_some() { self.addresses.len() } else { 0 }
     }
 
     /// Connects to a manager. `failures` is the number of failed attempts so far and selects the next manager in
     /// rotation.
-    pub(crate) async fn connect(&self, failures: usize, timeout: Duration) -> Result<Channel> {
+    pub async fn connect(&self, failures: usize, timeout: Duration) -> Result<Channel> {
         let number = failures % self.count().max(1);
         if let Some(socket) = self.socket.as_ref().filter(|_| number == 0) {
             return Ok(api::client::connect_unix(socket).await?);

@@ -3,8 +3,9 @@
 //! The session reconnects whenever it breaks, without affecting containers. All statuses are resent after each
 //! reconnect. This is harmless, because managers ignore revisions they have already seen.
 
-mod backoff;
-mod outgoing;
+pub mod backoff;
+pub mod outgoing;
+pub mod protocol;
 mod reverse_tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,10 +16,8 @@ use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::dispatcher_client::DispatcherClient;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{
-    Acknowledge, AgentMessage, CanaryReport, ClusterView, DialRequest, Heartbeat, Hello, Lease, ManagerMessage,
-    SessionAccepted, TaskReport,
+    Acknowledge, AgentMessage, CanaryReport, ClusterView, DialRequest, Lease, ManagerMessage, TaskReport,
 };
-use api::version::{SESSION, Versions};
 use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,12 +27,11 @@ use crate::managers::ManagerEndpoints;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::proxy::ProxySupervisor;
-use crate::{Error, Result, clock};
+use crate::{Error, Result};
 use backoff::Backoff;
-pub(crate) use reverse_tunnel::ReverseTunnel;
+use protocol::{QUEUE_CAPACITY, await_handshake, send, send_heartbeats, session_error};
+pub use reverse_tunnel::ReverseTunnel;
 
-/// Number of outgoing messages that can be queued for the manager.
-const QUEUE_CAPACITY: usize = 16;
 /// Status changes within this interval are batched into one message.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(2);
 /// Container, volume and image changes within this interval are batched into one node description.
@@ -49,8 +47,6 @@ const SUBNET_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the first session waits for the node's network to be set up. It must not exceed the time that managers wait
 /// for a node.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for the manager's response to the agent's hello.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the agent's connection to the managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -192,11 +188,8 @@ impl Session {
         let subnets = self.subnets(BTreeMap::new()).await;
         let claims = self.containers.claims().await;
         let last_sent = NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
-        let description = Some(outgoing::description(last_sent.clone()));
         let node = managers.node.unwrap_or(self.local_id);
-        let (protocol, highest_protocol) = (SESSION.lowest, SESSION.highest);
-        let hello = Hello { protocol, highest_protocol, node: node.to_string(), description, supports_tunnels: true };
-        send(&outgoing, ToManager::Hello(hello)).await?;
+        send(&outgoing, protocol::hello(node, last_sent.clone())).await?;
         let mut incoming = match client.session(ReceiverStream::new(messages)).await {
             Ok(incoming) => incoming.into_inner(),
             Err(status) => return Err(self.handle_rejection(status).await),
@@ -443,39 +436,4 @@ async fn wait_for_manager_change(changes: &mut watch::Receiver<ManagerEndpoints>
 fn view(ClusterView { managers, role, ca, persist_secrets: persists_secrets }: ClusterView) -> Result<ClusterInfo> {
     let role = api::types::NodeRole::try_from(role).map_err(|_| Error::Session(format!("unknown node role {role}")))?;
     Ok(ClusterInfo { managers, role: role.into(), ca, persists_secrets })
-}
-
-async fn await_handshake(incoming: &mut tonic::Streaming<ManagerMessage>) -> Result<Duration> {
-    let message = tokio::time::timeout(HANDSHAKE_TIMEOUT, incoming.message()).await;
-    let message = message.map_err(|_| Error::Session("the manager did not respond within 10 s".into()))?;
-    match message.map_err(session_error)? {
-        Some(ManagerMessage {
-            message: Some(FromManager::SessionAccepted(SessionAccepted { protocol, heartbeat_period, .. })),
-        }) => {
-            // Managers of earlier releases report their only version, regardless of what the agent supports.
-            let agreed = SESSION.negotiate("this agent", ("the manager", Versions::advertised(protocol, 0)));
-            agreed.map_err(|error| Error::Session(error.to_string()))?;
-            Ok(Duration::from_nanos(heartbeat_period).max(Duration::from_millis(10)))
-        }
-        _ => Err(Error::Session("the manager's first message was not a handshake response".into())),
-    }
-}
-
-async fn send_heartbeats(outgoing: &mpsc::Sender<AgentMessage>, period: Duration) -> Result<()> {
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        let at = u64::try_from(clock::now().monotonic.as_nanos()).unwrap_or(u64::MAX);
-        send(outgoing, ToManager::Heartbeat(Heartbeat { at })).await?;
-    }
-}
-
-async fn send(outgoing: &mpsc::Sender<AgentMessage>, message: ToManager) -> Result<()> {
-    let sent = outgoing.send(AgentMessage { message: Some(message) }).await;
-    sent.map_err(|_| Error::Session("the stream is closed".into()))
-}
-
-fn session_error(status: tonic::Status) -> Error {
-    Error::Session(status.message().to_owned())
 }

@@ -13,9 +13,9 @@ const CONNECT_FACTOR: u32 = 10;
 
 /// The backoff state of the attempts to connect to a manager.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Backoff {
+pub struct Backoff {
     /// The number of attempts that failed or whose sessions ended.
-    pub(super) failures: usize,
+    pub failures: usize,
     /// The number of times that the delay has doubled since the last accepted session.
     doublings: u32,
 }
@@ -26,18 +26,18 @@ impl Backoff {
     }
 
     /// Returns the timeout for the next connection attempt.
-    pub(super) fn connect_timeout(self) -> Duration {
+    pub fn connect_timeout(self) -> Duration {
         (self.delay() * CONNECT_FACTOR).min(CONNECT_TIMEOUT)
     }
 
     /// Resets the delay after a manager has accepted the session.
-    pub(super) fn succeeded(&mut self) {
+    pub fn succeeded(&mut self) {
         self.doublings = 0;
     }
 
     /// Records a failed attempt or an ended session, and returns the delay before the next attempt. The delay doubles
     /// only after each of the `managers` has been tried.
-    pub(super) fn failed(&mut self, managers: usize) -> Duration {
+    pub fn failed(&mut self, managers: usize) -> Duration {
         self.failures += 1;
         if self.failures.is_multiple_of(managers.max(1)) {
             self.doublings = self.doublings.saturating_add(1);
