@@ -113,7 +113,16 @@ impl NodeMonitor {
         if commands.is_empty() {
             return Ok(());
         }
-        store.propose(commands).await.map(|_| ())
+        let marked_down = |command: &Command| match command {
+            Command::SetNodeState { node, state: NodeState::Down } => state.nodes.get(node),
+            _ => None,
+        };
+        let down: Vec<&Node> = commands.iter().filter_map(marked_down).collect();
+        store.propose(commands).await?;
+        for node in down {
+            tracing::info!(node = %node.id, hostname = node.description.hostname, "node marked down: no heartbeat");
+        }
+        Ok(())
     }
 
     /// Returns the commands that bring node states in line with the deadlines and orphan lost tasks. If proposing them
