@@ -47,7 +47,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("chaos-tests", &["model", "manager", "agent"]),
-    ("benches", &["model", "api", "compose-spec", "net"]),
+    ("benches", &["model", "api", "agent", "compose-spec", "net"]),
     ("fuzz", &["model", "api", "compose-spec", "manager", "builder", "net", "image"]),
 ];
 
