@@ -74,6 +74,8 @@ pub struct DryRunResult {
     pub services: Vec<ServiceDiff>,
     /// For the rollback of a stack, the resulting specs. They differ from the release in secrets and replica counts.
     pub restored: Vec<ServiceSpec>,
+    /// The names of the running services that have no running task at some point of the change.
+    pub interrupted: BTreeSet<String>,
 }
 
 /// Predicts the effects of `command` on a stack or, if `stack` is empty, on the services that the command affects.
@@ -109,6 +111,7 @@ pub fn dry_run(
     promote_canaries(&mut draft, touched.iter().copied().filter(|id| !keeps_canary(id)));
     skip_update_delays(&mut draft, &touched);
     pause_schedules(&mut draft);
+    let mut interrupted = BTreeSet::new();
     let mut queue = WorkQueue::default();
     for round in 0..MAX_ROUNDS {
         let version = draft.version;
@@ -118,6 +121,9 @@ pub fn dry_run(
         if !commands.is_empty() {
             apply(&mut draft, &Entry::new(now, commands))?;
         }
+        let observed =
+            touched.iter().filter(|&id| declared.services.get(id).is_some_and(|it| !merges_batches(&declared, it)));
+        interrupted.extend(interrupted_services(state, &draft, observed));
         let is_due = queue.mark_committed();
         diff_objects(&previous, &draft, stack, &mut steps);
         previous = draft.clone();
@@ -138,7 +144,28 @@ pub fn dry_run(
     }
     let restored = declared.services_of_stack(stack).filter(|service| is_rollback && !service.removing);
     let restored = restored.map(|service| service.spec.clone()).collect();
-    Ok(DryRunResult { steps, services: service_diff::diff_services(state, &declared, &draft, &touched), restored })
+    interrupted.extend(interrupted_services(state, &draft, touched.iter()));
+    let services = service_diff::diff_services(state, &declared, &draft, &touched);
+    Ok(DryRunResult { steps, services, restored, interrupted })
+}
+
+/// Returns the names of those `services` that have a serving task in `before`, but none in `after`. Ignores jobs.
+fn interrupted_services<'a>(
+    before: &State,
+    after: &State,
+    services: impl Iterator<Item = &'a ServiceId>,
+) -> Vec<String> {
+    let serves = |state: &State, id| state.tasks_of(id).any(|task| task.is_live() && task.status.is_serving());
+    let services = services.filter_map(|id| before.services.get(id)).filter(|service| !service.spec.mode.is_job());
+    services.filter(|it| !serves(after, it.id) && serves(before, it.id)).map(|it| it.spec.name.clone()).collect()
+}
+
+/// Returns whether the simulation replaces all tasks of `service` at once, although the real update would not.
+fn merges_batches(state: &State, service: &Service) -> bool {
+    let tasks = service.spec.mode.slots().map_or(state.nodes.len(), |slots| slots as usize);
+    let is_rollback = service.update.as_ref().is_some_and(|update| update.state.is_rollback());
+    let config = if is_rollback { service.spec.rollback } else { service.spec.update };
+    tasks > MAX_STEPWISE_TASKS && (1..tasks).contains(&(config.unwrap_or_default().parallelism as usize))
 }
 
 /// Returns the services whose tasks may leave `node` or start on it when its spec changes.
@@ -177,7 +204,9 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
             ..config
         };
         service.spec.update = service.spec.update.map(without_delays);
-        service.spec.rollback = service.spec.rollback.map(without_delays);
+        // A rollback without its own settings uses the defaults.
+        let defaults = service.spec.update.map(|_| UpdateConfig::default());
+        service.spec.rollback = service.spec.rollback.or(defaults).map(without_delays);
     }
 }
 
@@ -421,6 +450,30 @@ mod tests {
         let changes =
             task_changes(&world, Command::UpdateService { service: web.id, spec, expected_version: web.meta.version });
         assert_eq!(Vec::from_iter(changes.iter().map(|it| it.action)), [Action::Replaced; 2]);
+    }
+
+    #[test]
+    fn service_is_interrupted_only_if_all_its_tasks_stop_together() {
+        use model::UpdateOrder::{StartFirst, StopFirst};
+        let cases = [
+            (1, 1, StopFirst, true),
+            (1, 1, StartFirst, false),
+            (2, 1, StopFirst, false),
+            (40, 1, StopFirst, false),
+            (40, 0, StopFirst, true),
+        ];
+        for (count, parallelism, order, expected) in cases {
+            let web = rolling("web", |update| (update.parallelism, update.order) = (parallelism, order));
+            let web = ServiceSpec { mode: replicas(count), ..web };
+            let mut world = TestCluster::new(1);
+            world.up(stack([web.clone()])).unwrap();
+            world.converge();
+            let command = world.apply_command(stack([ServiceSpec { force_update: 1, ..web }]), |apply| {
+                apply.force = vec!["web".into()]
+            });
+            let result = dry_run(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap();
+            assert_eq!(!result.interrupted.is_empty(), expected, "{count} {parallelism} {order}");
+        }
     }
 
     #[test]

@@ -77,7 +77,12 @@ fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Res
             pending_reason: None,
         });
     }
+    let live_tasks =
+        |name| state.service_named(name).map(|it| state.tasks_of(it.id).filter(|task| task.is_live()).count());
+    let interrupted = tasks.iter().filter(|&(name, moved)| live_tasks(name.as_str()) == Some(moved.len()));
+    let interrupted = interrupted.map(|(name, _)| name.clone()).collect();
     Ok(PlanResponse {
+        interrupted,
         version: state.version,
         services: tasks.into_iter().map(|(name, tasks)| ServicePlan { name, tasks, ..Default::default() }).collect(),
         volume_move: Some(planned.into()),
@@ -89,7 +94,8 @@ fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Res
 pub fn dry_run_reply(state: &State, stack: &str, command: Command) -> Result<PlanResponse, Status> {
     let mut ids = id_source().map_err(|error| to_status(&error))?;
     let result = dry_run(state, stack, command, now(), &mut ids);
-    let DryRunResult { steps, services, restored } = result.map_err(|refusal| to_status(&refusal.into()))?;
+    let DryRunResult { steps, services, restored, interrupted } =
+        result.map_err(|refusal| to_status(&refusal.into()))?;
     Ok(PlanResponse {
         steps: steps.into_iter().map(step_to_proto).collect(),
         version: state.version,
@@ -97,6 +103,7 @@ pub fn dry_run_reply(state: &State, stack: &str, command: Command) -> Result<Pla
         saved: Vec::new(),
         specs: restored.into_iter().map(Into::into).collect(),
         volume_move: None,
+        interrupted: interrupted.into_iter().collect(),
     })
 }
 
