@@ -1,0 +1,38 @@
+import { useView } from "../api";
+import type { Why } from "../api/cluster";
+import { plural, safeText } from "./format";
+import { Prose } from "./Text";
+import { View } from "./View";
+import "./Explanation.css";
+
+/** The live output of `orca why` for an object. */
+export function Explanation({ kind, id }: { kind: "service" | "task" | "node"; id: string }) {
+  const result = useView<Why>({ view: "why", kind, id });
+  return (
+    <View result={result} what="explanation" rows={1}>
+      {(why) => <WhyText why={why} />}
+    </View>
+  );
+}
+
+export function WhyText({ why }: { why: Why }) {
+  return (
+    <div class="why">
+      {why.lines.map((line, index) => (
+        <p key={index} class={line.includes("\n") ? "mono" : undefined}>
+          <Prose text={line} />
+        </p>
+      ))}
+      {why.items.length > 0 && (
+        <ul>
+          {why.items.map(({ task, text }) => (
+            <li key={task}>
+              <strong>{safeText(task)}</strong> <Prose text={text} />
+            </li>
+          ))}
+          {why.omitted > 0 && <li class="muted">and {plural(why.omitted, "more task")}</li>}
+        </ul>
+      )}
+    </div>
+  );
+}

@@ -1,0 +1,77 @@
+import { Lock, SearchX, Unplug } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { useConnection, useView, type ViewState } from "../api";
+import type { ConnectionStatus } from "../api/cluster";
+import { LinkButton } from "./Button";
+import { capitalize } from "./format";
+import { type Crumb, Page, type PageProps } from "./Page";
+import { Callout, EmptyState, ErrorState, Loading } from "./States";
+
+interface ViewProps<T> {
+  result: ViewState<T>;
+  /** A noun for messages, such as `service` or `audit log`. */
+  what: string;
+  /** The page to show while there is no data, if `children` renders the page. */
+  page?: PageProps;
+  /** The number of placeholder rows while loading. */
+  rows?: number;
+  children: (data: T) => ComponentChildren;
+}
+
+/** Renders the data of a live view, or the reason why there is none. */
+export function View<T>({ result: { data, error }, what, page, rows, children }: ViewProps<T>) {
+  if (data !== undefined)
+    return (
+      <>
+        {error && <RefreshFailure what={what} message={error.message} />}
+        {children(data)}
+      </>
+    );
+  const state = error ? (
+    <Failure what={what} status={error.status} message={error.message} parent={page?.crumbs?.at(-1)} />
+  ) : (
+    <Waiting what={what} rows={rows} />
+  );
+  return page ? <Page {...page}>{state}</Page> : state;
+}
+
+function Waiting({ what, rows }: { what: string; rows?: number }) {
+  if (useConnection() !== "disconnected") return <Loading label={`Loading ${what}`} rows={rows} />;
+  return (
+    <EmptyState
+      icon={Unplug}
+      title="Waiting for the connection"
+    >{`The ${what} will load when the connection is restored.`}</EmptyState>
+  );
+}
+
+function RefreshFailure({ what, message }: { what: string; message: string }) {
+  const status = useView<ConnectionStatus>({ view: "status" }).data;
+  // During an outage, the connection banner already says that the data is old.
+  if (status?.state !== "connected") return null;
+  return (
+    <Callout tone="warn" title={`Cannot refresh the ${what}`}>
+      {capitalize(message)}
+    </Callout>
+  );
+}
+
+function Failure({ what, status, message, parent }: { what: string; status: number; message: string; parent?: Crumb }) {
+  const back = parent && <LinkButton href={parent.href}>Back to {parent.label}</LinkButton>;
+  switch (status) {
+    case 403:
+      return (
+        <EmptyState icon={Lock} title={`Your role cannot view the ${what}`}>
+          {capitalize(message)}
+        </EmptyState>
+      );
+    case 404:
+      return (
+        <EmptyState icon={SearchX} title={`${capitalize(what)} not found`} action={back}>
+          {capitalize(message)}
+        </EmptyState>
+      );
+    default:
+      return <ErrorState title={`Cannot load the ${what}`} message={message} />;
+  }
+}
