@@ -1,0 +1,129 @@
+import { Box, Boxes, Crown, Rocket, Server } from "lucide-preact";
+import { useView } from "../../api";
+import type { Reserved } from "../../api/cluster";
+import {
+  Card,
+  EmptyState,
+  formatBytes,
+  formatCount,
+  formatCpus,
+  formatPercent,
+  LinkButton,
+  Meter,
+  Page,
+  plural,
+  Stat,
+  Stats,
+  View,
+} from "../../components";
+import { Events } from "./Events";
+import { Problems } from "./Problems";
+import type { Count, Overview } from "./types";
+import "./overview.css";
+
+export function OverviewPage() {
+  const result = useView<Overview>({ view: "overview" });
+  return (
+    <Page title="Overview" description="Problems, capacity and recent changes.">
+      <View result={result} what="overview" rows={8}>
+        {(overview) => (
+          <>
+            <Totals overview={overview} />
+            <div class="overview">
+              <div class="column">
+                <Problems problems={overview.problems} omitted={overview.omittedProblems} />
+                {overview.services.total === 0 && <FirstSteps swarm={overview.swarm} />}
+              </div>
+              <div class="column">
+                <Card title="Capacity">
+                  <Reservation label="CPU" amount={overview.cpu} format={formatCpus} />
+                  <Reservation label="Memory" amount={overview.memory} format={formatBytes} />
+                </Card>
+                <Events events={overview.events} />
+              </div>
+            </div>
+          </>
+        )}
+      </View>
+    </Page>
+  );
+}
+
+function ratio({ ok, total }: Count) {
+  return {
+    value: (
+      <>
+        {formatCount(ok)} <span class="overview-total">/ {formatCount(total)}</span>
+      </>
+    ),
+    tone: ok < total ? ("warn" as const) : undefined,
+  };
+}
+
+function Totals({ overview }: { overview: Overview }) {
+  const { swarm, leader, nodes, managers, services, tasks, stacks } = overview;
+  return (
+    <Stats>
+      <Stat
+        label="Services"
+        icon={Boxes}
+        href="/services"
+        hint={`Healthy · ${plural(stacks, "stack")}`}
+        {...ratio(services)}
+      />
+      <Stat label="Tasks" icon={Box} href="/topology" hint="Running" {...ratio(tasks)} />
+      <Stat label="Nodes" icon={Server} href="/nodes" hint={swarm ? "Ready" : "Not in a swarm"} {...ratio(nodes)} />
+      {swarm && (
+        <Stat
+          label="Managers"
+          icon={Crown}
+          href="/nodes"
+          hint={leader ? `Leader: ${leader}` : "No leader"}
+          {...ratio(managers)}
+        />
+      )}
+    </Stats>
+  );
+}
+
+function Reservation({
+  label,
+  amount,
+  format,
+}: {
+  label: string;
+  amount: Reserved;
+  format: (value: number) => string;
+}) {
+  const { reserved, total } = amount;
+  return (
+    <div class="overview-reservation">
+      <div class="row">
+        <strong class="spacer">{label}</strong>
+        {formatPercent(reserved / total)}
+      </div>
+      <Meter
+        label={`Reserved ${label}`}
+        value={reserved}
+        max={total}
+        text={`${format(reserved)} of ${format(total)} reserved`}
+      />
+    </div>
+  );
+}
+
+function FirstSteps({ swarm }: { swarm: boolean }) {
+  return (
+    <Card>
+      <EmptyState
+        icon={Rocket}
+        tone="info"
+        title="No services yet"
+        command={swarm ? "orca stack deploy -c compose.yaml app" : "orca up -d"}
+        action={<LinkButton href="/containers">View containers</LinkButton>}
+      >
+        Deploy a Compose file, and its services appear here as they start.
+      </EmptyState>
+    </Card>
+  );
+}

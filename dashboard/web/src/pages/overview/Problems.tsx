@@ -1,0 +1,84 @@
+import { ScrollText } from "lucide-preact";
+import { useState } from "preact/hooks";
+import {
+  Badge,
+  Button,
+  Callout,
+  Card,
+  formatCount,
+  LinkButton,
+  paths,
+  plural,
+  safeText,
+  type Tone,
+  ToneIcon,
+  WhyText,
+} from "../../components";
+import type { Problem } from "./types";
+
+const COLLAPSED_COUNT = 8;
+
+const TONES: Record<Problem["severity"], Tone> = { critical: "danger", warning: "warn", info: "info" };
+
+const LINKS: Record<Problem["kind"], (target: string) => string> = {
+  service: paths.service,
+  node: paths.node,
+  quorum: () => "/nodes",
+  certificate: (host) => `/routes?q=${encodeURIComponent(host)}`,
+};
+
+export function Problems({ problems, omitted }: { problems: Problem[]; omitted: number }) {
+  const [expanded, setExpanded] = useState(false);
+  const worst = problems[0];
+  if (!worst)
+    return (
+      <Callout tone="ok" title="Nothing needs attention">
+        No problems were found with services, nodes or certificates.
+      </Callout>
+    );
+
+  return (
+    <Card
+      title="Needs attention"
+      actions={<Badge tone={TONES[worst.severity]}>{formatCount(problems.length + omitted)}</Badge>}
+      flush
+    >
+      <ul>
+        {(expanded ? problems : problems.slice(0, COLLAPSED_COUNT)).map((problem) => (
+          <ProblemItem key={problem.key} problem={problem} />
+        ))}
+      </ul>
+      {problems.length > COLLAPSED_COUNT && (
+        <div class="row overview-more">
+          <Button small aria-expanded={expanded} onClick={() => setExpanded(!expanded)}>
+            {expanded ? "Show fewer" : `Show ${problems.length - COLLAPSED_COUNT} more`}
+          </Button>
+          {expanded && omitted > 0 && (
+            <p class="muted">
+              See <a href="/services">services</a> and <a href="/nodes">nodes</a> for {plural(omitted, "more problem")}.
+            </p>
+          )}
+        </div>
+      )}
+    </Card>
+  );
+}
+
+function ProblemItem({ problem: { severity, kind, target, title, why } }: { problem: Problem }) {
+  return (
+    <li class="overview-problem">
+      <span class="overview-severity" data-tone={TONES[severity]} role="img" aria-label={severity}>
+        <ToneIcon tone={TONES[severity]} />
+      </span>
+      <h3>
+        <a href={LINKS[kind](target)}>{safeText(title)}</a>
+      </h3>
+      {kind === "service" && (
+        <LinkButton small icon={ScrollText} href={paths.service(target, "logs")} aria-label={`Logs of ${target}`}>
+          Logs
+        </LinkButton>
+      )}
+      <WhyText why={why} />
+    </li>
+  );
+}

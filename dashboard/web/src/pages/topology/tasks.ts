@@ -1,0 +1,20 @@
+import type { Health, ServiceSummary } from "../../api/cluster";
+import type { TopologyTask } from "./types";
+
+export interface Task {
+  id: string;
+  /** Such as `shop_web.2`. The replacement of a replicated task has the same name. */
+  name: string;
+  service: string;
+  health: Health;
+  state: string;
+  outdated: boolean;
+}
+
+/** Converts tasks from the compact form in which they are sent. */
+export function expandTasks(tasks: TopologyTask[], services: ServiceSummary[]): Task[] {
+  return tasks.map(([id, index, slot, health, state, outdated]) => {
+    const service = services[index]?.name ?? "";
+    return { id, name: `${service}.${slot || id.slice(0, 6)}`, service, health, state, outdated };
+  });
+}
