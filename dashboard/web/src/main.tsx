@@ -1,0 +1,6 @@
+import "./styles/base.css";
+
+import { render } from "preact";
+import { App } from "./app/App";
+
+render(<App />, document.getElementById("app") ?? document.body);
