@@ -4,6 +4,7 @@ use serde::Deserialize;
 
 use crate::app::App;
 use crate::feed::{self, Feed};
+use crate::views::{overview, topology, why};
 
 /// A view and its parameters, such as `{"view": "service", "name": "web"}`.
 #[derive(Deserialize)]
@@ -11,6 +12,9 @@ use crate::feed::{self, Feed};
 pub enum Query {
     // The cluster.
     Status,
+    Overview,
+    Topology,
+    Why { kind: why::Subject, id: String },
     // Stacks, services and tasks.
 
     // Containers.
@@ -26,6 +30,9 @@ impl Query {
         match self {
             // The cluster.
             Self::Status => feed::derived(app, |snapshot| Ok(snapshot.status.clone())),
+            Self::Overview => feed::derived(app, |snapshot| Ok(overview::overview(snapshot.require()?))),
+            Self::Topology => feed::derived(app, |snapshot| Ok(topology::topology(snapshot.require()?))),
+            Self::Why { kind, id } => feed::streamed(why::watch(app.clone(), kind, id)),
             // Stacks, services and tasks.
 
             // Containers.

@@ -21,4 +21,4 @@ pub mod why;
 
 pub use conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address, port_conflicts};
 pub use state::ClusterState;
-pub use text::short_name;
+pub use text::{audit_changes, short_name};

@@ -1,5 +1,7 @@
 //! Formats names and messages. Pure.
 
+use api::types::AuditEvent;
+use docker_api::convert::human::display_name;
 use model::{Service, Task};
 
 /// Returns Docker's name for a task: the service name followed by the slot number or node ID.
@@ -11,7 +13,46 @@ pub fn short_name(service: &Service, task: &Task) -> String {
     }
 }
 
-/// Replaces control characters with `?`, so that an untrusted message cannot start a line of its own.
+/// Replaces control characters with `?`, so that an untrusted message cannot start a new line.
 pub fn single_line(text: &str) -> String {
     text.replace(char::is_control, "?")
+}
+
+/// Formats the changes in an audit event, such as `image a:1 -> a:2, environment`.
+pub fn audit_changes(event: &AuditEvent) -> String {
+    let mut listed = Vec::new();
+    let mut parts = Vec::new();
+    for (key, new) in &event.attributes {
+        if let Some(key) = key.strip_suffix(".new") {
+            let old = event.attributes.get(&format!("{key}.old")).map(String::as_str).unwrap_or_default();
+            parts.push(format!("{key} {} -> {}", display_name(old), display_name(new)));
+            listed.push(key);
+        }
+    }
+    let others = event.attributes.get("changed").map(String::as_str).unwrap_or_default();
+    let is_listed = |key: &&str| listed.iter().any(|listed| key.rsplit('.').next() == Some(*listed));
+    parts.extend(others.split(", ").filter(|key| !key.is_empty() && !is_listed(key)).map(str::to_owned));
+    for (key, prefix) in [("detail", ""), ("target", "on node "), ("result", "")] {
+        parts.extend(event.attributes.get(key).map(|value| format!("{prefix}{value}")));
+    }
+    parts.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_changed_field_is_listed_once() {
+        let attributes = [
+            ("image.old", "a:1@sha256:x"),
+            ("image.new", "a:2@sha256:y"),
+            ("replicas.old", "1"),
+            ("replicas.new", "2"),
+            ("changed", "deploy.replicas, image, environment"),
+        ];
+        let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let event = AuditEvent { attributes, ..AuditEvent::default() };
+        assert_eq!(audit_changes(&event), "image a:1 -> a:2, replicas 1 -> 2, environment");
+    }
 }

@@ -31,7 +31,7 @@ struct Watcher {
     snapshots: watch::Sender<Arc<Snapshot>>,
 }
 
-/// Publishes snapshots until nobody can receive them.
+/// Publishes snapshots until all receivers are dropped.
 pub async fn run(connection: Connection, snapshots: watch::Sender<Arc<Snapshot>>) {
     let watcher = Watcher { connection, snapshots };
     tokio::select! {

@@ -96,50 +96,7 @@ fn row((node, event): &NodeEvent) -> Value {
         "Kind": event.kind,
         "Name": event.name,
         "ID": event.id,
-        "Changes": changes(event),
+        "Changes": explain::audit_changes(event),
     });
     Value::row(&row, Default::default())
-}
-
-/// Formats the changes in an audit event, such as `image a:1 -> a:2, environment`.
-fn changes(event: &AuditEvent) -> String {
-    let mut listed = Vec::new();
-    let mut parts = Vec::new();
-    for (key, new) in &event.attributes {
-        if let Some(key) = key.strip_suffix(".new") {
-            let old = event.attributes.get(&format!("{key}.old")).map(String::as_str).unwrap_or_default();
-            parts.push(format!(
-                "{key} {} -> {}",
-                crate::output::human::display_name(old),
-                crate::output::human::display_name(new)
-            ));
-            listed.push(key);
-        }
-    }
-    let others = event.attributes.get("changed").map(String::as_str).unwrap_or_default();
-    let is_listed = |key: &&str| listed.iter().any(|listed| key.rsplit('.').next() == Some(*listed));
-    parts.extend(others.split(", ").filter(|key| !key.is_empty() && !is_listed(key)).map(str::to_owned));
-    for (key, prefix) in [("detail", ""), ("target", "on node "), ("result", "")] {
-        parts.extend(event.attributes.get(key).map(|value| format!("{prefix}{value}")));
-    }
-    parts.join(", ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_changed_field_is_listed_once() {
-        let attributes = [
-            ("image.old", "a:1@sha256:x"),
-            ("image.new", "a:2@sha256:y"),
-            ("replicas.old", "1"),
-            ("replicas.new", "2"),
-            ("changed", "deploy.replicas, image, environment"),
-        ];
-        let attributes = attributes.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        let event = AuditEvent { attributes, ..AuditEvent::default() };
-        assert_eq!(changes(&event), "image a:1 -> a:2, replicas 1 -> 2, environment");
-    }
 }

@@ -1,0 +1,6 @@
+//! The view models that the browser subscribes to. TypeScript types in `web/src` mirror them.
+
+pub mod overview;
+pub mod rows;
+pub mod topology;
+pub mod why;

@@ -1,0 +1,140 @@
+//! The rules that decide what needs attention, and how urgently. Pure.
+
+use std::time::Duration;
+
+use api::control::ProxyFailure;
+use api::types::AuditEvent;
+use docker_api::convert::human;
+use model::{Availability, CertificateSource, CertificateStatus, Node, NodeState, Service, Timestamp, UpdateState};
+
+use super::problem::Severity::{Critical, Info, Warning};
+use super::problem::{Finding, Target};
+use crate::cluster::Snapshot;
+use crate::views::rows::{Health, ServiceSummary, awaits_promotion, has_failed_run};
+
+/// How long before its expiry a certificate is reported, unless it will be renewed in time.
+const EXPIRY_WARNING: Duration = Duration::from_secs(21 * 24 * 3600);
+/// How long an automatic rollback is reported, unless a user changes the service.
+const ROLLBACK_WARNING: Duration = Duration::from_secs(24 * 3600);
+
+/// Reports unreachable managers, and a pair of managers, which fails more often than a single one.
+pub fn quorum(snapshot: &Snapshot) -> Option<Finding<'static>> {
+    let total = snapshot.nodes().filter(|node| node.manager.is_some()).count();
+    let mut missing: Vec<String> =
+        snapshot.unreachable.iter().filter_map(|id| snapshot.node(*id)).map(Node::name).collect();
+    missing.sort();
+    let (reachable, needed) = (total.saturating_sub(missing.len()), total / 2 + 1);
+    let repair = format!("Start, unlock or reconnect {}.", missing.join(" and "));
+    let (severity, title, advice) = match missing.len() {
+        0 if total == 2 => {
+            (Info, "Two managers cannot tolerate a failure", "Add a third with `orca node promote`.".into())
+        }
+        0 => return None,
+        _ if reachable <= needed => (Critical, "The quorum is at risk", repair),
+        1 => (Warning, "A manager is unreachable", repair),
+        _ => (Warning, "Several managers are unreachable", repair),
+    };
+    let count =
+        format!("{reachable} of {total} managers can be reached, and {needed} are needed to change the cluster.");
+    Some(Finding { severity, target: Target::Quorum, title: title.into(), notes: vec![count, advice] })
+}
+
+/// Reports a node that is down, has a condition, or reports an error.
+pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
+    let conditions = snapshot.conditions(node);
+    let mut notes = Vec::from_iter(ProxyFailure::of(node).map(|it| format!("Its proxy has failed: {}.", it.reason)));
+    if snapshot.local_node == Some(node.id) && !snapshot.local_error.is_empty() {
+        notes.push(format!("Its daemon reports: {}.", snapshot.local_error));
+    }
+    let (severity, what) = match node.state {
+        NodeState::Down if node.spec.availability == Availability::Drain => (Info, "is drained and down"),
+        NodeState::Down => (Critical, "is down"),
+        _ if conditions.raft_stalled => (Critical, "cannot write its Raft log"),
+        _ if conditions.mesh_unreachable => (Critical, "cannot reach the other nodes"),
+        _ if conditions.disk_pressure => (Warning, "is low on disk space"),
+        _ if conditions.memory_pressure => (Warning, "is low on memory"),
+        _ if !notes.is_empty() => (Warning, "reports an error"),
+        _ => return None,
+    };
+    Some(Finding { severity, target: Target::Node(node), title: format!("Node {} {what}", node.name()), notes })
+}
+
+/// Reports a service whose tasks, update, last run or ports need attention.
+pub fn service<'a>(snapshot: &Snapshot, service: &'a Service, summary: &ServiceSummary) -> Option<Finding<'a>> {
+    let ServiceSummary { name, status, health, .. } = summary;
+    let severity = if *health == Health::Failing { Critical } else { Warning };
+    let is_paused = service.update.as_ref().is_some_and(|it| it.state.is_paused()) && !awaits_promotion(service);
+    let (severity, title) = match health {
+        Health::Stopped => return None,
+        _ if is_paused => (severity, format!("The rollout of {name} is paused")),
+        _ if has_failed_run(service) => (severity, format!("The last run of {name} failed")),
+        Health::Degraded | Health::Failing => (severity, format!("Service {name} is {status}")),
+        _ if awaits_promotion(service) => (Info, format!("The canary of {name} is waiting for promotion")),
+        _ if was_rolled_back(snapshot, service) => {
+            (Warning, format!("The update of {name} failed and was rolled back"))
+        }
+        _ if !service.spec.ports.is_empty() && !explain::port_conflicts(service, snapshot.nodes()).is_empty() => {
+            (Warning, format!("Service {name} cannot publish a port"))
+        }
+        _ => return None,
+    };
+    Some(Finding { severity, target: Target::Service(service), title, notes: Vec::new() })
+}
+
+/// Returns whether the managers recently rolled the service back, and no user has changed it since.
+fn was_rolled_back(snapshot: &Snapshot, service: &Service) -> bool {
+    let update = service.update.as_ref();
+    if !update.is_some_and(|it| it.state.is_rollback() && snapshot.now.since(it.started_at) < ROLLBACK_WARNING) {
+        return false;
+    }
+    let (id, started) = (service.id.to_string(), UpdateState::RollbackStarted.as_str());
+    let is_start = |event: &AuditEvent| event.attributes.get("updatestate.new").is_some_and(|it| it == started);
+    let last = snapshot.events().rfind(|event| event.id == id && (is_start(event) || !event.actor.is_empty()));
+    last.is_some_and(|event| event.actor.is_empty())
+}
+
+/// Reports the certificate of a route if it is missing, expires soon or cannot be renewed.
+pub fn certificate<'a>(host: &'a str, status: &CertificateStatus, now: Timestamp) -> Option<Finding<'a>> {
+    let (exists, has_failed) = (status.expires_at.is_set(), !status.error.is_empty());
+    let (severity, what) = match (exists, has_failed) {
+        (false, true) => (Critical, "is missing".into()),
+        (false, false) => (Info, "is being issued".into()),
+        _ if status.expires_at <= now => (Critical, expiry(status.expires_at, now)),
+        (true, true) => (Warning, format!("was not renewed and {}", expiry(status.expires_at, now))),
+        _ if status.next_attempt > now || status.expires_at.since(now) > EXPIRY_WARNING => return None,
+        _ => (Warning, expiry(status.expires_at, now)),
+    };
+    let mut notes = Vec::from_iter(has_failed.then(|| format!("Error: {}.", status.error)));
+    if status.expires_at <= now {
+        notes.push("HTTPS fails until the host has a valid certificate.".into());
+    }
+    if status.source == CertificateSource::Secrets {
+        notes.push("Orca does not renew a certificate from secrets. Replace the secrets and deploy again.".into());
+    } else if status.next_attempt > now {
+        let wait = human::duration(status.next_attempt.since(now)).to_lowercase();
+        notes.push(format!("The next attempt is in {wait}. To try now, run `orca route renew {host}`."));
+    }
+    Some(Finding {
+        severity,
+        target: Target::Certificate(host),
+        title: format!("The certificate for {host} {what}"),
+        notes,
+    })
+}
+
+/// Reports the cluster's root CA if it expires soon.
+pub fn root_ca(snapshot: &Snapshot) -> Option<Finding<'static>> {
+    let root = api::identity::certificate(&snapshot.cluster.as_ref()?.identity.as_ref()?.ca).ok()?;
+    let expires_at = api::identity::not_after(&root).filter(|at| at.since(snapshot.now) <= EXPIRY_WARNING)?;
+    let title = format!("The cluster's root certificate {}", expiry(expires_at, snapshot.now));
+    let notes = vec!["It signs the certificates of all nodes. Replace it with `orca swarm ca --rotate`.".into()];
+    Some(Finding { severity: Critical, target: Target::RootCa, title, notes })
+}
+
+fn expiry(at: Timestamp, now: Timestamp) -> String {
+    if at <= now {
+        "has expired".into()
+    } else {
+        format!("expires in {}", human::duration(at.since(now)).to_lowercase())
+    }
+}

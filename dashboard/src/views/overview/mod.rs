@@ -1,0 +1,88 @@
+//! The `overview` view: what needs attention, then capacity and recent events. Pure.
+
+mod findings;
+mod problem;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use model::{Availability, Node, NodeState};
+use serde::Serialize;
+
+use super::rows::{EventRow, Health, NodeSummary, Reserved, ServiceSummary};
+use crate::cluster::Snapshot;
+use problem::{Finding, Problem};
+
+/// The maximum number of problems to explain.
+const PROBLEMS_MAX: usize = 20;
+const EVENTS_MAX: usize = 20;
+
+/// The view. Its size does not depend on the size of the cluster.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Overview {
+    swarm: bool,
+    leader: Option<String>,
+    problems: Vec<Problem>,
+    omitted_problems: usize,
+    nodes: Count,
+    managers: Count,
+    services: Count,
+    tasks: Count,
+    stacks: usize,
+    cpu: Reserved,
+    memory: Reserved,
+    events: Vec<EventRow>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+struct Count {
+    ok: usize,
+    total: usize,
+}
+
+impl FromIterator<bool> for Count {
+    fn from_iter<I: IntoIterator<Item = bool>>(objects: I) -> Self {
+        objects.into_iter().fold(Self::default(), |sum, ok| Self { ok: sum.ok + usize::from(ok), total: sum.total + 1 })
+    }
+}
+
+/// Builds the view.
+pub fn overview(snapshot: &Snapshot) -> Overview {
+    let services: Vec<ServiceSummary> = snapshot.services().map(|it| ServiceSummary::new(snapshot, it)).collect();
+    let nodes: Vec<NodeSummary> = snapshot.nodes().map(|node| NodeSummary::new(snapshot, node)).collect();
+    let usable = || nodes.iter().filter(|it| it.state == NodeState::Ready && it.availability != Availability::Drain);
+    let active = || services.iter().filter(|service| service.health >= Health::Healthy);
+    let managers = snapshot.nodes().filter(|node| node.manager.is_some());
+    let found = most_urgent_first(snapshot, &services);
+    Overview {
+        swarm: snapshot.is_swarm,
+        leader: snapshot.leader.and_then(|id| snapshot.node(id)).map(Node::name),
+        omitted_problems: found.len().saturating_sub(PROBLEMS_MAX),
+        problems: found.into_iter().take(PROBLEMS_MAX).map(|finding| finding.explain(snapshot)).collect(),
+        nodes: nodes.iter().map(|node| node.state == NodeState::Ready).collect(),
+        managers: managers.map(|node| !snapshot.unreachable.contains(&node.id)).collect(),
+        services: services.iter().map(|service| !service.health.needs_attention()).collect(),
+        tasks: Count {
+            ok: active().map(|service| service.running).sum(),
+            total: active().map(|service| service.desired.max(service.running)).sum(),
+        },
+        stacks: BTreeSet::from_iter(services.iter().filter_map(|service| service.stack.as_ref())).len(),
+        cpu: usable().map(|node| node.cpu).sum(),
+        memory: usable().map(|node| node.memory).sum(),
+        events: snapshot.events().rev().take(EVENTS_MAX).map(EventRow::from).collect(),
+    }
+}
+
+/// Finds all problems. `summaries` has the order of the snapshot's services.
+fn most_urgent_first<'a>(snapshot: &'a Snapshot, summaries: &[ServiceSummary]) -> Vec<Finding<'a>> {
+    let mut found = Vec::from_iter(findings::quorum(snapshot).into_iter().chain(findings::root_ca(snapshot)));
+    found.extend(snapshot.nodes().filter_map(|node| findings::node(snapshot, node)));
+    found.extend(
+        snapshot.services().zip(summaries).filter_map(|(it, summary)| findings::service(snapshot, it, summary)),
+    );
+    found.extend(snapshot.certificates.iter().filter_map(|(host, it)| findings::certificate(host, it, snapshot.now)));
+    found.sort_by(|a, b| a.rank().cmp(&b.rank()));
+    found
+}

@@ -1,0 +1,84 @@
+//! The health of a node, and its row in lists. Pure.
+
+use model::{Availability, Node, NodeRole, NodeState, Task};
+use serde::Serialize;
+
+use super::Health;
+use crate::cluster::Snapshot;
+
+/// A node in a list.
+#[derive(Debug, Clone, Serialize)]
+pub struct NodeSummary {
+    pub id: String,
+    pub name: String,
+    pub role: NodeRole,
+    pub state: NodeState,
+    pub availability: Availability,
+    pub manager: Option<&'static str>,
+    pub health: Health,
+    pub conditions: Vec<Condition>,
+    pub address: String,
+    pub version: String,
+    pub local: bool,
+    pub tasks: usize,
+    pub cpu: Reserved,
+    pub memory: Reserved,
+}
+
+/// An active condition of a node.
+#[derive(Debug, Clone, Serialize)]
+pub struct Condition {
+    pub name: &'static str,
+    pub message: &'static str,
+}
+
+/// How much of a resource the tasks reserve, in CPUs or in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+pub struct Reserved {
+    pub reserved: f64,
+    pub total: f64,
+}
+
+impl std::iter::Sum for Reserved {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), |a, b| Self { reserved: a.reserved + b.reserved, total: a.total + b.total })
+    }
+}
+
+impl NodeSummary {
+    /// Describes `node`, and adds up the reservations of its tasks.
+    pub fn new(snapshot: &Snapshot, node: &Node) -> Self {
+        let (conditions, is_unreachable) = (snapshot.conditions(node), snapshot.unreachable.contains(&node.id));
+        let is_active = |task: &&Task| task.is_live() && !task.status.state.is_terminal();
+        let tasks: Vec<&Task> = snapshot.tasks_on(node.id).filter(is_active).collect();
+        let reservations = tasks.iter().filter_map(|task| task.reservations());
+        let (nano_cpus, memory) =
+            reservations.fold((0.0, 0.0), |sum, it| (sum.0 + it.nano_cpus as f64, sum.1 + it.memory as f64));
+        Self {
+            id: node.id.to_string(),
+            name: node.name(),
+            role: if snapshot.is_swarm { node.spec.role } else { NodeRole::Manager },
+            state: node.state,
+            availability: node.spec.availability,
+            manager: node.manager.as_ref().map(|_| match is_unreachable {
+                _ if snapshot.leader == Some(node.id) => "leader",
+                true => "unreachable",
+                false => "reachable",
+            }),
+            health: match node.state {
+                NodeState::Down => Health::Failing,
+                _ if is_unreachable || !conditions.is_empty() => Health::Degraded,
+                NodeState::Unknown => Health::Starting,
+                NodeState::Ready if node.spec.availability == Availability::Drain => Health::Stopped,
+                NodeState::Ready => Health::Healthy,
+            },
+            conditions: conditions.active().map(|it| Condition { name: it.name, message: it.message }).collect(),
+            address: node.address.clone(),
+            version: node.description.engine_version.clone(),
+            local: snapshot.local_node == Some(node.id),
+            tasks: tasks.len(),
+            cpu: Reserved { reserved: nano_cpus / 1e9, total: node.description.nano_cpus as f64 / 1e9 },
+            memory: Reserved { reserved: memory, total: node.description.memory as f64 },
+        }
+    }
+}

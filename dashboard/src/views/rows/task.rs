@@ -1,0 +1,103 @@
+//! The health of a task, and its row in lists. Pure.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use docker_api::convert::human::display_name;
+use model::{ContainerPhase, Node, NodeState, Service, Task, TaskState};
+use serde::Serialize;
+
+use super::{Health, millis};
+use crate::cluster::Snapshot;
+
+/// How long a task may stay in one step of its start before it needs attention.
+const SLOW_START: Duration = Duration::from_secs(120);
+
+/// A task in a list.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TaskRow {
+    pub id: String,
+    pub name: String,
+    pub service_id: String,
+    pub service: String,
+    pub node_id: Option<String>,
+    pub node: Option<String>,
+    pub container: Option<String>,
+    pub image: String,
+    pub health: Health,
+    pub state: String,
+    pub desired: String,
+    pub live: bool,
+    pub canary: bool,
+    pub outdated: bool,
+    pub message: Option<String>,
+    pub exit_code: Option<i32>,
+    pub restarts: u32,
+    pub run: Option<u64>,
+    pub created_at: Option<i64>,
+    pub updated_at: Option<i64>,
+}
+
+impl TaskRow {
+    /// Describes `task`. Its service and its node may have been removed.
+    pub fn new(snapshot: &Snapshot, task: &Task) -> Self {
+        let (service, container) = (snapshot.service(task.service), task.status.container.as_ref());
+        let (health, state) = task_health(snapshot, task);
+        Self {
+            id: task.id.to_string(),
+            name: service.map_or_else(|| task.name.clone(), |service| explain::short_name(service, task)),
+            service_id: task.service.to_string(),
+            service: service.map(|service| service.spec.name.clone()).unwrap_or_default(),
+            node_id: task.node.map(|id| id.to_string()),
+            node: snapshot.node_of(task).map(Node::name),
+            container: container.map(|container| container.id.to_string()),
+            image: display_name(&task.spec.container.image).to_owned(),
+            health,
+            state: state.into_owned(),
+            desired: task.desired.to_string(),
+            live: task.is_live(),
+            canary: task.is_canary(),
+            outdated: service.is_some_and(|service| is_outdated(service, task)),
+            message: task.status.error.as_deref().or(snapshot.waiting(task.id)).map(str::to_owned),
+            exit_code: container.and_then(|container| container.exit_code),
+            restarts: container.map_or(0, |container| container.restart_count),
+            run: task.run,
+            created_at: millis(task.meta.created_at),
+            updated_at: millis(task.meta.updated_at),
+        }
+    }
+}
+
+/// Returns whether `task` runs another spec than the current one of its service.
+pub fn is_outdated(service: &Service, task: &Task) -> bool {
+    task.spec_version != service.spec_version
+}
+
+/// Returns the health of a task, and the word that describes its state best.
+pub fn task_health(snapshot: &Snapshot, task: &Task) -> (Health, Cow<'static, str>) {
+    let status = &task.status;
+    let (phase, check) = status.container.as_ref().map(|container| (container.phase, container.health)).unzip();
+    let as_reported = |health| (health, Cow::Owned(status.state.to_string()));
+    let (health, word) = match status.state {
+        TaskState::Complete => return as_reported(Health::Complete),
+        TaskState::Shutdown | TaskState::Remove => return as_reported(Health::Stopped),
+        _ if task.intent.stopped => (Health::Stopped, "stopped"),
+        TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => return as_reported(Health::Failing),
+        _ if snapshot.node_of(task).is_some_and(|node| node.state == NodeState::Down) => (Health::Failing, "node down"),
+        _ if !task.is_live() => (Health::Stopped, "stopping"),
+        _ if task.node.is_none() && snapshot.waiting(task.id).is_some() => (Health::Degraded, "pending"),
+        _ if phase == Some(ContainerPhase::Paused) => (Health::Stopped, "paused"),
+        TaskState::Running if phase == Some(ContainerPhase::Exited) => (Health::Stopped, "exited"),
+        _ if phase == Some(ContainerPhase::Restarting) || status.is_crash_looping(snapshot.now) => {
+            (Health::Failing, "restarting")
+        }
+        _ if check == Some(model::Health::Unhealthy) => (Health::Failing, "unhealthy"),
+        _ if status.is_serving() => (Health::Healthy, "running"),
+        _ if status.error.is_some() || task.failed_attempts > 0 => (Health::Failing, "retrying"),
+        TaskState::Running => (Health::Starting, "starting"),
+        _ if snapshot.now.since(task.meta.updated_at) > SLOW_START => return as_reported(Health::Degraded),
+        _ => return as_reported(Health::Starting),
+    };
+    (health, word.into())
+}

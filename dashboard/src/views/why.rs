@@ -1,0 +1,129 @@
+//! The `why` view: the output of `orca why` for a service, task or node.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use explain::why::{Explainer, Explanation, routes};
+use futures::Stream;
+use model::{Service, Task, TaskId, TaskState};
+use serde::{Deserialize, Serialize};
+
+use super::rows::task_health;
+use crate::app::App;
+use crate::cluster::Snapshot;
+use crate::error::{ApiError, Result};
+
+/// The maximum number of tasks to describe.
+const ITEMS_MAX: usize = 10;
+/// The maximum number of other sentences. Some of them repeat for every node.
+const LINES_MAX: usize = 12;
+/// How long a task prepares before its node is asked about image pulls, and the minimum interval between requests.
+const PULL_INTERVAL: Duration = Duration::from_secs(4);
+
+/// The kind of object to explain.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    Service,
+    Task,
+    Node,
+}
+
+/// An explanation of bounded size.
+#[derive(Debug, Serialize)]
+pub struct Why {
+    pub lines: Vec<String>,
+    pub items: Vec<Item>,
+    /// The number of items that were left out.
+    pub omitted: usize,
+}
+
+/// A sentence about one task.
+#[derive(Debug, Serialize)]
+pub struct Item {
+    pub task: String,
+    pub text: String,
+}
+
+impl From<Explanation> for Why {
+    fn from(Explanation { mut lines, items, omitted, notes }: Explanation) -> Self {
+        lines.extend(notes);
+        if lines.len() > LINES_MAX {
+            lines.truncate(LINES_MAX);
+            lines.push("Run `orca why` for the rest.".into());
+        }
+        // The page links to the task, so its name does not need the ID.
+        let item =
+            |(id, text): (TaskId, String)| Item { text: text.replacen(&format!(".{id}"), "", 1), task: id.to_string() };
+        Self { lines, items: items.into_iter().map(item).collect(), omitted }
+    }
+}
+
+/// Returns the live tasks of a service, the least healthy first.
+pub fn worst_first<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Task> {
+    let mut tasks: Vec<&Task> = snapshot.tasks_of(service.id).filter(|task| task.is_live()).collect();
+    tasks.sort_by_cached_key(|task| (Reverse(task.run), Reverse(task_health(snapshot, task).0)));
+    tasks
+}
+
+/// Explains the object again after every change of the snapshot.
+pub fn watch(app: App, subject: Subject, id: String) -> impl Stream<Item = Result<Why>> {
+    let mut snapshots = app.cluster.subscribe();
+    snapshots.mark_changed();
+    let subscription = Subscription { app, subject, id, pulls: BTreeMap::new(), pulled_at: Instant::now() };
+    futures::stream::unfold((snapshots, subscription), |(mut snapshots, mut subscription)| async move {
+        snapshots.changed().await.ok()?;
+        let snapshot = snapshots.wait_for(|snapshot| !snapshot.is_connecting()).await.ok()?.clone();
+        subscription.refresh_pulls(&snapshot).await;
+        Some((subscription.explain(&snapshot), (snapshots, subscription)))
+    })
+}
+
+struct Subscription {
+    app: App,
+    subject: Subject,
+    id: String,
+    pulls: BTreeMap<TaskId, String>,
+    pulled_at: Instant,
+}
+
+impl Subscription {
+    async fn refresh_pulls(&mut self, snapshot: &Snapshot) {
+        let is_slow = |task: &Task| {
+            task.status.state == TaskState::Preparing && snapshot.now.since(task.meta.created_at) > PULL_INTERVAL
+        };
+        self.pulls.retain(|id, _| snapshot.task(*id).is_some_and(is_slow));
+        if self.pulled_at.elapsed() < PULL_INTERVAL {
+            return;
+        }
+        let mut tasks = match self.subject {
+            Subject::Service => snapshot.find_service(&self.id).map(|it| worst_first(snapshot, it)).unwrap_or_default(),
+            Subject::Task => Vec::from_iter(snapshot.find_task(&self.id)),
+            Subject::Node => return,
+        };
+        tasks.truncate(ITEMS_MAX);
+        tasks.retain(|task| is_slow(task));
+        self.pulls = explain::pulls::fetch_progress(&self.app.client(), snapshot, &tasks).await;
+        self.pulled_at = Instant::now();
+    }
+
+    fn explain(&self, snapshot: &Snapshot) -> Result<Why> {
+        let (id, snapshot) = (&self.id, snapshot.require()?);
+        let mut explainer = Explainer::new(snapshot, snapshot.now);
+        (explainer.pulls, explainer.limit) = (self.pulls.clone(), ITEMS_MAX);
+        let missing = |kind: &str| ApiError::not_found(format!("no such {kind}: {id}"));
+        Ok(Why::from(match self.subject {
+            Subject::Service => {
+                let service = snapshot.find_service(id).ok_or_else(|| missing("service"))?;
+                let notes = routes::explain(&snapshot.route_table([service].into_iter()), snapshot.now);
+                Explanation { notes, ..explainer.service(service, &worst_first(snapshot, service)) }
+            }
+            Subject::Task => {
+                let task = snapshot.find_task(id).ok_or_else(|| missing("task"))?;
+                Explanation { lines: vec![explainer.task(task)], ..Explanation::default() }
+            }
+            Subject::Node => explainer.node(snapshot.find_node(id).ok_or_else(|| missing("node"))?),
+        }))
+    }
+}
