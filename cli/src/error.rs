@@ -135,7 +135,7 @@ pub enum Error {
         action: &'static str,
         reason: String,
     },
-    /// The daemon that runs in this process failed.
+    /// The daemon or dashboard that runs in this process failed.
     #[error(transparent)]
     Server(Box<dyn std::error::Error + Send + Sync>),
 }
@@ -152,6 +152,15 @@ impl From<tonic::Status> for Error {
             status.metadata().get(api::client::EXIT_CODE_KEY).and_then(|value| value.to_str().ok()?.parse().ok());
         let message = api::client::status_message(&status);
         Self::Daemon { message, code, missing: status.code() == tonic::Code::NotFound }
+    }
+}
+
+impl From<dashboard::Error> for Error {
+    fn from(error: dashboard::Error) -> Self {
+        match error {
+            dashboard::Error::Request(status) => status.into(),
+            other => Self::Server(other.into()),
+        }
     }
 }
 

@@ -34,6 +34,7 @@ mod logging;
 mod opts;
 mod output;
 mod registry;
+mod server_tls;
 mod stdio;
 
 use std::process::ExitCode;

@@ -7,6 +7,7 @@ mod compose;
 mod container;
 mod context;
 pub mod daemon;
+mod dashboard;
 mod firewall;
 mod image;
 mod inspect;
@@ -209,6 +210,8 @@ enum Command {
     Apply(plan::ApplyArgs),
     /// Explain the current state of a service, task or node
     Why(why::Args),
+    /// View and operate this node or its cluster in the browser
+    Dashboard(dashboard::DashboardArgs),
     /// Manage cluster services
     #[command(subcommand)]
     Service(service::Command),
@@ -429,6 +432,7 @@ async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
         Command::Config(subcommand) => secret::run_config(host, subcommand).await,
         Command::Plan(args) => plan::plan(host, *args).await,
         Command::Apply(args) => plan::apply(host, args).await,
+        Command::Dashboard(args) => dashboard::run(host, args).await,
         Command::Why(args) => why::why(host, args).await,
         Command::Service(subcommand) => service::run(host, subcommand).await,
         Command::Stack(subcommand) => stack::run(host, subcommand).await,

@@ -1,7 +1,7 @@
 //! `orca registry serve`: runs a standalone image registry.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -15,9 +15,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::{Error, Result};
 use crate::opts::flags::duration;
@@ -80,7 +77,7 @@ async fn serve(args: ServeArgs) -> Result<()> {
         return Err(Error::Flag { flag: "--listen", value: args.listen.to_string(), reason: reason.into() });
     }
     let tls = match (&args.tlscert, &args.tlskey) {
-        (Some(cert), Some(key)) => Some(Arc::new(tls_config(cert, key)?)),
+        (Some(cert), Some(key)) => Some(crate::server_tls::load(cert, key)?.0),
         _ => None,
     };
     let users =
@@ -175,38 +172,5 @@ impl Server {
             Principal::User => Stage::User,
             Principal::Anonymous => Stage::Public,
         })
-    }
-}
-
-fn tls_config(cert: &Path, key: &Path) -> Result<ServerConfig> {
-    let text = crate::client::read_pem(cert)?;
-    let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(text.as_bytes())
-        .collect::<Result<_, _>>()
-        .map_err(|_| pem_error(cert, "certificate"))?;
-    let key_text = crate::client::read_pem(key)?;
-    let private_key = PrivateKeyDer::from_pem_slice(key_text.as_bytes()).map_err(|_| pem_error(key, "private key"))?;
-    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(start_error("use TLS"))?;
-    builder.with_no_client_auth().with_single_cert(chain, private_key).map_err(start_error("load the TLS certificate"))
-}
-
-fn pem_error(path: &Path, what: &str) -> Error {
-    Error::Local {
-        action: "load the TLS certificate",
-        reason: format!("{} contains no valid PEM {what}", path.display()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn invalid_certificate_error_names_the_file_and_not_the_daemon() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), "-----BEGIN CERTIFICATE-----\n").unwrap();
-        let error = tls_config(file.path(), file.path()).unwrap_err().to_string();
-        let path = file.path().display();
-        assert_eq!(error, format!("cannot load the TLS certificate: {path} contains no valid PEM certificate"));
     }
 }
