@@ -7,6 +7,8 @@ mod listener;
 mod origin;
 mod peer;
 mod sessions;
+#[cfg(test)]
+mod tests;
 
 use std::convert::Infallible;
 use std::sync::Arc;
