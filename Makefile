@@ -18,13 +18,19 @@ PREFIX ?= /usr/local
 # clippy-driver is a complete compiler. Building with it lints the code without compiling it a second time.
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
-.PHONY: help build install dist quick demo demo-down check test test-external test-clients record-docker test-all sim sim-scale \
+.PHONY: help web web-check build install dist quick demo demo-down check test test-external test-clients record-docker test-all sim sim-scale \
 	fuzz mutate bench bench-net bench-swarm bench-images leaks partition faults chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
 
-build: ## Build the optimized release binary
+web: ## Bundle the dashboard's web UI, which the binary embeds. DASHBOARD=no skips this, for a build without Node.js
+	@$(if $(filter no,$(DASHBOARD)),:,scripts/web bundle)
+
+web-check: web ## Check the types, lints and format of the web UI
+	@$(if $(filter no,$(DASHBOARD)),:,scripts/web check)
+
+build: web ## Build the optimized release binary
 	@scripts/need $(BUILD_PACKAGES)
 	cargo build --release --locked -p orca
 
@@ -34,7 +40,7 @@ install: build ## Install the release binary, man pages and completions: make in
 dist: build ## Write a tarball, a Debian package and their checksums into target/dist
 	packaging/dist $(ORCA) target/dist
 
-quick: ## Build an unoptimized binary, for the demo and the tests
+quick: web ## Build an unoptimized binary, for the demo and the tests
 	@scripts/need $(BUILD_PACKAGES)
 	$(CLIPPY) cargo build --locked -p orca
 
@@ -44,11 +50,11 @@ demo: quick ## Start the daemon and an example application
 demo-down: ## Remove the example application
 	$(QUICK_ORCA) down -f examples/hello/compose.yml -v
 
-check: ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
+check: web-check ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
 	@scripts/need $(BUILD_PACKAGES)
 	@$(CLIPPY) scripts/test check $(ARGS)
 
-test: ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
+test: web-check ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	@$(CLIPPY) scripts/test test $(ARGS)
 

@@ -1,14 +1,16 @@
 // Bundles the dashboard. Usage: node build.mjs [DIRECTORY], by default `dist`.
-// The output is index.html and assets/, where every file has a content hash in its name.
+// The output is index.html, third-party-notices.txt and assets/, where every file has a content hash in its name.
 
 import { readFile, rm, writeFile } from "node:fs/promises";
 import { basename, dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
+import { notices } from "./notices.mjs";
 
 const root = dirname(fileURLToPath(import.meta.url));
 const output = resolve(process.argv[2] ?? join(root, "dist"));
 const assets = join(output, "assets");
+const inputs = [];
 
 /** Bundles one entry point, and returns the URLs of its output files. */
 async function bundle(entryPoint, options) {
@@ -26,6 +28,7 @@ async function bundle(entryPoint, options) {
     metafile: true,
     ...options,
   });
+  inputs.push(...Object.keys(metafile.inputs));
   return Object.keys(metafile.outputs).map((path) => `/assets/${basename(path)}`);
 }
 
@@ -42,3 +45,4 @@ const page = template.replace(/\{\{([\w-]+)(\.\w+)\}\}/g, (_, name, extension) =
   return url;
 });
 await writeFile(join(output, "index.html"), page);
+await writeFile(join(output, "third-party-notices.txt"), await notices(root, inputs));
