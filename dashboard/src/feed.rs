@@ -35,7 +35,11 @@ pub fn derived<T: Serialize>(app: &App, mut view: impl FnMut(&Snapshot) -> Resul
         let snapshot = changes.wait_for(|snapshot| !snapshot.is_connecting()).await.ok()?.clone();
         Some((snapshot, (changes, Instant::now() + MIN_INTERVAL)))
     });
-    distinct(snapshots.map(move |snapshot| json::encode(&view(&snapshot)?)))
+    distinct(snapshots.filter_map(move |snapshot| {
+        let view = view(&snapshot).and_then(|view| json::encode(&view));
+        // Until the first attempt to load the state has ended, the page shows that it is loading.
+        std::future::ready((view.is_ok() || !snapshot.is_connecting()).then_some(view))
+    }))
 }
 
 /// Fetches a view now, and again after each `interval` and each action.
@@ -48,6 +52,8 @@ where
     distinct(stream::unfold(state, move |(app, mut refresh, mut fetch, delay)| async move {
         // The end of the delay and a notification both start the next poll.
         let _ = timeout(delay, refresh.changed()).await;
+        // Most polls need the snapshot to find nodes. If it does not load, `fetch` reports that.
+        let _ = timeout(POLL_TIMEOUT, app.cluster.subscribe().wait_for(|snapshot| !snapshot.is_connecting())).await;
         let view = match timeout(POLL_TIMEOUT, fetch(app.clone())).await {
             Ok(view) => view.and_then(|view| json::encode(&view)),
             Err(_) => Err(ApiError::unavailable(format!("the daemon did not respond within {POLL_TIMEOUT:?}"))),

@@ -20,7 +20,8 @@ impl Peer {
     pub fn uid(&self) -> Option<u32> {
         let client = self.slot.peer();
         let path = if client.ip().to_canonical().is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" };
-        owner(&std::fs::read_to_string(path).ok()?, client, self.server)
+        // A read can skip a line if other sockets close at the same time.
+        (0..3).find_map(|_| owner(&std::fs::read_to_string(path).ok()?, client, self.server))
     }
 }
 
