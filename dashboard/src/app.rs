@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use crate::cluster::Cluster;
 use crate::error::{ApiError, Error, Result};
+use crate::metrics::Metrics;
 
 /// The CLI context that the dashboard uses.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +25,7 @@ pub struct Context {
 #[derive(Clone)]
 pub struct App {
     pub cluster: Cluster,
+    pub metrics: Metrics,
     /// The identity that the daemon reported. It only decides what the UI offers: the daemon authorizes every request.
     pub principal: Arc<Principal>,
     pub context: Arc<Context>,
@@ -35,8 +37,10 @@ pub struct App {
 impl App {
     /// Creates the state and starts watching the cluster.
     pub fn new(connection: Connection, context: Context, principal: Principal) -> Self {
+        let cluster = Cluster::spawn(connection.clone());
         Self {
-            cluster: Cluster::spawn(connection.clone()),
+            metrics: Metrics::spawn(connection.clone(), cluster.clone()),
+            cluster,
             principal: Arc::new(principal),
             context: Arc::new(context),
             refresh: watch::Sender::new(()),

@@ -1,0 +1,2 @@
+export { TrafficCharts } from "./TrafficCharts";
+export { UsageCharts } from "./UsageCharts";

@@ -1,0 +1,61 @@
+import type { Locator, Page } from "@playwright/test";
+import { expect, expectAccessible, test } from "./support";
+
+const chart = (page: Page, name: string) => page.getByRole("figure", { name, exact: true });
+const lastIndex = async (figure: Locator) => Number(await figure.getByRole("slider").getAttribute("max"));
+
+test("usage is charted against the limits, and survives a reload", async ({ page, cluster, unique }) => {
+  const name = unique("busy");
+  await cluster.createService(
+    name,
+    ["--replicas=2", "--limit-cpu=0.05", "--limit-memory=32M"],
+    ["sh", "-c", "trap exit TERM; while :; do :; done"],
+  );
+  await page.goto(`/services/${name}`);
+  const [cpu, memory] = [chart(page, "CPU"), chart(page, "Memory")];
+  await expect(cpu.getByRole("definition")).toHaveText([/[1-9].*%$/, /^10% /]);
+  await expect(memory.getByRole("definition")).toHaveText([/[KM]iB$/, /^64 MiB /]);
+  await expect(cpu.locator("canvas")).toBeVisible();
+  await expectAccessible(page);
+
+  const slider = cpu.getByRole("slider");
+  await slider.press("Home");
+  await expect(slider).toHaveValue("0");
+  const [oldest, count] = [await slider.getAttribute("aria-valuetext"), await lastIndex(cpu)];
+  await page.reload();
+  expect(await lastIndex(cpu)).toBeGreaterThanOrEqual(count);
+  await slider.press("Home");
+  await expect(slider).toHaveAttribute("aria-valuetext", oldest ?? "");
+
+  await page.getByRole("button", { name: "1h" }).click();
+  await expect(page).toHaveURL(/range=1h/);
+  await page.setViewportSize({ width: 360, height: 800 });
+  await expect.poll(async () => (await cpu.locator("canvas").boundingBox())?.width).toBeLessThan(360);
+});
+
+test.describe("viewer", () => {
+  test.use({ role: "viewer" });
+
+  test("traffic includes the requests to another node's proxy", async ({ page, cluster }) => {
+    await page.goto("/services/shop_web");
+    const value = async (name: string, line: number) =>
+      Number.parseFloat(await chart(page, name).getByRole("definition").nth(line).innerText());
+    await expect(async () => {
+      await cluster.host(2).request("shop.test", "/missing", 5);
+      expect(await value("Requests", 0)).toBeGreaterThan(0);
+      expect(await value("Errors", 1)).toBeGreaterThan(0);
+      expect(await value("Latency", 0)).toBeGreaterThan(0);
+    }).toPass();
+  });
+});
+
+test("a node that does not respond is named until it is back", { tag: "@disruptive" }, async ({ page, cluster }) => {
+  await page.goto("/routes");
+  const traffic = page.getByRole("region", { name: "Traffic" });
+  await expect(traffic).toBeVisible();
+  await cluster.host(3).killDaemon();
+  await expect(traffic).toContainText(/No data from 1 node\s*host3/);
+  await cluster.host(3).startDaemon();
+  await expect(traffic).not.toContainText("No data from");
+  await expect(traffic).toContainText("shaded periods lack a node");
+});
