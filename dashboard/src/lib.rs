@@ -4,9 +4,12 @@
 //! - `routes` lists the API's paths, whose handlers share an `app::App`
 //! - `live` sends the views that a browser subscribes to, `query` lists them, and `feed` keeps them current
 //! - `cluster` caches the cluster state, from which most `views` are derived
+//! - `actions` previews and performs changes, and `metrics` keeps the history for the charts
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod actions;
+mod metrics;
 mod app;
 mod cluster;
 mod error;

@@ -1,10 +1,12 @@
 //! The views that a browser can subscribe to.
 
+use futures::StreamExt;
 use serde::Deserialize;
 
 use crate::app::App;
 use crate::feed::{self, Feed};
 use crate::views::{overview, topology, why};
+use crate::{actions, metrics};
 
 /// A view and its parameters, such as `{"view": "service", "name": "web"}`.
 #[derive(Deserialize)]
@@ -20,7 +22,10 @@ pub enum Query {
     // Containers.
 
     // Actions and charts.
-
+    ServiceActions { name: String },
+    MoveTargets,
+    Usage { source: metrics::Source },
+    Traffic { source: metrics::Source },
     // Nodes and other resources.
 }
 
@@ -38,7 +43,14 @@ impl Query {
             // Containers.
 
             // Actions and charts.
-
+            Self::ServiceActions { name } => feed::derived(app, move |snapshot| actions::offered(snapshot, &name)),
+            Self::MoveTargets => feed::derived(app, actions::targets),
+            Self::Usage { source } => {
+                feed::streamed(app.metrics.updates().map(move |it| Ok(metrics::usage(&it, &source))))
+            }
+            Self::Traffic { source } => {
+                feed::streamed(app.metrics.updates().map(move |it| Ok(metrics::traffic(&it, &source))))
+            }
             // Nodes and other resources.
         }
     }

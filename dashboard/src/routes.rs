@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use axum::Router;
 use axum::extract::State;
-use axum::routing::get;
+use axum::routing::{get, post};
 use serde::Serialize;
 
+use crate::actions;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::json::Json;
@@ -15,6 +16,8 @@ use crate::live;
 /// Returns the router of the API.
 pub fn router(app: App) -> Router {
     Router::new()
+        .route("/api/actions/preview", post(actions::preview))
+        .route("/api/actions/confirm", post(actions::confirm))
         .route("/api/session", get(session))
         .route("/api/live", get(live::connect))
         .fallback(async || ApiError::not_found("no such API path: reload the page"))

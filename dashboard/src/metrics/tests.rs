@@ -8,7 +8,7 @@ use super::{Source, traffic, usage};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The PID of a node's container and proxy, and a counter for both CPU seconds and requests. `None` if the node is down.
+/// The PID of a node's container and proxy, and a counter for CPU seconds and requests. `None` if the node is down.
 type Counter = Option<(u32, u64)>;
 
 fn name() -> ServiceName {

@@ -1,0 +1,112 @@
+//! Changes that a user previews and then confirms.
+//!
+//! Both requests read the current objects and turn an [`Action`] into a [`Proposal`]. A preview passes its operation to
+//! the managers' dry run. A confirmation executes it, if the objects are still those of the preview. The daemon
+//! authorizes both, so nothing here checks the role.
+
+mod node;
+mod operation;
+mod preview;
+mod proposal;
+mod service;
+mod stack;
+#[cfg(test)]
+mod tests;
+mod volume;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use model::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::app::App;
+use crate::error::{ApiError, Result};
+use crate::json::Json;
+use preview::Preview;
+use proposal::Proposal;
+pub use service::offered;
+pub use volume::targets;
+
+/// The maximum number of retries when an object's status changes between reading and updating it.
+const MAX_RETRIES: u32 = 5;
+
+/// A change that the browser requests. Services, stacks and volumes are given by name.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "action", rename_all = "camelCase")]
+pub enum Action {
+    Scale { service: String, replicas: u32 },
+    Restart { service: String },
+    Rollback { service: String },
+    Promote { service: String },
+    Abort { service: String },
+    Run { service: String },
+    RollbackStack { stack: String, release: u64 },
+    Drain { node: NodeId },
+    Activate { node: NodeId },
+    MoveVolume { volume: String, node: NodeId, target: NodeId },
+    CancelMove { volume: String, node: NodeId },
+}
+
+/// An action, and the revision from its preview.
+#[derive(Debug, Deserialize)]
+pub struct Confirmation {
+    request: Action,
+    revision: String,
+}
+
+/// The response to a confirmation. The managers continue the change in the background.
+#[derive(Debug, Serialize)]
+pub struct Accepted {}
+
+/// Describes what an action would change.
+pub async fn preview(State(app): State<App>, Json(action): Json<Action>) -> Result<Json<Preview>> {
+    let mut retries = 0;
+    let (proposal, plan) = loop {
+        let proposal = propose(&app, &action).await?;
+        let plan = proposal.operation.plan(app.client()).await;
+        match plan {
+            Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => retries += 1,
+            plan => break (proposal, plan?),
+        }
+    };
+    let snapshot = app.cluster.snapshot();
+    let node_name = |id: &str| snapshot.find_node(id).map_or_else(|| id.to_owned(), |node| node.name());
+    Preview::new(proposal, plan, &app.context.flags, &node_name).map(Json)
+}
+
+/// Performs an action.
+///
+/// # Errors
+/// Returns status 412 if the action's object has changed since the preview.
+pub async fn confirm(State(app): State<App>, Json(confirmation): Json<Confirmation>) -> Result<Json<Accepted>> {
+    let mut retries = 0;
+    loop {
+        let proposal = propose(&app, &confirmation.request).await?;
+        if proposal.revision != confirmation.revision {
+            let message = format!("{} has changed since the preview, so nothing was done.", proposal.subject);
+            return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, message));
+        }
+        let may_retry = proposal.operation.is_versioned() && retries < MAX_RETRIES;
+        match proposal.operation.execute(app.client()).await {
+            Ok(()) => return Ok(Json(Accepted {})),
+            Err(compose::Error::Request(status)) if status.code() == tonic::Code::Aborted && may_retry => retries += 1,
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+async fn propose(app: &App, action: &Action) -> Result<Proposal> {
+    match action {
+        Action::Scale { service, replicas } => service::scale(&service::fetch(app, service).await?, *replicas),
+        Action::Restart { service } => service::restart(app, &service::fetch(app, service).await?).await,
+        Action::Rollback { service } => service::rollback(&service::fetch(app, service).await?),
+        Action::Promote { service } => service::promote(&service::fetch(app, service).await?),
+        Action::Abort { service } => service::abort(&service::fetch(app, service).await?),
+        Action::Run { service } => Ok(service::run(&service::fetch(app, service).await?)),
+        Action::RollbackStack { stack, release } => stack::rollback(app, stack, *release).await,
+        Action::Drain { node } => node::drain(app, *node).await,
+        Action::Activate { node } => node::activate(app, *node).await,
+        Action::MoveVolume { volume, node, target } => volume::start_move(app, volume, *node, *target).await,
+        Action::CancelMove { volume, node } => volume::cancel_move(app, volume, *node).await,
+    }
+}

@@ -1,0 +1,190 @@
+//! Actions on a swarm service, or on a service of a Compose project.
+
+use api::control::{ListServicesRequest, RunJobRequest, UpdateServiceRequest};
+use compose::{ProjectState, ServiceGraph, Session};
+use model::{OverlapPolicy, RunState, Service, ServiceSpec};
+use serde::Serialize;
+
+use super::operation::Operation;
+use super::proposal::{Proposal, revision};
+use crate::app::App;
+use crate::cluster::Snapshot;
+use crate::error::{ApiError, Result};
+
+/// The most replicas that one action adds. The leader simulates each number that the user types.
+const MAX_ADDED_REPLICAS: u32 = 1000;
+
+/// The actions that apply to a service in its current state.
+#[derive(Debug, Serialize)]
+pub struct Offered {
+    stack: Option<String>,
+    replicas: Option<u32>,
+    actions: Vec<&'static str>,
+}
+
+/// Returns the actions for the service `name`, whatever the user's role.
+pub fn offered(snapshot: &Snapshot, name: &str) -> Result<Offered> {
+    let service = snapshot.require()?.find_service(name).ok_or_else(|| not_found(name))?;
+    Ok(Offered { stack: stack_of(service), replicas: service.spec.mode.slots(), actions: applicable(service) })
+}
+
+pub fn applicable(service: &Service) -> Vec<&'static str> {
+    let spec = &service.spec;
+    let (has_tasks, has_canary) = (spec.mode.slots() != Some(0), service.stable().is_some());
+    let phase = service.canary().map(|canary| canary.phase);
+    // The managers refuse to roll back to a rejected canary.
+    let was_rejected = phase.is_some_and(|phase| phase.is_rejected());
+    let has_previous =
+        service.previous.as_ref().is_some_and(|it| !was_rejected || it.spec_version <= service.spec_version);
+    let actions = [
+        ("promote", has_canary && phase.is_some_and(|phase| phase.is_observed())),
+        ("abort", has_canary),
+        ("run", spec.mode.is_job() && has_tasks),
+        ("scale", !spec.mode.is_global()),
+        ("restart", !spec.mode.is_job() && has_tasks && !has_canary),
+        ("rollback", has_previous && !has_canary),
+    ];
+    let is_managed = service.removing || spec.step_of.is_some();
+    actions.into_iter().filter(|(_, applies)| *applies && !is_managed).map(|(name, _)| name).collect()
+}
+
+fn stack_of(service: &Service) -> Option<String> {
+    service.spec.stack.as_ref().map(|member| member.stack.clone())
+}
+
+fn not_found(name: &str) -> ApiError {
+    ApiError::not_found(format!("no such service: {name}"))
+}
+
+/// Reads the services of a stack, or all services, from the managers. The snapshot may lag behind them.
+pub async fn list(app: &App, stack: Option<String>) -> Result<Vec<Service>> {
+    let services = app.client().control.list_services(ListServicesRequest { stack }).await?.into_inner().services;
+    let mut services = services.into_iter().map(Service::try_from).collect::<Result<Vec<_>, api::Error>>()?;
+    services.retain(|service| !service.removing);
+    services.sort_by_key(|service| service.id);
+    Ok(services)
+}
+
+pub async fn fetch(app: &App, name: &str) -> Result<Service> {
+    let stack = app.cluster.snapshot().find_service(name).and_then(stack_of);
+    list(app, stack).await?.into_iter().find(|service| service.spec.name == name).ok_or_else(|| not_found(name))
+}
+
+/// Returns a revision that changes with the service's specs, but not with the progress of a rollout.
+pub fn revision_of(service: &Service) -> String {
+    revision((service.id, &service.spec, service.spec_version, &service.previous, service.stable().is_some()))
+}
+
+fn propose(service: &Service, operation: Operation, command: &[&str]) -> Proposal {
+    Proposal::new(format!("Service {}", service.spec.name), revision_of(service), operation, command)
+}
+
+fn update(service: &Service, change: UpdateServiceRequest) -> Operation {
+    let (service, expected_version) = (service.id.to_string(), service.meta.version);
+    Operation::UpdateService(Box::new(UpdateServiceRequest { service, expected_version, ..change }))
+}
+
+fn replace_spec(service: &Service, spec: ServiceSpec) -> Operation {
+    update(service, UpdateServiceRequest { spec: Some(spec.into()), ..Default::default() })
+}
+
+pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
+    let ServiceSpec { name, mode, stack, .. } = &service.spec;
+    let Some((current, mode)) = mode.slots().zip(mode.scaled(replicas)) else {
+        return Err(ApiError::conflict(format!("cannot scale {name}: a global service has one task on each node")));
+    };
+    let argument = format!("{name}={replicas}");
+    if replicas.saturating_sub(current) > MAX_ADDED_REPLICAS {
+        return Err(ApiError::bad_request(format!(
+            "the dashboard adds at most {MAX_ADDED_REPLICAS} replicas at a time: use `orca service scale {argument}`"
+        )));
+    }
+    let spec = ServiceSpec { mode, ..service.spec.clone() };
+    let is_project = !spec.uses_rolling_updates();
+    // Unlike `orca compose scale`, this command needs no Compose file.
+    Ok(propose(service, replace_spec(service, spec.clone()), &["service", "scale", &argument])
+        .compare(&service.spec, &spec)
+        .note_if(is_project, "The next `orca up` restores the number in the Compose file.")
+        .note_if(
+            !is_project && stack.is_some(),
+            "If the stack file sets the replicas, the next deployment restores that number.",
+        )
+        .note_if(
+            service.create_only && replicas > current,
+            "New containers are only created. `orca compose start` starts them.",
+        ))
+}
+
+pub async fn restart(app: &App, service: &Service) -> Result<Proposal> {
+    let Some(project) = stack_of(service).filter(|_| !service.spec.uses_rolling_updates()) else {
+        return Ok(force_update(service));
+    };
+    let state = ProjectState::current(&Session::silent(app.client()), &project).await?;
+    let key = service.spec.key();
+    let graph = ServiceGraph::deployed(&state).restart_edges().with_dependents(&[key.to_owned()]);
+    let restarted: Vec<_> = graph.keys(&[]).iter().filter_map(|key| state.service(key)).map(revision_of).collect();
+    let operation = Operation::RestartContainers { project: project.clone(), state, graph };
+    let proposal = propose(service, operation, &["compose", "-p", &project, "restart", key])
+        .note("The containers stop and start again. They keep their files.")
+        .note_if(restarted.len() > 1, "Services that depend on this one with `restart: true` restart afterwards.");
+    Ok(Proposal { revision: revision(restarted), ..proposal })
+}
+
+fn force_update(service: &Service) -> Proposal {
+    let spec = ServiceSpec { force_update: service.spec.force_update.wrapping_add(1), ..service.spec.clone() };
+    let pace = match spec.update.unwrap_or_default().parallelism {
+        0 => "all in one batch".to_owned(),
+        count => format!("{count} at a time"),
+    };
+    propose(service, replace_spec(service, spec), &["service", "update", "--force", &service.spec.name])
+        .note(format!("New containers replace the current ones, {pace}. Files outside volumes are lost."))
+        .note_if(
+            service.spec.canary().is_some(),
+            "A canary starts first. The replicas are replaced after its promotion.",
+        )
+}
+
+pub fn rollback(service: &Service) -> Result<Proposal> {
+    let name = &service.spec.name;
+    let Some(previous) = &service.previous else {
+        return Err(ApiError::conflict(format!("cannot roll back {name}: it has no previous spec")));
+    };
+    let operation = update(service, UpdateServiceRequest { rollback: true, ..Default::default() });
+    let summary = match service.stable() {
+        Some(_) => "The canary stops, and all requests go to the stable version.",
+        None => "The service returns to the spec that it had before its last change.",
+    };
+    Ok(propose(service, operation, &["service", "rollback", name]).compare(&service.spec, &previous.spec).note(summary))
+}
+
+pub fn abort(service: &Service) -> Result<Proposal> {
+    // Without a canary, the same request would replace every replica.
+    stable_spec(service).and_then(|_| rollback(service))
+}
+
+pub fn promote(service: &Service) -> Result<Proposal> {
+    let operation = update(service, UpdateServiceRequest { promote: true, ..Default::default() });
+    Ok(propose(service, operation, &["service", "promote", &service.spec.name])
+        .compare(stable_spec(service)?, &service.spec)
+        .note("A rolling update brings all replicas to the version of the canary."))
+}
+
+fn stable_spec(service: &Service) -> Result<&ServiceSpec> {
+    let missing =
+        || format!("service {} has no canary; it may just have been promoted or rolled back", service.spec.name);
+    service.stable().map(|stable| &stable.spec).ok_or_else(|| ApiError::conflict(missing()))
+}
+
+pub fn run(service: &Service) -> Proposal {
+    let running = service.runs.in_state(RunState::Running).map(|run| run.number);
+    let summary = match running.zip(service.spec.schedule.as_ref().map(|schedule| schedule.overlap)) {
+        Some((number, OverlapPolicy::Replace)) => format!("Run {number} is stopped, and a new run starts."),
+        Some((number, OverlapPolicy::Queue)) => format!("A new run starts when run {number} has ended."),
+        _ => "A new run starts now.".to_owned(),
+    };
+    let operation = Operation::RunJob(RunJobRequest { service: service.id.to_string() });
+    let proposal = propose(service, operation, &["service", "run", &service.spec.name])
+        .note(summary)
+        .note_if(service.is_scheduled(), "The schedule does not change.");
+    Proposal { revision: revision((&proposal.revision, service.runs.last_number)), ..proposal }
+}

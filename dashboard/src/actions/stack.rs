@@ -1,0 +1,28 @@
+//! Rolls a stack back to a release.
+
+use api::control::RollbackStackRequest;
+
+use super::operation::Operation;
+use super::proposal::{Proposal, revision};
+use super::service;
+use crate::app::App;
+use crate::error::{ApiError, Result};
+
+pub async fn rollback(app: &App, stack: &str, release: u64) -> Result<Proposal> {
+    // For 0, the managers would choose a release, which might differ from that of the preview.
+    if release == 0 {
+        return Err(ApiError::bad_request("release numbers start at 1"));
+    }
+    let services = service::list(app, Some(stack.to_owned())).await?;
+    let revision = revision(Vec::from_iter(services.iter().map(service::revision_of)));
+    let operation = Operation::RollbackStack(RollbackStackRequest { stack: stack.to_owned(), release });
+    let proposal = Proposal::new(
+        format!("Stack {stack}"),
+        revision,
+        operation,
+        &["stack", "rollback", stack, &release.to_string()],
+    )
+    .note(format!("The stack returns to the services, networks and configs of release {release}."))
+    .note("Secrets and the data in volumes are not rolled back.");
+    Ok(Proposal { before: services.into_iter().map(|service| service.spec).collect(), ..proposal })
+}

@@ -1,0 +1,4 @@
+export { NodeActions } from "./NodeActions";
+export { ServiceActions } from "./ServiceActions";
+export { StackRollback } from "./StackRollback";
+export { VolumeActions } from "./VolumeActions";
