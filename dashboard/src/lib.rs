@@ -9,16 +9,18 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod actions;
-mod metrics;
 mod app;
 mod cluster;
 mod error;
 mod feed;
 mod json;
 mod live;
+mod logs;
+mod metrics;
 mod query;
 mod routes;
 mod server;
+mod shell;
 mod socket;
 mod views;
 

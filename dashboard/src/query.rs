@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use crate::app::App;
 use crate::feed::{self, Feed};
-use crate::views::{overview, topology, why};
+use crate::views::{containers, log_sources, overview, topology, why};
 use crate::{actions, metrics};
 
 /// A view and its parameters, such as `{"view": "service", "name": "web"}`.
@@ -20,7 +20,9 @@ pub enum Query {
     // Stacks, services and tasks.
 
     // Containers.
-
+    Containers { node: Option<String> },
+    Container { node: String, id: String },
+    LogSources,
     // Actions and charts.
     ServiceActions { name: String },
     MoveTargets,
@@ -41,7 +43,13 @@ impl Query {
             // Stacks, services and tasks.
 
             // Containers.
-
+            Self::Containers { node } => {
+                feed::polled(app, containers::INTERVAL, move |app| containers::list(app, node.clone()))
+            }
+            Self::Container { node, id } => {
+                feed::polled(app, containers::INTERVAL, move |app| containers::detail(app, node.clone(), id.clone()))
+            }
+            Self::LogSources => feed::derived(app, |snapshot| Ok(log_sources::list(snapshot))),
             // Actions and charts.
             Self::ServiceActions { name } => feed::derived(app, move |snapshot| actions::offered(snapshot, &name)),
             Self::MoveTargets => feed::derived(app, actions::targets),
@@ -50,8 +58,7 @@ impl Query {
             }
             Self::Traffic { source } => {
                 feed::streamed(app.metrics.updates().map(move |it| Ok(metrics::traffic(&it, &source))))
-            }
-            // Nodes and other resources.
+            } // Nodes and other resources.
         }
     }
 }

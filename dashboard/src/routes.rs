@@ -11,7 +11,7 @@ use crate::actions;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::json::Json;
-use crate::live;
+use crate::{live, logs, shell};
 
 /// Returns the router of the API.
 pub fn router(app: App) -> Router {
@@ -20,6 +20,8 @@ pub fn router(app: App) -> Router {
         .route("/api/actions/confirm", post(actions::confirm))
         .route("/api/session", get(session))
         .route("/api/live", get(live::connect))
+        .route("/api/logs", get(logs::stream))
+        .route("/api/shell", get(shell::open))
         .fallback(async || ApiError::not_found("no such API path: reload the page"))
         .with_state(app)
 }

@@ -1,5 +1,7 @@
 //! The view models that the browser subscribes to. TypeScript types in `web/src` mirror them.
 
+pub mod containers;
+pub mod log_sources;
 pub mod overview;
 pub mod rows;
 pub mod topology;

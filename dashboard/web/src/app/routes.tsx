@@ -1,6 +1,9 @@
 import { Compass } from "lucide-preact";
 import { Route, Router } from "preact-iso";
 import { EmptyState, LinkButton, Page } from "../components";
+import { ContainerPage } from "../pages/containers/ContainerPage";
+import { ContainersPage } from "../pages/containers/ContainersPage";
+import { LogsPage } from "../pages/logs/LogsPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
 import { TopologyPage } from "../pages/topology/TopologyPage";
 
@@ -9,6 +12,9 @@ export function Routes() {
     <Router>
       <Route path="/" component={OverviewPage} />
       <Route path="/topology" component={TopologyPage} />
+      <Route path="/containers" component={ContainersPage} />
+      <Route path="/containers/:node/:id/:tab?" component={ContainerPage} />
+      <Route path="/logs" component={LogsPage} />
       <Route default component={NotFoundPage} />
     </Router>
   );

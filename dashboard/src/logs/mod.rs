@@ -1,0 +1,165 @@
+//! The WebSocket `/api/logs`, which streams the logs of a stack, service, task or container.
+//!
+//! ```text
+//! targets ──► one reader per container ──► outbox ──► browser, which merges the lines by time
+//! ```
+//!
+//! Readers never wait for the browser. All requests share one HTTP/2 connection to the daemon, so a few stalled streams
+//! would fill its flow-control window and freeze every page. The outbox drops its oldest lines instead.
+//!
+//! The browser first sends the positions that it has from an earlier connection, and then acknowledges each batch.
+
+mod history;
+mod outbox;
+mod position;
+mod reader;
+mod targets;
+mod text;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::node::LogsRequest;
+use axum::extract::State;
+use axum::response::Response;
+use model::rfc3339;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+use crate::app::App;
+use crate::error::{ApiError, Result};
+use crate::json::Params;
+use crate::socket::{Socket, Upgrade};
+use outbox::Outbox;
+use position::Position;
+use reader::{Reader, Shared};
+use targets::{Source, Target};
+
+/// The shortest time between two batches.
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of containers whose existing lines are read at the same time.
+const CONCURRENT_HISTORY_READS: usize = 8;
+/// The number of existing lines that are read from all containers together, and from one container.
+const HISTORY_LINES: usize = 10_000;
+const HISTORY_LINES_PER_CONTAINER: usize = 2000;
+
+/// Selects the lines to stream.
+#[derive(Debug, Deserialize)]
+pub struct Request {
+    source: Source,
+    /// Text that a line must contain, in any case.
+    search: Option<String>,
+    /// Whether `search` is a regular expression.
+    #[serde(default)]
+    regex: bool,
+    /// The time range in RFC 3339 format. Both ends are inclusive.
+    since: Option<String>,
+    until: Option<String>,
+    /// `stdout` or `stderr`. Both if absent.
+    stream: Option<String>,
+    /// The key of the only container to read.
+    only: Option<String>,
+}
+
+impl Request {
+    /// Returns the filters that the nodes apply.
+    fn node_request(&self) -> Result<LogsRequest> {
+        let parse = |text: &str| match rfc3339::parse(text.as_bytes()) {
+            Ok(time) => Ok(time.0),
+            Err(_) => Err(ApiError::bad_request("invalid time range: expected a time such as 2026-01-31T12:00:00Z")),
+        };
+        Ok(LogsRequest {
+            since: self.since.as_deref().map(parse).transpose()?,
+            until: self.until.as_deref().map(parse).transpose()?,
+            stdout: self.stream.as_deref() != Some("stderr"),
+            stderr: self.stream.as_deref() != Some("stdout"),
+            timestamps: true,
+            ..LogsRequest::default()
+        })
+    }
+}
+
+/// Streams logs until the browser leaves.
+pub async fn stream(State(app): State<App>, Params(request): Params<Request>, upgrade: Upgrade) -> Response {
+    upgrade.accept(move |socket| serve(app, request, socket))
+}
+
+async fn serve(app: App, request: Request, mut socket: Socket) -> Result<()> {
+    let Some(first) = socket.recv().await else { return Ok(()) };
+    let positions = serde_json::from_slice(&first.into_data())
+        .map_err(|error| ApiError::bad_request(format!("invalid log positions: {error}")))?;
+    let shared = Arc::new(Shared {
+        request: request.node_request()?,
+        formatter: text::Formatter::new(request.search.as_deref(), request.regex)?,
+        outbox: Mutex::default(),
+        history_reads: Semaphore::new(CONCURRENT_HISTORY_READS),
+    });
+    tokio::select! {
+        result = supervise(&app, &request, &shared, positions) => result,
+        result = deliver(&shared.outbox, socket) => result,
+    }
+}
+
+async fn deliver(outbox: &Mutex<Outbox>, mut socket: Socket) -> Result<()> {
+    loop {
+        tokio::time::sleep(BATCH_INTERVAL).await;
+        let Some(batch) = outbox.lock().take() else { continue };
+        socket.send_json(&batch).await?;
+        // A browser queues incoming messages without limit, so TCP alone provides no back pressure.
+        if socket.recv().await.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Keeps one reader running for each container of the source.
+async fn supervise(
+    app: &App,
+    request: &Request,
+    shared: &Arc<Shared>,
+    mut positions: BTreeMap<String, Position>,
+) -> Result<()> {
+    let mut tasks = JoinSet::new();
+    let mut readers = BTreeMap::<String, watch::Sender<Target>>::new();
+    let mut omitted = BTreeSet::new();
+    let mut is_first_round = true;
+    loop {
+        let mut targets = resolve(app, &request.source, &shared.outbox).await;
+        targets::limit(&mut targets, &mut omitted);
+        let labels = targets.iter().map(|target| target.label.clone()).collect();
+        targets.retain(|target| request.only.as_ref().is_none_or(|key| *key == target.label.key));
+        let keys: BTreeSet<String> = targets.iter().map(|target| target.label.key.clone()).collect();
+        shared.outbox.lock().set_containers(labels, &keys, omitted.len());
+        readers.retain(|key, _| keys.contains(key));
+        // All lines of a container that starts later are new.
+        let history = is_first_round.then(|| (HISTORY_LINES / keys.len().max(1)).min(HISTORY_LINES_PER_CONTAINER));
+        for target in targets {
+            let key = target.label.key.clone();
+            if let Some(reader) = readers.get(&key) {
+                reader.send_replace(target);
+                continue;
+            }
+            let reader = Reader::new(app, shared.clone(), &target, positions.remove(&key), history)?;
+            let (sender, receiver) = watch::channel(target);
+            tasks.spawn(reader.run(receiver));
+            readers.insert(key, sender);
+        }
+        while tasks.try_join_next().is_some() {}
+        is_first_round = false;
+        tokio::time::sleep(request.source.interval()).await;
+    }
+}
+
+/// Waits until the containers of `source` are known, and reports each failure to the browser.
+async fn resolve(app: &App, source: &Source, outbox: &Mutex<Outbox>) -> Vec<Target> {
+    loop {
+        match source.resolve(app).await {
+            Ok(targets) => return targets,
+            Err(error) => outbox.lock().set_error(error.message),
+        }
+        tokio::time::sleep(source.interval()).await;
+    }
+}

@@ -1,0 +1,36 @@
+import { isAdmin, useSession, useView } from "../../api";
+import { Page, paths, Tabs, View } from "../../components";
+import { LogView } from "../logs/LogView";
+import { Shell } from "../shell/Shell";
+import { ContainerOverview } from "./ContainerOverview";
+import { ContainerState } from "./ContainerState";
+import type { ContainerDetail } from "./types";
+
+const CRUMBS = [{ label: "Containers", href: "/containers" }];
+
+export function ContainerPage({ node, id, tab }: { node: string; id: string; tab?: string }) {
+  const result = useView<ContainerDetail>({ view: "container", node, id });
+  const tabs = [
+    { id: "", label: "Overview" },
+    { id: "logs", label: "Logs" },
+  ];
+  if (isAdmin(useSession())) tabs.push({ id: "shell", label: "Shell" });
+  const fill = tab === "logs" || tab === "shell";
+  return (
+    <View result={result} what="container" page={{ title: "Container", crumbs: CRUMBS }}>
+      {(container) => (
+        <Page
+          title={container.name}
+          crumbs={CRUMBS}
+          status={<ContainerState container={container} />}
+          tabs={<Tabs base={paths.container(node, id)} tabs={tabs} />}
+          fill={fill}
+        >
+          {tab === "logs" && <LogView source={{ kind: "container", id: container.id, node: container.node.id }} />}
+          {tab === "shell" && <Shell node={container.node.id} container={container.id} />}
+          {!fill && <ContainerOverview container={container} />}
+        </Page>
+      )}
+    </View>
+  );
+}
