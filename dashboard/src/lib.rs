@@ -5,6 +5,7 @@
 //! - `live` sends the views that a browser subscribes to, `query` lists them, and `feed` keeps them current
 //! - `cluster` caches the cluster state, from which most `views` are derived
 //! - `actions` previews and performs changes, and `metrics` keeps the history for the charts
+//! - `spec` lists and compares the settings of services
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -22,6 +23,7 @@ mod routes;
 mod server;
 mod shell;
 mod socket;
+mod spec;
 mod views;
 
 pub use app::Context;

@@ -1,0 +1,272 @@
+//! Flattens a spec into keys and values.
+//!
+//! Fields with a familiar notation are taken out of the spec and formatted one by one. All other fields are found by
+//! serializing the rest, so a new field appears without a change here.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use docker_api::convert::human::{binary_size, command_line};
+use model::{
+    ContainerSpec, FileTarget, HealthTest, Mount, MountSource, NetworkMode, NetworkSpec, PortSpec, Propagation,
+    PublishMode, Recursive, Resources, RouteSpec, ServiceMode, ServiceSpec, UpdateConfig,
+};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// The Compose keys of the top-level fields that have another name in the model.
+const COMPOSE_KEYS: [(&str, &str); 16] = [
+    ("balancing", "deploy.balancing"),
+    ("cgroupns", "cgroup"),
+    ("dns_options", "dns_opt"),
+    ("endpoint_mode", "deploy.endpoint_mode"),
+    ("exposed", "expose"),
+    ("log", "logging"),
+    ("network", "network_mode"),
+    ("open_stdin", "stdin_open"),
+    ("placement", "deploy.placement"),
+    ("resources", "deploy.resources"),
+    ("restart", "deploy.restart_policy"),
+    ("schedule", "deploy.x-orca-schedule"),
+    ("security", "security_opt"),
+    ("singleton", "x-orca-singleton"),
+    ("systemd", "x-orca-systemd"),
+    ("userns", "userns_mode"),
+];
+
+#[derive(PartialEq, Eq)]
+pub(super) struct Entry {
+    pub value: String,
+    /// Set for the values that the daemon withholds from viewers.
+    pub is_sensitive: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Settings(pub BTreeMap<String, Entry>);
+
+pub(super) fn service(spec: &ServiceSpec) -> Settings {
+    let mut settings = Settings::default();
+    // These fields identify the service or repeat other fields.
+    let mut rest = ServiceSpec { name: String::new(), stack: None, verbatim: String::new(), ..spec.clone() };
+    settings.container(take(&mut rest.container));
+    settings.mode(take(&mut rest.mode));
+    settings.labels("deploy.labels", take(&mut rest.labels));
+    settings.update("deploy.update_config", rest.update.take());
+    settings.update("deploy.rollback_config", rest.rollback.take());
+    take(&mut rest.ports).iter().for_each(|port| settings.set("ports", port_text(port)));
+    for mut route in take(&mut rest.routes) {
+        let key = format!("x-orca-routes[{}{}]", take(&mut route.host), take(&mut route.path));
+        settings.set_some(&format!("{key}.max_body_size"), route.max_body_size.take().map(binary_size));
+        settings.fields::<RouteSpec>(&key, &route);
+    }
+    if let NetworkMode::Networks(attachments) = &mut rest.network {
+        for mut attachment in take(attachments) {
+            let name = take(&mut attachment.network);
+            settings.fields(&format!("networks[{name}]"), &attachment);
+            settings.set("networks", name);
+        }
+    }
+    settings.fields("", &rest);
+    settings
+}
+
+pub(super) fn network(spec: &NetworkSpec) -> Settings {
+    let mut settings = Settings::default();
+    let mut rest = NetworkSpec { name: String::new(), stack: None, ..spec.clone() };
+    settings.labels("labels", take(&mut rest.labels));
+    settings.fields("", &rest);
+    settings
+}
+
+impl Settings {
+    /// Adds a value. The values of a repeated key become separate lines.
+    fn insert(&mut self, key: String, value: &str, is_sensitive: bool) {
+        let entry = self.0.entry(key).and_modify(|entry| entry.value.push('\n'));
+        let entry = entry.or_insert(Entry { value: String::new(), is_sensitive });
+        entry.value.push_str(value);
+        entry.is_sensitive |= is_sensitive;
+    }
+
+    fn set(&mut self, key: &str, value: impl ToString) {
+        self.insert(key.to_owned(), &value.to_string(), false);
+    }
+
+    fn set_some(&mut self, key: &str, value: Option<impl ToString>) {
+        if let Some(value) = value {
+            self.set(key, value);
+        }
+    }
+
+    fn sensitive(&mut self, key: &str, values: BTreeMap<String, String>) {
+        values.into_iter().for_each(|(name, value)| self.insert(format!("{key}.{name}"), &value, true));
+    }
+
+    /// Adds labels, except for the generated ones, which only repeat other settings.
+    fn labels(&mut self, key: &str, mut labels: BTreeMap<String, String>) {
+        labels.retain(|name, _| {
+            ![model::compose_label::PREFIX, "com.docker.stack."].iter().any(|it| name.starts_with(it))
+        });
+        labels.into_iter().for_each(|(name, value)| self.set(&format!("{key}.{name}"), value));
+    }
+
+    /// Adds the fields of `value` that differ from their defaults.
+    fn fields<T: Serialize + Default>(&mut self, key: &str, value: &T) {
+        self.walk(key, &to_json(value), &to_json(&T::default()));
+    }
+
+    fn walk(&mut self, key: &str, value: &Value, default: &Value) {
+        if let Some(duration) = duration_text(value).filter(|_| value != default) {
+            return self.set(key, duration);
+        }
+        match value {
+            _ if value == default => {}
+            Value::Object(fields) => {
+                fields.iter().for_each(|(name, value)| self.walk(&child_key(key, name), value, &default[name]));
+            }
+            Value::Array(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    let key = if item.is_object() { format!("{key}[{index}]") } else { key.to_owned() };
+                    self.walk(&key, item, &Value::Null);
+                }
+            }
+            Value::String(text) => self.set(key, text),
+            other => self.set(key, other),
+        }
+    }
+
+    fn mode(&mut self, mode: ServiceMode) {
+        self.set("deploy.mode", mode.as_str());
+        self.set_some("deploy.replicas", mode.slots());
+        if let ServiceMode::ReplicatedJob { max_concurrent, .. } = mode {
+            self.set("deploy.max_concurrent", max_concurrent);
+        }
+    }
+
+    fn update(&mut self, key: &str, config: Option<UpdateConfig>) {
+        let Some(mut config) = config else { return };
+        let ratio = take(&mut config.max_failure_ratio);
+        self.set_some(&format!("{key}.max_failure_ratio"), (ratio > 0).then(|| f64::from(ratio) / 1e6));
+        if let Some(canary) = config.canary.take() {
+            let percent = |millionths: u32| Value::from(format!("{}%", f64::from(millionths) / 1e4));
+            let mut fields = to_json(&canary);
+            fields["max_error_rate"] = percent(canary.max_error_rate);
+            fields["max_latency_increase"] = percent(canary.max_latency_increase);
+            self.walk(&format!("{key}.x-orca-canary"), &fields, &Value::Null);
+        }
+        self.fields(key, &config);
+    }
+
+    fn container(&mut self, mut rest: ContainerSpec) {
+        self.set_some("entrypoint", rest.entrypoint.take().as_deref().map(command_line));
+        self.set_some("command", rest.command.take().as_deref().map(command_line));
+        self.set_some("shm_size", rest.shm_size.take().map(binary_size));
+        self.set_some("healthcheck.test", rest.healthcheck.as_mut().and_then(|it| it.test.take()).map(test_text));
+        // Stacks and projects have different defaults, so the condition is always listed.
+        self.walk("deploy.restart_policy.condition", &to_json(&take(&mut rest.restart.condition)), &Value::Null);
+        self.sensitive("environment", take(&mut rest.env));
+        self.sensitive("logging.options", take(&mut rest.log.options));
+        self.labels("labels", take(&mut rest.labels));
+        self.resources(&mut rest.resources);
+        take(&mut rest.mounts).into_iter().for_each(|mount| self.mount(mount));
+        for secret in take(&mut rest.secrets) {
+            self.file("secrets", &secret.secret, secret.id, &secret.file);
+        }
+        for config in take(&mut rest.configs) {
+            self.file("configs", &config.config, config.id, &config.file);
+        }
+        for (name, hooks) in [("post_start", take(&mut rest.post_start)), ("pre_stop", take(&mut rest.pre_stop))] {
+            for (index, mut hook) in hooks.into_iter().enumerate() {
+                self.set(&format!("{name}[{index}].command"), command_line(&take(&mut hook.command)));
+                self.sensitive(&format!("{name}[{index}].environment"), take(&mut hook.env));
+                self.fields(&format!("{name}[{index}]"), &hook);
+            }
+        }
+        self.fields("", &rest);
+    }
+
+    fn resources(&mut self, Resources { limits, reservations }: &mut Resources) {
+        let non_zero = |amount: &mut u64| Some(take(amount)).filter(|amount| *amount > 0);
+        for (kind, nano_cpus, memory) in [
+            ("limits", limits.nano_cpus.take(), limits.memory.take()),
+            ("reservations", non_zero(&mut reservations.nano_cpus), non_zero(&mut reservations.memory)),
+        ] {
+            self.set_some(&format!("deploy.resources.{kind}.cpus"), nano_cpus.map(|nano| nano as f64 / 1e9));
+            self.set_some(&format!("deploy.resources.{kind}.memory"), memory.map(binary_size));
+        }
+    }
+
+    fn mount(&mut self, Mount { target, read_only, mut source }: Mount) {
+        let key = format!("volumes[{target}]");
+        let origin = match &mut source {
+            MountSource::Volume { name, spec, .. } => {
+                self.sensitive(&format!("{key}.driver_opts"), take(&mut spec.driver_opts));
+                self.labels(&format!("{key}.labels"), take(&mut spec.labels));
+                self.fields(&key, &take(spec));
+                name.take().map_or_else(|| "anonymous volume".to_owned(), |name| format!("volume {name}"))
+            }
+            MountSource::Bind { path, .. } => format!("host path {}", take(path)),
+            MountSource::Tmpfs { size, mode, .. } => {
+                self.set_some(&format!("{key}.size"), size.take().map(binary_size));
+                self.set_some(&format!("{key}.mode"), mode.take().map(|mode| format!("{mode:04o}")));
+                "tmpfs".to_owned()
+            }
+            MountSource::Image { image, .. } => format!("image {}", take(image)),
+            MountSource::VolumesOf { container } => format!("volumes of {}", take(container)),
+        };
+        self.set(&key, format!("{origin}{}", if read_only { ", read-only" } else { "" }));
+        let defaults = json!({
+            "path": "", "image": "", "container": "", "no_copy": false, "create": false, "long_syntax": false,
+            "spec": model::VolumeSpec::default(), "propagation": Propagation::default(),
+            "recursive": Recursive::default(),
+        });
+        for options in to_json(&source).as_object().into_iter().flat_map(|variant| variant.values()) {
+            self.walk(&key, options, &defaults);
+        }
+    }
+
+    /// Adds a secret or config. Its ID is the only sign that the content changed under the same name.
+    fn file(&mut self, kind: &str, name: &str, id: Option<impl ToString>, file: &FileTarget) {
+        let FileTarget { path, uid, gid, mode } = file;
+        self.set(&format!("{kind}[{path}]"), format!("{name}, owner {uid}:{gid}, mode {mode:04o}"));
+        self.set_some(&format!("{kind}[{path}].id"), id);
+    }
+}
+
+fn to_json(value: &impl Serialize) -> Value {
+    serde_json::to_value(value).unwrap_or_default()
+}
+
+fn child_key(parent: &str, name: &str) -> String {
+    match parent {
+        "" => COMPOSE_KEYS.iter().find(|(field, _)| *field == name).map_or(name, |(_, key)| key).to_owned(),
+        _ => format!("{parent}.{name}"),
+    }
+}
+
+/// Formats a serialized `Duration`, and returns `None` for any other value.
+fn duration_text(value: &Value) -> Option<String> {
+    let (seconds, nanos) = (value["secs"].as_i64()?, value["nanos"].as_i64()?);
+    Some(model::duration::format(seconds.saturating_mul(1_000_000_000).saturating_add(nanos)))
+}
+
+fn test_text(test: HealthTest) -> String {
+    match test {
+        HealthTest::Disabled => "NONE".to_owned(),
+        HealthTest::Exec(words) => format!("CMD {}", command_line(&words)),
+        HealthTest::Shell(command) => format!("CMD-SHELL {command}"),
+    }
+}
+
+/// Formats a port in Compose's short syntax, followed by the options that this syntax lacks.
+fn port_text(PortSpec { host_ip, published, target, protocol, mode, choose_from, name, snat }: &PortSpec) -> String {
+    let range = choose_from.map(|range| format!("{}-{}:", range.first, range.last));
+    let published = published.map(|port| format!("{port}:")).or(range).unwrap_or_default();
+    let parts = [
+        Some(format!("{published}{target}/{protocol}")),
+        host_ip.map(|ip| format!("on {ip}")),
+        (*mode == PublishMode::Host).then(|| "host mode".to_owned()),
+        snat.then(|| "SNAT".to_owned()),
+        name.as_ref().map(|name| format!("named {name}")),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join(", ")
+}
