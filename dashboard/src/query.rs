@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use crate::app::App;
 use crate::feed::{self, Feed};
-use crate::views::{containers, log_sources, overview, topology, why};
+use crate::views::{containers, log_sources, overview, releases, routes, services, stacks, tasks, topology, why};
 use crate::{actions, metrics};
 
 /// A view and its parameters, such as `{"view": "service", "name": "web"}`.
@@ -18,7 +18,16 @@ pub enum Query {
     Topology,
     Why { kind: why::Subject, id: String },
     // Stacks, services and tasks.
-
+    Stacks,
+    Stack { name: String },
+    Releases { stack: String },
+    ReleaseDiff(releases::Comparison),
+    Services,
+    Service { name: String },
+    ServiceTasks { name: String },
+    ServiceSpec { name: String, reveal: bool },
+    Task { id: String },
+    Routes { service: Option<String>, stack: Option<String> },
     // Containers.
     Containers { node: Option<String> },
     Container { node: String, id: String },
@@ -41,7 +50,24 @@ impl Query {
             Self::Topology => feed::derived(app, |snapshot| Ok(topology::topology(snapshot.require()?))),
             Self::Why { kind, id } => feed::streamed(why::watch(app.clone(), kind, id)),
             // Stacks, services and tasks.
-
+            Self::Stacks => feed::derived(app, stacks::list),
+            Self::Stack { name } => feed::derived(app, move |snapshot| stacks::detail(snapshot, &name)),
+            Self::Releases { stack } => {
+                feed::polled(app, releases::LIST_INTERVAL, move |app| releases::list(app, stack.clone()))
+            }
+            Self::ReleaseDiff(pair) => {
+                feed::polled(app, releases::DIFF_INTERVAL, move |app| releases::diff(app, pair.clone()))
+            }
+            Self::Services => feed::derived(app, services::list),
+            Self::Service { name } => feed::derived(app, move |snapshot| services::detail(snapshot, &name)),
+            Self::ServiceTasks { name } => feed::derived(app, move |snapshot| services::tasks(snapshot, &name)),
+            Self::ServiceSpec { name, reveal } => {
+                feed::derived(app, move |snapshot| services::settings(snapshot, &name, reveal))
+            }
+            Self::Task { id } => feed::derived(app, move |snapshot| tasks::detail(snapshot, &id)),
+            Self::Routes { service, stack } => {
+                feed::derived(app, move |snapshot| routes::list(snapshot, service.as_deref(), stack.as_deref()))
+            }
             // Containers.
             Self::Containers { node } => {
                 feed::polled(app, containers::INTERVAL, move |app| containers::list(app, node.clone()))

@@ -63,11 +63,13 @@ fn row([version, requests, errors, mean, p95]: [&str; 5]) -> String {
     format!("  {version:<9} {requests:<10} {errors:<15} {mean:<9} {p95}")
 }
 
-fn mean(counts: &RequestCounts) -> String {
+/// Formats the mean latency, or `-` if there were no requests.
+pub fn mean(counts: &RequestCounts) -> String {
     if counts.requests() == 0 { "-".into() } else { format!("{:.1}ms", counts.mean_micros() as f64 / 1e3) }
 }
 
-fn p95(counts: &RequestCounts) -> String {
+/// Formats the bound of the 95th percentile, such as `<=5ms`, or `-` if there were no requests.
+pub fn p95(counts: &RequestCounts) -> String {
     let [.., largest] = model::proxy::LATENCY_BOUNDS_MICROS;
     match counts.p95_bound_micros() {
         _ if counts.requests() == 0 => "-".into(),

@@ -1,0 +1,82 @@
+//! The progress of a canary release, and its evidence.
+
+use model::proxy::RequestCounts;
+use model::{CanaryPhase, Service};
+use serde::Serialize;
+
+use crate::cluster::Snapshot;
+use crate::views::rows::millis;
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Canary {
+    phase: CanaryPhase,
+    reason: String,
+    observed_since: Option<i64>,
+    trial: Option<Trial>,
+    evidence: [Evidence; 2],
+}
+
+/// The replicas and the criteria of a canary that is neither promoted nor rejected yet.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Trial {
+    ready: usize,
+    replicas: u32,
+    weight: u8,
+    duration: Option<f64>,
+    min_requests: u32,
+    max_error_rate: f64,
+    max_latency_increase: f64,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Evidence {
+    version: &'static str,
+    requests: u64,
+    errors: u64,
+    error_rate: f64,
+    mean: String,
+    p95: String,
+}
+
+impl Canary {
+    /// Describes the canary of the current or latest update, if it had one.
+    pub fn of(snapshot: &Snapshot, service: &Service) -> Option<Self> {
+        let status = service.canary()?;
+        Some(Self {
+            phase: status.phase,
+            reason: status.reason.clone(),
+            observed_since: millis(status.observed_since),
+            trial: trial(snapshot, service),
+            evidence: [evidence("stable", &status.evidence.stable), evidence("canary", &status.evidence.canary)],
+        })
+    }
+}
+
+fn trial(snapshot: &Snapshot, service: &Service) -> Option<Trial> {
+    // After a rollback, the spec has the stable version's criteria, by which the canary was not judged.
+    let config = service.stable().and(service.spec.canary())?;
+    let canaries = snapshot.tasks_of(service.id).filter(|task| task.is_canary());
+    Some(Trial {
+        ready: canaries.filter(|task| task.counts_as_running(snapshot.node_of(task), snapshot.now)).count(),
+        replicas: service.spec.canary_replicas(),
+        weight: config.weight,
+        duration: config.observation().map(|duration| duration.as_secs_f64() * 1e3),
+        min_requests: config.min_requests,
+        max_error_rate: f64::from(config.max_error_rate) / 1e6,
+        max_latency_increase: f64::from(config.max_latency_increase) / 1e6,
+    })
+}
+
+fn evidence(version: &'static str, counts: &RequestCounts) -> Evidence {
+    Evidence {
+        version,
+        requests: counts.requests(),
+        errors: counts.errors(),
+        error_rate: counts.error_rate(),
+        mean: explain::canary::mean(counts),
+        p95: explain::canary::p95(counts),
+    }
+}

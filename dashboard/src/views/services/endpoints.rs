@@ -1,0 +1,76 @@
+//! The addresses, ports and routes at which services are reachable.
+
+use std::net::IpAddr;
+
+use model::{NetworkId, PortSpec, Protocol, PublishMode, RouteSpec, Service};
+use serde::Serialize;
+
+use crate::cluster::Snapshot;
+
+/// The number of endpoints that fit into a table cell.
+const LISTED: usize = 2;
+
+/// The first routes and published ports of some services, and how many there are in total.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Endpoints {
+    endpoints: Vec<String>,
+    endpoint_count: usize,
+}
+
+impl Endpoints {
+    /// Summarizes the endpoints of `services`, routes first.
+    pub fn of(services: &[&Service]) -> Self {
+        let routes = || services.iter().flat_map(|service| service.active_routes());
+        let published = || {
+            let all = services.iter().flat_map(|service| ports(service));
+            all.filter_map(|port| Some((port.published?, port.protocol)))
+        };
+        let names =
+            routes().map(RouteSpec::name).chain(published().map(|(port, protocol)| format!("{port}/{protocol}")));
+        Self { endpoints: names.take(LISTED).collect(), endpoint_count: routes().count() + published().count() }
+    }
+}
+
+/// An address on a network. The managers do not know the names of node-local networks.
+#[derive(Debug, Serialize)]
+pub struct Address {
+    network: Option<String>,
+    address: IpAddr,
+}
+
+impl Address {
+    /// Pairs an address with the name of its network.
+    pub fn new(snapshot: &Snapshot, network: NetworkId, address: IpAddr) -> Self {
+        Self { network: snapshot.networks.get(&network).map(|network| network.spec.name.clone()), address }
+    }
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Port {
+    host_ip: Option<IpAddr>,
+    published: Option<u16>,
+    target: u16,
+    protocol: Protocol,
+    ingress: bool,
+}
+
+impl Port {
+    pub fn list(service: &Service) -> Vec<Self> {
+        let is_balanced = service.spec.container_ports().is_none();
+        let port = |&PortSpec { host_ip, published, target, protocol, mode, .. }: &PortSpec| Self {
+            host_ip,
+            published,
+            target,
+            protocol,
+            ingress: is_balanced && mode == PublishMode::Ingress,
+        };
+        ports(service).iter().map(port).collect()
+    }
+}
+
+/// Returns the allocated ports, or the declared ones if the managers have allocated none.
+fn ports(service: &Service) -> &[PortSpec] {
+    if service.endpoint.ports.is_empty() { &service.spec.ports } else { &service.endpoint.ports }
+}

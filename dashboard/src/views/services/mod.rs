@@ -1,0 +1,118 @@
+//! The list of services and the page of one service. `web/src/pages/services/types.ts` describes the fields. Pure.
+
+mod canary;
+mod endpoints;
+mod rollout;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use model::{Service, Task};
+use serde::Serialize;
+
+use super::rows::{ServiceSummary, TaskRow, millis, task_health};
+use crate::cluster::Snapshot;
+use crate::error::{ApiError, Result};
+use crate::spec::{self, Change, Setting};
+use canary::Canary;
+use endpoints::Port;
+pub use endpoints::{Address, Endpoints};
+use rollout::Rollout;
+use schedule::Schedule;
+
+/// The number of tasks on the overview of a service.
+const OVERVIEW_TASKS: usize = 10;
+
+/// A row of a table of services.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceRow {
+    #[serde(flatten)]
+    summary: ServiceSummary,
+    #[serde(flatten)]
+    endpoints: Endpoints,
+    next_run: Option<i64>,
+}
+
+impl ServiceRow {
+    /// Describes `service` and how to reach it.
+    pub fn new(snapshot: &Snapshot, service: &Service) -> Self {
+        Self {
+            summary: ServiceSummary::new(snapshot, service),
+            endpoints: Endpoints::of(&[service]),
+            next_run: service.next_run(snapshot.now).and_then(millis),
+        }
+    }
+}
+
+/// The overview of a service. Its size does not grow with the number of tasks.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceDetail {
+    #[serde(flatten)]
+    summary: ServiceSummary,
+    image_reference: String,
+    created_at: Option<i64>,
+    virtual_ips: Vec<Address>,
+    ports: Vec<Port>,
+    has_routes: bool,
+    tasks: Vec<TaskRow>,
+    task_count: usize,
+    rollout: Option<Rollout>,
+    canary: Option<Canary>,
+    schedule: Option<Schedule>,
+}
+
+/// The settings of a service, and how they differ from the spec that a rollback would restore.
+#[derive(Debug, Serialize)]
+pub struct Spec {
+    settings: Vec<Setting>,
+    changes: Option<Vec<Change>>,
+}
+
+/// Lists all services.
+pub fn list(snapshot: &Snapshot) -> Result<Vec<ServiceRow>> {
+    Ok(snapshot.require()?.services().map(|service| ServiceRow::new(snapshot, service)).collect())
+}
+
+/// Describes the service with this name or ID.
+pub fn detail(snapshot: &Snapshot, name: &str) -> Result<ServiceDetail> {
+    let service = find(snapshot, name)?;
+    let is_current = |task: &&Task| task.is_live() && (task.run.is_none() || !task.status.state.is_terminal());
+    let mut current: Vec<&Task> = snapshot.tasks_of(service.id).filter(is_current).collect();
+    current.sort_by_cached_key(|task| !task_health(snapshot, task).0.needs_attention());
+    Ok(ServiceDetail {
+        summary: ServiceSummary::new(snapshot, service),
+        image_reference: service.spec.container.image.clone(),
+        created_at: millis(service.meta.created_at),
+        virtual_ips: service.endpoint.vips.iter().map(|vip| Address::new(snapshot, vip.network, vip.address)).collect(),
+        ports: Port::list(service),
+        has_routes: !service.active_routes().is_empty(),
+        tasks: current.into_iter().take(OVERVIEW_TASKS).map(|task| TaskRow::new(snapshot, task)).collect(),
+        task_count: snapshot.tasks_of(service.id).count(),
+        rollout: Rollout::of(snapshot, service),
+        canary: Canary::of(snapshot, service),
+        schedule: Schedule::of(snapshot, service),
+    })
+}
+
+/// Lists a service's tasks as `orca service ps` does: each current task is followed by the tasks that it replaced.
+pub fn tasks(snapshot: &Snapshot, name: &str) -> Result<Vec<TaskRow>> {
+    let mut tasks: Vec<&Task> = snapshot.tasks_of(find(snapshot, name)?.id).collect();
+    tasks.sort_by_key(|task| (task.slot_key(), !task.is_live(), Reverse(task.meta.created_at)));
+    Ok(tasks.into_iter().map(|task| TaskRow::new(snapshot, task)).collect())
+}
+
+/// Returns the settings of a service. Sensitive values are masked unless `reveal` is set.
+pub fn settings(snapshot: &Snapshot, name: &str, reveal: bool) -> Result<Spec> {
+    let service = find(snapshot, name)?;
+    let changes = service.previous_spec().map(|previous| spec::diff(Some(previous), Some(&service.spec), reveal));
+    Ok(Spec { settings: spec::settings(&service.spec, reveal), changes })
+}
+
+fn find<'a>(snapshot: &'a Snapshot, name: &str) -> Result<&'a Service> {
+    let missing = || ApiError::not_found(format!("there is no service {name}; it may have been removed"));
+    snapshot.require()?.find_service(name).ok_or_else(missing)
+}

@@ -1,0 +1,101 @@
+//! Stacks and Compose projects, which exist as long as they have a service. Pure.
+
+use std::collections::BTreeMap;
+
+use model::Service;
+use serde::Serialize;
+
+use super::rows::{Health, ServiceSummary};
+use super::services::{Endpoints, ServiceRow};
+use crate::cluster::Snapshot;
+use crate::error::{ApiError, Result};
+
+/// The totals of a stack, with the status of its least healthy service.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StackRow {
+    name: String,
+    kind: &'static str,
+    health: Health,
+    status: &'static str,
+    service_count: usize,
+    running: usize,
+    desired: usize,
+    #[serde(flatten)]
+    endpoints: Endpoints,
+    updated_at: Option<i64>,
+}
+
+/// A stack and its services.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StackDetail {
+    #[serde(flatten)]
+    row: StackRow,
+    has_routes: bool,
+    services: Vec<ServiceRow>,
+}
+
+/// Lists the stacks and projects by name.
+pub fn list(snapshot: &Snapshot) -> Result<Vec<StackRow>> {
+    let mut stacks: BTreeMap<&str, Vec<&Service>> = BTreeMap::new();
+    for service in snapshot.require()?.services() {
+        if let Some(stack) = service.spec.owning_stack() {
+            stacks.entry(stack).or_default().push(service);
+        }
+    }
+    Ok(stacks.iter().filter_map(|(name, services)| row(snapshot, name, services)).collect())
+}
+
+/// Describes one stack or project.
+pub fn detail(snapshot: &Snapshot, name: &str) -> Result<StackDetail> {
+    let services: Vec<&Service> = snapshot.require()?.services_of_stack(name).collect();
+    let missing = || ApiError::not_found(format!("there is no stack or project {name}; it may have been removed"));
+    Ok(StackDetail {
+        row: row(snapshot, name, &services).ok_or_else(missing)?,
+        has_routes: services.iter().any(|service| !service.active_routes().is_empty()),
+        services: services.iter().map(|service| ServiceRow::new(snapshot, service)).collect(),
+    })
+}
+
+fn row(snapshot: &Snapshot, name: &str, services: &[&Service]) -> Option<StackRow> {
+    let summaries = Vec::from_iter(services.iter().map(|service| ServiceSummary::new(snapshot, service)));
+    // A healthy stack is "running" even if it also has a job that is only "scheduled".
+    let worst = summaries.iter().max_by_key(|service| (service.health, service.running > 0))?;
+    Some(StackRow {
+        name: name.to_owned(),
+        kind: if services.iter().any(|service| service.spec.uses_rolling_updates()) { "stack" } else { "project" },
+        health: worst.health,
+        status: worst.status,
+        service_count: services.len(),
+        running: summaries.iter().map(|service| service.running).sum(),
+        desired: summaries.iter().map(|service| service.desired).sum(),
+        endpoints: Endpoints::of(services),
+        updated_at: summaries.iter().filter_map(|service| service.updated_at).max(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{StackMember, UpdateConfig};
+
+    use super::*;
+    use crate::cluster::test_fixture::{cluster, pending_task, service};
+
+    #[test]
+    fn stack_adds_up_its_services_and_reports_the_worst() {
+        let mut snapshot = cluster();
+        for (number, stack) in [(1, "shop"), (2, "shop"), (3, "blog")] {
+            let mut member = service(number);
+            member.spec.stack = Some(StackMember { stack: stack.into(), key: number.to_string() });
+            member.spec.update = (stack == "shop").then(UpdateConfig::default);
+            snapshot.state.put_service(member);
+        }
+        snapshot.state.put_service(service(4));
+        snapshot.state.put_task(pending_task(2, 1), Some("no suitable node".into()));
+        let rows = list(&snapshot).unwrap();
+        let rows = Vec::from_iter(rows.iter().map(|it| (it.name.as_str(), it.kind, it.status, it.running, it.desired)));
+        assert_eq!(rows, [("blog", "project", "starting", 0, 2), ("shop", "stack", "pending", 2, 4)]);
+        assert_eq!(detail(&snapshot, "sho").unwrap_err().status, 404);
+    }
+}

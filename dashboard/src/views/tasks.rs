@@ -1,0 +1,70 @@
+//! The page of one task. Pure.
+
+use std::cmp::Reverse;
+
+use model::{ContainerPhase, NodeState, Task};
+use serde::Serialize;
+
+use super::rows::{TaskRow, millis};
+use super::services::Address;
+use crate::cluster::Snapshot;
+use crate::error::{ApiError, Result};
+
+/// The number of other tasks of the same slot that are listed.
+const MAX_HISTORY: usize = 20;
+
+/// A task and its container. `web/src/pages/tasks/types.ts` describes the fields.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TaskDetail {
+    #[serde(flatten)]
+    row: TaskRow,
+    stack: Option<String>,
+    running: bool,
+    addresses: Vec<Address>,
+    health_check: model::Health,
+    oom_killed: bool,
+    started_at: Option<i64>,
+    finished_at: Option<i64>,
+    history: Vec<TaskRow>,
+}
+
+/// Describes the task with this ID or name.
+pub fn detail(snapshot: &Snapshot, id: &str) -> Result<TaskDetail> {
+    let missing = || ApiError::not_found(format!("there is no task {id}; only the latest tasks of a replica are kept"));
+    let task = snapshot.require()?.find_task(id).ok_or_else(missing)?;
+    let container = task.status.container.as_ref();
+    let has_ended = task.status.state.is_terminal();
+    let is_reachable = snapshot.node_of(task).is_some_and(|node| node.state != NodeState::Down);
+    // Another container may have the addresses of an ended task by now.
+    let attachments = container.filter(|_| !has_ended).into_iter().flat_map(|it| &it.attachments);
+    let addresses =
+        attachments.flat_map(|it| it.addresses.iter().map(move |ip| Address::new(snapshot, it.network, *ip)));
+    let mut others: Vec<&Task> = snapshot.tasks_in_slot(task).filter(|other| other.id != task.id).collect();
+    others.sort_by_key(|other| Reverse(other.meta.created_at));
+    Ok(TaskDetail {
+        row: TaskRow::new(snapshot, task),
+        stack: snapshot.service(task.service).and_then(|service| service.spec.owning_stack()).map(str::to_owned),
+        running: is_reachable && !has_ended && container.is_some_and(|it| it.phase == ContainerPhase::Running),
+        addresses: addresses.collect(),
+        health_check: container.map(|it| it.health).unwrap_or_default(),
+        oom_killed: container.is_some_and(|it| it.oom_killed),
+        started_at: container.and_then(|it| millis(it.started_at)),
+        finished_at: container.and_then(|it| millis(it.finished_at)),
+        history: others.into_iter().take(MAX_HISTORY).map(|other| TaskRow::new(snapshot, other)).collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::test_fixture::{cluster, node, running_task};
+
+    #[test]
+    fn task_on_a_down_node_is_not_running_despite_its_last_report() {
+        let (mut snapshot, id) = (cluster(), running_task(1, 2).id.to_string());
+        assert!(detail(&snapshot, &id).unwrap().running);
+        snapshot.state.put_node(model::Node { state: NodeState::Down, ..node(2) });
+        assert!(!detail(&snapshot, &id).unwrap().running);
+    }
+}
