@@ -5,6 +5,12 @@ import { ContainerPage } from "../pages/containers/ContainerPage";
 import { ContainersPage } from "../pages/containers/ContainersPage";
 import { LogsPage } from "../pages/logs/LogsPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
+import { RoutesPage } from "../pages/routes/RoutesPage";
+import { ServicePage } from "../pages/services/ServicePage";
+import { ServicesPage } from "../pages/services/ServicesPage";
+import { StackPage } from "../pages/stacks/StackPage";
+import { StacksPage } from "../pages/stacks/StacksPage";
+import { TaskPage } from "../pages/tasks/TaskPage";
 import { TopologyPage } from "../pages/topology/TopologyPage";
 
 export function Routes() {
@@ -15,6 +21,12 @@ export function Routes() {
       <Route path="/containers" component={ContainersPage} />
       <Route path="/containers/:node/:id/:tab?" component={ContainerPage} />
       <Route path="/logs" component={LogsPage} />
+      <Route path="/stacks" component={StacksPage} />
+      <Route path="/stacks/:name/:tab?" component={StackPage} />
+      <Route path="/services" component={ServicesPage} />
+      <Route path="/services/:name/:tab?" component={ServicePage} />
+      <Route path="/tasks/:id/:tab?" component={TaskPage} />
+      <Route path="/routes" component={RoutesPage} />
       <Route default component={NotFoundPage} />
     </Router>
   );

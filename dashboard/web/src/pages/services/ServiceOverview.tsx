@@ -1,0 +1,96 @@
+import {
+  Card,
+  type Column,
+  capitalize,
+  Explanation,
+  Facts,
+  Id,
+  LinkButton,
+  Name,
+  paths,
+  Table,
+  Time,
+} from "../../components";
+import { TrafficCharts, UsageCharts } from "../charts";
+import { RoutesCard } from "../routes/RouteTable";
+import { TaskTable } from "../tasks/TaskTable";
+import { CanaryCard } from "./CanaryCard";
+import { Addresses, isUnhealthy, Replicas } from "./cells";
+import { RolloutCard, RolloutResult } from "./RolloutCard";
+import { ScheduleCards } from "./ScheduleCards";
+import type { Port, ServiceDetail } from "./types";
+
+const PORT_COLUMNS: Column<Port>[] = [
+  { id: "published", header: "Published port", cell: (port) => port.published ?? "Chosen by the node" },
+  { id: "target", header: "Container port", cell: (port) => `${port.target}/${port.protocol}` },
+  { id: "address", header: "Address", cell: (port) => port.hostIp ?? "All addresses" },
+  { id: "mode", header: "Reachable on", cell: (port) => (port.ingress ? "Every node" : "Nodes that run a task") },
+];
+
+export function ServiceOverview({ service }: { service: ServiceDetail }) {
+  const { name, rollout, canary, schedule } = service;
+  const source = { kind: "service", id: name } as const;
+  return (
+    <>
+      {isUnhealthy(service) && (
+        <Card title="Why it needs attention">
+          <Explanation kind="service" id={service.id} />
+        </Card>
+      )}
+      {canary && canary.phase !== "promoted" && <CanaryCard canary={canary} />}
+      {rollout && !rollout.state.endsWith("completed") && !canary?.trial && <RolloutCard rollout={rollout} />}
+      {schedule && <ScheduleCards schedule={schedule} />}
+      <Details service={service} />
+      {(!schedule || service.desired > 0) && (
+        <Card
+          title="Current tasks"
+          flush
+          actions={
+            <LinkButton small href={paths.service(name, "tasks")}>
+              All tasks
+            </LinkButton>
+          }
+        >
+          <TaskTable tasks={service.tasks} />
+        </Card>
+      )}
+      <UsageCharts source={source} />
+      {service.hasRoutes && <TrafficCharts source={source} />}
+      {service.hasRoutes && <RoutesCard service={name} />}
+      {service.ports.length > 0 && (
+        <Card title="Ports" flush>
+          <Table
+            id="ports"
+            label="Published ports"
+            rows={service.ports}
+            rowKey={(port) => JSON.stringify(port)}
+            columns={PORT_COLUMNS}
+            pageSize={10}
+          />
+        </Card>
+      )}
+      {canary?.phase === "promoted" && <CanaryCard canary={canary} />}
+    </>
+  );
+}
+
+function Details({ service }: { service: ServiceDetail }) {
+  const { rollout, virtualIps } = service;
+  const digest = service.imageReference.split("@sha256:")[1];
+  return (
+    <Card title="Details">
+      <Facts
+        items={[
+          ["Replicas", <Replicas {...service} />],
+          ["Mode", capitalize(service.mode.replace("-", " "))],
+          ["Image", <Name value={service.image} mono />],
+          digest !== undefined && ["Digest", <Id value={digest} />],
+          virtualIps.length > 0 && ["Virtual IPs", <Addresses addresses={virtualIps} />],
+          ["ID", <Id value={service.id} />],
+          ["Created", <Time value={service.createdAt} />],
+          rollout !== null && ["Last rollout", <RolloutResult rollout={rollout} />],
+        ]}
+      />
+    </Card>
+  );
+}

@@ -1,0 +1,57 @@
+// Small parts that the pages of stacks, services and tasks share.
+
+import type { Health } from "../../api/cluster";
+import { Badge, Name, safeText } from "../../components";
+import type { Address } from "./types";
+import "./services.css";
+
+const BY_URGENCY: Health[] = ["failing", "degraded", "starting", "healthy", "complete", "stopped"];
+
+/** A sort key that puts problems first. */
+export function urgency({ health }: { health: Health }): number {
+  return BY_URGENCY.indexOf(health);
+}
+
+export function isUnhealthy({ health }: { health: Health }): boolean {
+  return health === "failing" || health === "degraded";
+}
+
+export function Replicas({ running, desired }: { running: number; desired: number }) {
+  const share = desired === 0 ? 0 : Math.min(running / desired, 1);
+  return (
+    <span class="replicas">
+      <span class="replicas-bar">
+        <span style={{ width: `${share * 100}%` }} />
+      </span>
+      {running}/{desired}
+    </span>
+  );
+}
+
+export function Endpoints({ endpoints, endpointCount }: { endpoints: string[]; endpointCount: number }) {
+  return (
+    <span class="row">
+      {endpoints.map((endpoint) => (
+        <Badge key={endpoint}>{safeText(endpoint)}</Badge>
+      ))}
+      {endpointCount > endpoints.length && <span class="muted small">+{endpointCount - endpoints.length}</span>}
+    </span>
+  );
+}
+
+export function Addresses({ addresses }: { addresses: Address[] }) {
+  return (
+    <>
+      {addresses.map(({ network, address }) => (
+        <div key={address} class="row">
+          <span class="mono">{address}</span>
+          {network && (
+            <span class="muted">
+              <Name value={network} />
+            </span>
+          )}
+        </div>
+      ))}
+    </>
+  );
+}

@@ -1,0 +1,75 @@
+import { History } from "lucide-preact";
+import { useView } from "../../api";
+import { Badge, type Column, EmptyState, Name, plural, safeText, Table, Time, View } from "../../components";
+import { StackRollback } from "../actions";
+import { Comparison } from "./Comparison";
+import type { Release } from "./types";
+
+const MAX_CHANGES = 4;
+
+export function Releases({ stack }: { stack: string }) {
+  const result = useView<Release[]>({ view: "releases", stack });
+  const empty = (
+    <EmptyState icon={History} title="No releases">
+      A release is recorded whenever <code>orca stack deploy</code> changes a stack.
+    </EmptyState>
+  );
+  return (
+    <View result={result} what="releases">
+      {(releases) => (
+        <>
+          <Table
+            label="Releases"
+            rows={releases}
+            rowKey={(release) => String(release.number)}
+            columns={columns(stack, releases[0])}
+            empty={empty}
+          />
+          {releases.length > 1 && <Comparison stack={stack} numbers={releases.map((release) => release.number)} />}
+        </>
+      )}
+    </View>
+  );
+}
+
+function columns(stack: string, latest: Release | undefined): Column<Release>[] {
+  return [
+    {
+      id: "number",
+      header: "Release",
+      cell: (release) => (
+        <span class="row">
+          Release {release.number} {release === latest && <Badge tone="ok">Latest</Badge>}
+        </span>
+      ),
+    },
+    { id: "at", header: "Deployed", cell: (release) => <Time value={release.at} /> },
+    { id: "actor", header: "By", cell: (release) => <Name value={release.actor} /> },
+    { id: "changes", header: "Changes", cell: (release) => <Summary {...release} />, wrap: true },
+    {
+      id: "actions",
+      header: "Actions",
+      cell: (release) => release !== latest && <StackRollback stack={stack} release={release.number} />,
+      align: "right",
+      hideHeader: true,
+    },
+  ];
+}
+
+function Summary({ number, rollbackOf, changes }: Release) {
+  if (number === 1 && changes) return <>First release, with {plural(changes.length, "service")}</>;
+  return (
+    <div>
+      {rollbackOf !== null && <div>Rollback to release {rollbackOf}</div>}
+      {!changes?.length && (
+        <span class="muted">{changes ? "No service changed" : "The previous release is no longer kept"}</span>
+      )}
+      {changes?.slice(0, MAX_CHANGES).map(({ service, action, keys }) => (
+        <div key={service}>
+          {safeText(service)} <span class="muted">{keys.join(", ") || action}</span>
+        </div>
+      ))}
+      {changes && changes.length > MAX_CHANGES && <div class="muted">and {changes.length - MAX_CHANGES} more</div>}
+    </div>
+  );
+}

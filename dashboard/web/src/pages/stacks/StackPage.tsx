@@ -1,0 +1,71 @@
+import { useView } from "../../api";
+import { Card, capitalize, Explanation, HealthBadge, Page, paths, plural, Tabs, View } from "../../components";
+import { TrafficCharts, UsageCharts } from "../charts";
+import { LogView } from "../logs/LogView";
+import { RoutesCard } from "../routes/RouteTable";
+import { isUnhealthy, urgency } from "../services/cells";
+import { StackServiceTable } from "../services/ServiceTable";
+import { Releases } from "./Releases";
+import type { StackDetail } from "./types";
+
+const CRUMBS = [{ label: "Stacks", href: "/stacks" }];
+const PROJECT_TABS = [
+  { id: "", label: "Overview" },
+  { id: "logs", label: "Logs" },
+];
+const STACK_TABS = [...PROJECT_TABS, { id: "releases", label: "Releases" }];
+const MAX_EXPLANATIONS = 3;
+
+export function StackPage({ name, tab }: { name: string; tab?: string }) {
+  const result = useView<StackDetail>({ view: "stack", name });
+  return (
+    <View result={result} what="stack" page={{ title: name, crumbs: CRUMBS }}>
+      {(stack) => (
+        <Page
+          title={stack.name}
+          crumbs={CRUMBS}
+          description={describe(stack)}
+          status={<HealthBadge health={stack.health} label={capitalize(stack.status)} />}
+          tabs={<Tabs base={paths.stack(name)} tabs={stack.kind === "stack" ? STACK_TABS : PROJECT_TABS} />}
+          fill={tab === "logs"}
+        >
+          <Content key={stack.name} stack={stack} tab={tab} />
+        </Page>
+      )}
+    </View>
+  );
+}
+
+function describe({ kind, serviceCount, running, desired }: StackDetail): string {
+  const replicas = `${running} of ${plural(desired, "replica")} running`;
+  return `${kind === "stack" ? "Stack" : "Compose project"} · ${plural(serviceCount, "service")} · ${replicas}`;
+}
+
+function Content({ stack, tab }: { stack: StackDetail; tab: string | undefined }) {
+  switch (tab) {
+    case "logs":
+      return <LogView source={{ kind: "stack", id: stack.name }} />;
+    case "releases":
+      return <Releases stack={stack.name} />;
+    default:
+      return <Overview stack={stack} />;
+  }
+}
+
+function Overview({ stack }: { stack: StackDetail }) {
+  const source = { kind: "stack", id: stack.name } as const;
+  const unhealthy = stack.services.filter(isUnhealthy).sort((a, b) => urgency(a) - urgency(b));
+  return (
+    <>
+      <StackServiceTable services={stack.services} />
+      {unhealthy.slice(0, MAX_EXPLANATIONS).map(({ id, name }) => (
+        <Card key={id} title={`Why ${name} needs attention`}>
+          <Explanation kind="service" id={id} />
+        </Card>
+      ))}
+      <UsageCharts source={source} />
+      {stack.hasRoutes && <TrafficCharts source={source} />}
+      {stack.hasRoutes && <RoutesCard stack={stack.name} />}
+    </>
+  );
+}

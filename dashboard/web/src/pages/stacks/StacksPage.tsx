@@ -1,0 +1,74 @@
+import { Layers } from "lucide-preact";
+import { useView } from "../../api";
+import {
+  type Column,
+  capitalize,
+  EmptyState,
+  HealthBadge,
+  Name,
+  Page,
+  paths,
+  Table,
+  Time,
+  View,
+} from "../../components";
+import { Endpoints, Replicas, urgency } from "../services/cells";
+import type { StackRow } from "./types";
+
+const COLUMNS: Column<StackRow>[] = [
+  {
+    id: "name",
+    header: "Name",
+    cell: ({ name }) => <Name value={name} href={paths.stack(name)} />,
+    sort: (row) => row.name,
+  },
+  {
+    id: "status",
+    header: "Status",
+    cell: (row) => <HealthBadge health={row.health} label={capitalize(row.status)} />,
+    sort: urgency,
+  },
+  { id: "kind", header: "Type", cell: (row) => capitalize(row.kind), sort: (row) => row.kind },
+  { id: "services", header: "Services", cell: (row) => row.serviceCount, sort: (row) => row.serviceCount },
+  { id: "replicas", header: "Replicas", cell: (row) => <Replicas {...row} />, sort: (row) => row.running },
+  {
+    id: "endpoints",
+    header: "Endpoints",
+    cell: (row) => row.endpointCount > 0 && <Endpoints {...row} />,
+    secondary: true,
+  },
+  {
+    id: "updated",
+    header: "Updated",
+    cell: (row) => <Time value={row.updatedAt} />,
+    sort: (row) => row.updatedAt,
+    secondary: true,
+  },
+];
+
+export function StacksPage() {
+  const result = useView<StackRow[]>({ view: "stacks" });
+  const empty = (
+    <EmptyState icon={Layers} title="No stacks or projects yet" command="orca stack deploy -c compose.yml myapp">
+      Deploy a Compose file to the cluster, or run it on one node with <code>orca up</code>.
+    </EmptyState>
+  );
+  return (
+    <Page title="Stacks" description="Stacks run across the cluster. Compose projects run on one node.">
+      <View result={result} what="stacks">
+        {(stacks) => (
+          <Table
+            label="Stacks"
+            rows={stacks}
+            rowKey={(row) => row.name}
+            columns={COLUMNS}
+            defaultSort="name"
+            search={(row) => [row.name, ...row.endpoints].join(" ")}
+            filters={[{ id: "kind", label: "Type", value: (row) => row.kind }]}
+            empty={empty}
+          />
+        )}
+      </View>
+    </Page>
+  );
+}
