@@ -5,18 +5,22 @@
 //! - [`ClusterState`]: a client's indexed copy of the cluster state
 //! - [`why`]: the explanations of `orca why`
 //! - [`canary`], [`schedule`]: the progress of canary releases and scheduled jobs
-//! - [`pulls`]: the progress of image pulls; the only module that sends requests
+//! - [`pulls`]: the progress of image pulls
+//! - [`volumes`]: the copies of volumes, and the progress of their moves
+//! - [`node_audit`]: the audit log of a node
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod canary;
 mod conflicts;
+pub mod node_audit;
 pub mod pulls;
 pub mod schedule;
 mod state;
 #[cfg(test)]
 mod test_fixture;
 mod text;
+pub mod volumes;
 pub mod why;
 
 pub use conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address, port_conflicts};

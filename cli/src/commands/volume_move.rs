@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::control::{ListTasksRequest, MoveVolumeRequest};
-use model::{ClusterVolume, MoveOutcome, MovePhase, NodeId, NodeState, Task, TaskState, VolumeMove};
+use explain::volumes::ClusterVolumes;
+use model::{ClusterVolume, MovePhase, NodeId, NodeState, Task, TaskState, VolumeMove};
 use tonic::{Code, Status};
 
-use super::cluster_volumes::ClusterVolumes;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::output::{human, progress};
+use crate::output::progress;
 
 /// The interval at which a waiting command reads the state of the cluster.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -68,7 +68,7 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<()> {
             MovePhase::Cleaning if is_source_down => break cluster,
             _ => {}
         }
-        let line = describe(&cluster, current);
+        let line = cluster.describe_move(current);
         if line != shown {
             progress::report("Volume", &names, &line, false);
             shown = line;
@@ -77,29 +77,6 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<()> {
     };
     progress::done("Volume", &names, &format!("Moved to {}", cluster.node_name(started.target)));
     wait_for_tasks(client, &cluster, started).await
-}
-
-fn describe(cluster: &ClusterVolumes, current: &VolumeMove) -> String {
-    let [source, target] = [current.source, current.target].map(|id| cluster.node_name(id));
-    let nodes = || [current.source, current.target].into_iter().filter_map(|id| cluster.nodes.get(&id));
-    if let Some(node) = nodes().find(|node| node.state == NodeState::Down) {
-        return format!("Waiting for {}, which is down", node.name());
-    }
-    let phase = match current.phase {
-        MovePhase::Copying => format!("Copying from {source} to {target}"),
-        MovePhase::Stopping => "Stopping tasks".to_owned(),
-        MovePhase::Verifying => "Copying the last changes and verifying".to_owned(),
-        MovePhase::Releasing | MovePhase::Activating => format!("Switching to {target}"),
-        MovePhase::Cleaning | MovePhase::Complete | MovePhase::Failed => format!("Deleting the copy on {source}"),
-    };
-    match nodes().find_map(|node| current.report_of(node)) {
-        Some(report) if report.outcome == MoveOutcome::Working => format!("{phase}: {}", human::size(report.bytes)),
-        Some(report) if report.outcome == MoveOutcome::Retrying => format!("{phase}: retrying: {}", report.error),
-        Some(report) if report.outcome == MoveOutcome::Done && current.phase == MovePhase::Copying => {
-            "Copied; stopping tasks once no job uses it".to_owned()
-        }
-        _ => phase,
-    }
 }
 
 /// Returns whether a task has reached the state that its service wants.

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use explain::volumes::ClusterVolumes;
 use model::{Availability, ClusterVolume, Node, NodeSpec, ServiceId, Task};
 
 use super::update::update_spec;
 use crate::client::{Client, DaemonTarget};
-use crate::commands::cluster_volumes::ClusterVolumes;
 use crate::commands::volume_move::{self, POLL_INTERVAL, is_settled, list_tasks, persistently};
 use crate::error::{Error, Result};
 use crate::opts::flags;

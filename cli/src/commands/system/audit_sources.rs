@@ -3,40 +3,24 @@
 use std::time::Duration;
 
 use api::control::GetClusterRequest;
-use api::daemon::ListAuditEventsRequest;
 use api::swarm::GetSwarmRequest;
 use api::types::AuditEvent;
 use futures::StreamExt;
 use model::{Node, NodeState, Timestamp};
 
 use crate::client::Client;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 const CONCURRENT_NODES: usize = 16;
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The memory that one node's events may take, in bytes. Only a compromised node sends that much.
-const NODE_BYTES_MAX: usize = 64 << 20;
 
 /// An event, and the name of the node that recorded it. The name is empty for the cluster's own events.
 pub type NodeEvent = (String, AuditEvent);
 
 /// Reads the log of the node that `client` addresses.
 pub async fn read_node(mut client: Client, name: &str, since: Timestamp) -> Result<Vec<NodeEvent>> {
-    let mut stream = client.daemon.list_audit_events(ListAuditEventsRequest { since: since.0 }).await?.into_inner();
-    let (mut events, mut bytes) = (Vec::new(), 0);
-    while let Some(event) = stream.message().await? {
-        let attributes = event.attributes.iter().flat_map(|(key, value)| [key, value]);
-        let texts = [&event.actor, &event.kind, &event.action, &event.id, &event.name].into_iter().chain(attributes);
-        for text in texts {
-            bytes += size_of::<String>() + text.len();
-            // A line break would let a node forge the rows of another node.
-            if bytes > NODE_BYTES_MAX || text.contains(char::is_control) {
-                return Err(Error::Files("the node sent an oversized or malformed audit log".into()));
-            }
-        }
-        events.push((name.to_owned(), event));
-    }
-    Ok(events)
+    let events = explain::node_audit::read(&mut client, since).await?;
+    Ok(events.into_iter().map(|event| (name.to_owned(), event)).collect())
 }
 
 /// Reads the logs of all nodes through a manager. Prints a warning for each node that cannot be read.

@@ -6,13 +6,14 @@ use std::time::Duration;
 use api::control::AbandonVolumeRequest;
 use api::node::{ListVolumesRequest, Volume};
 use docker_api::filters::Filters;
+use explain::volumes::ClusterVolumes;
 use futures::StreamExt;
 use model::{ClusterVolume, Node, NodeId, NodeRole, NodeState};
 use serde_json::json;
 use template::Value;
 
 use crate::client::Client;
-use crate::commands::cluster_volumes::ClusterVolumes;
+use crate::commands::cluster_volumes::find_copy;
 use crate::commands::node;
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
@@ -29,30 +30,17 @@ const LISTING: Listing<'_> = Listing {
     headers: &[("Name", "VOLUME NAME"), ("Users", "USED BY")],
 };
 
-impl ClusterVolumes {
-    fn status(&self, copy: &ClusterVolume) -> &'static str {
-        match self.nodes.get(&copy.node) {
-            None => "node removed",
-            Some(node) if node.state != NodeState::Ready => "node down",
-            Some(node) if copy.id.is_some() && node.description.volume_ids.get(&copy.name) != copy.id.as_ref() => {
-                "missing"
-            }
-            Some(_) => "available",
-        }
-    }
-
-    /// Fetches the sizes and labels of the volumes. Nodes that do not respond are omitted.
-    async fn details(&self, client: &Client, size: bool) -> BTreeMap<(NodeId, String), Volume> {
-        let query = async |node: &Node| {
-            let mut client = client.for_node(&node.id.to_string()).ok()?;
-            let request = client.node.list_volumes(ListVolumesRequest { size, ..ListVolumesRequest::default() });
-            let volumes = tokio::time::timeout(SIZE_TIMEOUT, request).await.ok()?.ok()?.into_inner().volumes;
-            Some(volumes.into_iter().map(|volume| ((node.id, volume.name.clone()), volume)).collect::<Vec<_>>())
-        };
-        let nodes = self.nodes.values().filter(|it| it.state == NodeState::Ready && !it.description.volumes.is_empty());
-        let replies: Vec<_> = futures::stream::iter(nodes.map(query)).buffer_unordered(CONCURRENCY).collect().await;
-        replies.into_iter().flatten().flatten().collect()
-    }
+/// Fetches the sizes and labels of the volumes. Nodes that do not respond are omitted.
+async fn details(cluster: &ClusterVolumes, client: &Client, size: bool) -> BTreeMap<(NodeId, String), Volume> {
+    let query = async |node: &Node| {
+        let mut client = client.for_node(&node.id.to_string()).ok()?;
+        let request = client.node.list_volumes(ListVolumesRequest { size, ..ListVolumesRequest::default() });
+        let volumes = tokio::time::timeout(SIZE_TIMEOUT, request).await.ok()?.ok()?.into_inner().volumes;
+        Some(volumes.into_iter().map(|volume| ((node.id, volume.name.clone()), volume)).collect::<Vec<_>>())
+    };
+    let nodes = cluster.nodes.values().filter(|it| it.state == NodeState::Ready && !it.description.volumes.is_empty());
+    let replies: Vec<_> = futures::stream::iter(nodes.map(query)).buffer_unordered(CONCURRENCY).collect().await;
+    replies.into_iter().flatten().flatten().collect()
 }
 
 /// The flag that selects the node of a volume.
@@ -102,7 +90,7 @@ impl NodeArg {
             action: "find the node of the volume (select this node with `--node self`)",
             reason: api::client::status_message(&status),
         })?;
-        let copy = match cluster.find(volume, None) {
+        let copy = match find_copy(&cluster, volume, None) {
             Ok(copy) if copy.node.to_string() != own.node => copy,
             Ok(_) | Err(Error::NotFound { .. }) => return Ok(client),
             Err(error) => return Err(error),
@@ -133,7 +121,7 @@ fn users(copy: &ClusterVolume) -> String {
 pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet: bool) -> Result<()> {
     let dangling = filters.bool_value("dangling")?;
     let cluster = ClusterVolumes::fetch(client).await?;
-    let mut details = cluster.details(client, !quiet).await;
+    let mut details = details(&cluster, client, !quiet).await;
     let mut rows = Vec::new();
     for copy in &cluster.copies {
         let Volume { labels, size, used_by, .. } = details.remove(&(copy.node, copy.name.clone())).unwrap_or_default();
@@ -163,7 +151,7 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
 
 /// Makes the cluster forget a copy of a volume. Its files stay on the node.
 pub async fn abandon(client: &mut Client, name: &str, node: Option<&str>, accept_data_loss: bool) -> Result<()> {
-    let copy = ClusterVolumes::fetch(client).await?.find(name, node)?.clone();
+    let copy = find_copy(&ClusterVolumes::fetch(client).await?, name, node)?.clone();
     if !accept_data_loss {
         return Err(Error::DataLossNotAccepted { volume: copy.name, node: copy.hostname });
     }

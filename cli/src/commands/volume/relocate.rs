@@ -1,9 +1,10 @@
 //! `orca volume move`.
 
 use api::control::CancelVolumeMoveRequest;
+use explain::volumes::ClusterVolumes;
 
 use crate::client::{Client, DaemonTarget};
-use crate::commands::cluster_volumes::ClusterVolumes;
+use crate::commands::cluster_volumes::find_copy;
 use crate::commands::node;
 use crate::commands::volume_move::{follow, persistently, start};
 use crate::error::{Error, Result};
@@ -36,7 +37,7 @@ pub async fn run(host: &DaemonTarget, args: MoveArgs) -> Result<()> {
         None => None,
     };
     let cluster = ClusterVolumes::fetch(&mut client).await?;
-    let copy = cluster.find(&args.volume, args.node.as_deref())?;
+    let copy = find_copy(&cluster, &args.volume, args.node.as_deref())?;
     match (target, cluster.move_of(copy)) {
         (None, None) => return Err(Error::NotConverged(format!("volume {} is not being moved", args.volume))),
         (None, Some(moving)) => {

@@ -1,0 +1,94 @@
+//! The volumes of all nodes, and the progress of their moves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::client::Connection;
+use api::control::{GetClusterRequest, ListClusterVolumesRequest};
+use docker_api::convert::human::{self, natural_key};
+use model::{ClusterVolume, MoveOutcome, MovePhase, Node, NodeId, NodeState, VolumeMove};
+
+/// The named local volumes of a cluster, whether or not a service uses them.
+pub struct ClusterVolumes {
+    pub nodes: BTreeMap<NodeId, Node>,
+    /// Sorted by name and hostname.
+    pub copies: Vec<ClusterVolume>,
+    /// The moves in progress and the most recently finished ones.
+    pub moves: Vec<VolumeMove>,
+}
+
+impl ClusterVolumes {
+    /// Combines the managers' records with the volumes that the nodes last reported.
+    pub async fn fetch(client: &mut Connection) -> Result<Self, tonic::Status> {
+        let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+        let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, api::Error>>()?;
+        Self::fetch_for(client, nodes).await
+    }
+
+    /// Like [`fetch`](Self::fetch), for a caller that already has the nodes.
+    pub async fn fetch_for(client: &mut Connection, nodes: Vec<Node>) -> Result<Self, tonic::Status> {
+        let records = client.control.list_cluster_volumes(ListClusterVolumesRequest {}).await?.into_inner();
+        let moves = records.moves.into_iter().map(VolumeMove::try_from).collect::<Result<_, api::Error>>()?;
+        let mut copies =
+            records.volumes.into_iter().map(ClusterVolume::try_from).collect::<Result<Vec<_>, api::Error>>()?;
+        let recorded: BTreeSet<_> = copies.iter().map(|copy| (copy.node, copy.name.clone())).collect();
+        for node in &nodes {
+            let names = node.description.volumes.iter().map(|name| (node.id, name.clone()));
+            copies.extend(names.filter(|key| !recorded.contains(key)).map(|(_, name)| ClusterVolume {
+                name,
+                node: node.id,
+                hostname: node.name(),
+                id: None,
+                may_have_data: true,
+                users: BTreeSet::new(),
+            }));
+        }
+        copies.sort_by(|a, b| (natural_key(&a.name), &a.hostname).cmp(&(natural_key(&b.name), &b.hostname)));
+        Ok(Self { nodes: nodes.into_iter().map(|node| (node.id, node)).collect(), copies, moves })
+    }
+
+    /// Returns the name of a node, or its ID if it has been removed.
+    pub fn node_name(&self, id: NodeId) -> String {
+        self.nodes.get(&id).map_or_else(|| id.to_string(), Node::name)
+    }
+
+    /// Returns the unfinished move of a copy.
+    pub fn move_of(&self, copy: &ClusterVolume) -> Option<&VolumeMove> {
+        self.moves.iter().find(|it| it.involves(copy.node) && it.volumes.contains_key(&copy.name))
+    }
+
+    /// Returns `available`, `missing`, `node down` or `node removed`.
+    pub fn status(&self, copy: &ClusterVolume) -> &'static str {
+        match self.nodes.get(&copy.node) {
+            None => "node removed",
+            Some(node) if node.state != NodeState::Ready => "node down",
+            Some(node) if copy.id.is_some() && node.description.volume_ids.get(&copy.name) != copy.id.as_ref() => {
+                "missing"
+            }
+            Some(_) => "available",
+        }
+    }
+
+    /// Describes what an unfinished move is doing or waiting for.
+    pub fn describe_move(&self, current: &VolumeMove) -> String {
+        let [source, target] = [current.source, current.target].map(|id| self.node_name(id));
+        let nodes = || [current.source, current.target].into_iter().filter_map(|id| self.nodes.get(&id));
+        if let Some(node) = nodes().find(|node| node.state == NodeState::Down) {
+            return format!("Waiting for {}, which is down", node.name());
+        }
+        let phase = match current.phase {
+            MovePhase::Copying => format!("Copying from {source} to {target}"),
+            MovePhase::Stopping => "Stopping tasks".to_owned(),
+            MovePhase::Verifying => "Copying the last changes and verifying".to_owned(),
+            MovePhase::Releasing | MovePhase::Activating => format!("Switching to {target}"),
+            MovePhase::Cleaning | MovePhase::Complete | MovePhase::Failed => format!("Deleting the copy on {source}"),
+        };
+        match nodes().find_map(|node| current.report_of(node)) {
+            Some(report) if report.outcome == MoveOutcome::Working => format!("{phase}: {}", human::size(report.bytes)),
+            Some(report) if report.outcome == MoveOutcome::Retrying => format!("{phase}: retrying: {}", report.error),
+            Some(report) if report.outcome == MoveOutcome::Done && current.phase == MovePhase::Copying => {
+                "Copied; stopping tasks once no job uses it".to_owned()
+            }
+            _ => phase,
+        }
+    }
+}
