@@ -1,12 +1,20 @@
 //! The views that a browser can subscribe to.
 
 use futures::StreamExt;
+use std::time::Duration;
+
 use serde::Deserialize;
 
 use crate::app::App;
 use crate::feed::{self, Feed};
-use crate::views::{containers, log_sources, overview, releases, routes, services, stacks, tasks, topology, why};
+use crate::views::{
+    audit, containers, images, log_sources, networks, nodes, overview, per_node, releases, routes, secrets, services,
+    stacks, tasks, topology, volumes, why,
+};
 use crate::{actions, metrics};
+
+/// The poll interval of lists that rarely change.
+const INVENTORY: Duration = Duration::from_secs(5);
 
 /// A view and its parameters, such as `{"view": "service", "name": "web"}`.
 #[derive(Deserialize)]
@@ -38,6 +46,18 @@ pub enum Query {
     Usage { source: metrics::Source },
     Traffic { source: metrics::Source },
     // Nodes and other resources.
+    Nodes,
+    Node { id: String },
+    NodeTargets,
+    Volumes,
+    VolumeSizes,
+    LocalVolumes { node: String },
+    Networks,
+    LocalNetworks { node: String },
+    Images { node: String },
+    Secrets,
+    Audit { automatic: bool },
+    NodeAudit { node: Option<String> },
 }
 
 impl Query {
@@ -84,7 +104,20 @@ impl Query {
             }
             Self::Traffic { source } => {
                 feed::streamed(app.metrics.updates().map(move |it| Ok(metrics::traffic(&it, &source))))
-            } // Nodes and other resources.
+            }
+            // Nodes and other resources.
+            Self::Nodes => feed::derived(app, nodes::list),
+            Self::Node { id } => feed::derived(app, move |snapshot| nodes::detail(snapshot, &id)),
+            Self::NodeTargets => feed::derived(app, |snapshot| Ok(per_node::targets(snapshot))),
+            Self::Volumes => feed::polled(app, Duration::from_secs(1), volumes::cluster),
+            Self::VolumeSizes => feed::polled(app, Duration::from_secs(60), volumes::sizes),
+            Self::LocalVolumes { node } => feed::polled(app, INVENTORY, move |app| volumes::local(app, node.clone())),
+            Self::Networks => feed::derived(app, networks::cluster),
+            Self::LocalNetworks { node } => feed::polled(app, INVENTORY, move |app| networks::local(app, node.clone())),
+            Self::Images { node } => feed::polled(app, INVENTORY, move |app| images::list(app, node.clone())),
+            Self::Secrets => feed::polled(app, INVENTORY, secrets::list),
+            Self::Audit { automatic } => feed::derived(app, move |snapshot| audit::cluster(snapshot, automatic)),
+            Self::NodeAudit { node } => feed::streamed(audit::nodes(app.clone(), node)),
         }
     }
 }

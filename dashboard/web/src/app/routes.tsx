@@ -1,10 +1,17 @@
 import { Compass } from "lucide-preact";
 import { Route, Router } from "preact-iso";
 import { EmptyState, LinkButton, Page } from "../components";
+import { AuditPage } from "../pages/audit/AuditPage";
 import { ContainerPage } from "../pages/containers/ContainerPage";
 import { ContainersPage } from "../pages/containers/ContainersPage";
 import { LogsPage } from "../pages/logs/LogsPage";
+import { NodePage } from "../pages/nodes/NodePage";
+import { NodesPage } from "../pages/nodes/NodesPage";
 import { OverviewPage } from "../pages/overview/OverviewPage";
+import { ImagesPage } from "../pages/resources/ImagesPage";
+import { NetworksPage } from "../pages/resources/NetworksPage";
+import { SecretsPage } from "../pages/resources/SecretsPage";
+import { VolumesPage } from "../pages/resources/VolumesPage";
 import { RoutesPage } from "../pages/routes/RoutesPage";
 import { ServicePage } from "../pages/services/ServicePage";
 import { ServicesPage } from "../pages/services/ServicesPage";
@@ -27,6 +34,13 @@ export function Routes() {
       <Route path="/services/:name/:tab?" component={ServicePage} />
       <Route path="/tasks/:id/:tab?" component={TaskPage} />
       <Route path="/routes" component={RoutesPage} />
+      <Route path="/nodes" component={NodesPage} />
+      <Route path="/nodes/:id" component={NodePage} />
+      <Route path="/volumes" component={VolumesPage} />
+      <Route path="/networks" component={NetworksPage} />
+      <Route path="/images" component={ImagesPage} />
+      <Route path="/secrets" component={SecretsPage} />
+      <Route path="/audit" component={AuditPage} />
       <Route default component={NotFoundPage} />
     </Router>
   );

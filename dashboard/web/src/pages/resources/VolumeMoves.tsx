@@ -1,0 +1,56 @@
+import { Card, type Column, capitalize, Meter, Name, Prose, Status, Table } from "../../components";
+import { MOVE_STEPS, type VolumeMove } from "./types";
+
+const TONES = { moving: "info", complete: "ok", failed: "danger" } as const;
+
+function progress({ state, step, message }: VolumeMove) {
+  return (
+    message && (
+      <>
+        <Prose text={message} />
+        {state === "moving" && (
+          <Meter
+            label="Progress"
+            tone="info"
+            value={step}
+            max={MOVE_STEPS + 1}
+            text={`Step ${step} of ${MOVE_STEPS}`}
+          />
+        )}
+      </>
+    )
+  );
+}
+
+const COLUMNS: Column<VolumeMove>[] = [
+  {
+    id: "volumes",
+    header: "Volumes",
+    cell: (move) => (
+      <strong>
+        <Name value={move.volumes} />
+      </strong>
+    ),
+  },
+  { id: "source", header: "From", cell: (move) => <Name value={move.source} /> },
+  { id: "target", header: "To", cell: (move) => <Name value={move.target} /> },
+  {
+    id: "state",
+    header: "State",
+    cell: ({ state }) => (
+      <Status tone={TONES[state]} busy={state === "moving"}>
+        {capitalize(state)}
+      </Status>
+    ),
+  },
+  { id: "details", header: "Details", cell: progress, wrap: true },
+];
+
+export function VolumeMoves({ id, title, moves }: { id: string; title: string; moves: VolumeMove[] }) {
+  if (moves.length === 0) return null;
+  return (
+    <Card title={title} flush>
+      <Table id={id} label={title} rows={moves} rowKey={(move) => move.id} columns={COLUMNS} pageSize={5} />
+    </Card>
+  );
+}

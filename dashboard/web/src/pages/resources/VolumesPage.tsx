@@ -1,0 +1,150 @@
+import { HardDrive } from "lucide-preact";
+import { useView } from "../../api";
+import {
+  Card,
+  type Column,
+  capitalize,
+  EmptyState,
+  formatBytes,
+  Name,
+  Page,
+  paths,
+  Status,
+  Table,
+  useQueryParam,
+  View,
+} from "../../components";
+import { VolumeActions } from "../actions";
+import { NodeSelect, useNodeOptions } from "../nodes/NodeSelect";
+import { CONTAINERS, CREATED, NAME, serviceItem, Users } from "./cells";
+import type { LocalVolume, VolumeCopy, VolumeSizes, Volumes } from "./types";
+import { VolumeMoves } from "./VolumeMoves";
+
+const KINDS = { named: "Named", anonymous: "Anonymous", mounted: "Mounted file system" };
+
+export function VolumesPage() {
+  const volumes = useView<Volumes>({ view: "volumes" });
+  const sizes = useView<VolumeSizes>({ view: "volumeSizes" }).data ?? {};
+  const moves = volumes.data?.moves ?? [];
+  return (
+    <Page title="Volumes" description="Where your data is stored, and which tasks depend on it.">
+      <VolumeMoves id="moving" title="Moves in progress" moves={moves.filter((move) => move.state === "moving")} />
+      <Card
+        title="Cluster volumes"
+        description="Each copy of a named volume. A task runs only on the node that has its copy."
+        flush
+      >
+        <View result={volumes} what="volumes">
+          {({ copies }) => <Copies copies={copies} sizes={sizes} />}
+        </View>
+      </Card>
+      <VolumeMoves id="moved" title="Recent moves" moves={moves.filter((move) => move.state !== "moving")} />
+      <LocalVolumes sizes={sizes} />
+    </Page>
+  );
+}
+
+function sizeColumn<T>(lookUp: (row: T) => number | undefined): Column<T> {
+  // A name such as `constructor` finds an inherited property.
+  const sort = (row: T) => (typeof lookUp(row) === "number" ? lookUp(row) : undefined);
+  const cell = (row: T) => {
+    const bytes = sort(row);
+    return bytes !== undefined && formatBytes(bytes);
+  };
+  return { id: "size", header: "Size", cell, sort, align: "right" };
+}
+
+function CopyStatus({ status, moving }: VolumeCopy) {
+  if (moving)
+    return (
+      <Status tone="info" busy>
+        Moving
+      </Status>
+    );
+  return <Status tone={status === "available" ? "ok" : "danger"}>{capitalize(status)}</Status>;
+}
+
+function Slots({ users }: VolumeCopy) {
+  const items = users.map(({ name, service }) =>
+    service ? { ...serviceItem(service), value: name } : { value: `${name} (removed)` },
+  );
+  return <Users items={items} none="No cluster service" />;
+}
+
+function Copies({ copies, sizes }: { copies: VolumeCopy[]; sizes: VolumeSizes }) {
+  const columns: Column<VolumeCopy>[] = [
+    NAME,
+    {
+      id: "node",
+      header: "Node",
+      cell: (copy) => (
+        <Name value={copy.node} href={copy.status === "node removed" ? undefined : paths.node(copy.nodeId)} />
+      ),
+      sort: (copy) => copy.node,
+    },
+    { id: "status", header: "Status", cell: (copy) => <CopyStatus {...copy} />, sort: (copy) => copy.status },
+    sizeColumn((copy) => sizes[copy.nodeId]?.[copy.name]),
+    { id: "users", header: "Used by", cell: (copy) => <Slots {...copy} /> },
+    {
+      id: "actions",
+      header: "Actions",
+      hideHeader: true,
+      align: "right",
+      cell: (copy) => <VolumeActions volume={copy.name} node={copy.nodeId} moving={copy.moving} />,
+    },
+  ];
+  return (
+    <Table
+      label="Cluster volumes"
+      rows={copies}
+      rowKey={(copy) => `${copy.nodeId}/${copy.name}`}
+      columns={columns}
+      defaultSort="name"
+      pageSize={20}
+      search={(copy) => [copy.name, copy.node, ...copy.users.map((user) => user.name)].join(" ")}
+      filters={[{ id: "status", label: "Status", value: (copy) => (copy.moving ? "moving" : copy.status) }]}
+      empty={
+        <EmptyState icon={HardDrive} title="No named volumes" command="orca volume create data">
+          A volume keeps its data when a container is replaced.
+        </EmptyState>
+      }
+    />
+  );
+}
+
+function LocalVolumes({ sizes }: { sizes: VolumeSizes }) {
+  const [node] = useQueryParam("node");
+  const connected = useNodeOptions().find((option) => option.local)?.value ?? "";
+  const volumes = useView<LocalVolume[]>({ view: "localVolumes", node });
+  const columns: Column<LocalVolume>[] = [
+    NAME,
+    { id: "kind", header: "Type", cell: ({ kind }) => KINDS[kind], sort: ({ kind }) => kind },
+    sizeColumn(({ name }) => sizes[node || connected]?.[name]),
+    CONTAINERS,
+    CREATED,
+  ];
+  return (
+    <Card
+      title="Local volumes"
+      description="All volumes of one node, including anonymous volumes and network file systems."
+      actions={<NodeSelect />}
+      flush
+    >
+      <View result={volumes} what="volumes">
+        {(rows) => (
+          <Table
+            id="local"
+            label="Local volumes"
+            rows={rows}
+            rowKey={({ name }) => name}
+            columns={columns}
+            defaultSort="name"
+            search={({ name }) => name}
+            filters={[{ id: "kind", label: "Type", value: ({ kind }) => kind }]}
+            empty={<EmptyState icon={HardDrive} title="No volumes on this node" />}
+          />
+        )}
+      </View>
+    </Card>
+  );
+}
