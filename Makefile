@@ -12,6 +12,7 @@ TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack 
 	iperf3 iproute2 iptables iputils-ping jq nftables openssh-client openssl pebble python3 runc skopeo tcpdump util-linux
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio debootstrap kmod nfs-kernel-server qemu-system-x86 secilc \
 	user-mode-linux wireguard-go wireguard-tools
+BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core iproute2 nftables procps util-linux
 
 PREFIX ?= /usr/local
 
@@ -19,7 +20,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check test test-external test-clients record-docker test-all sim sim-scale \
-	fuzz mutate bench bench-net bench-swarm bench-images leaks partition faults chaos man deny
+	test-dashboard screenshots fuzz mutate bench bench-net bench-swarm bench-images leaks partition faults chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -62,6 +63,16 @@ test-external: ## Run the tests with virtual machines and third-party clients (n
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	@$(CLIPPY) scripts/test external $(ARGS)
 
+# Building like `make test` reuses its artifacts, which include the `orca` and `cluster` binaries.
+test-dashboard: web ## Test the dashboard in Chromium on a cluster of three nodes (needs root): make test-dashboard [ARGS=logs]
+	@scripts/need $(BUILD_PACKAGES) $(BROWSER_PACKAGES)
+	@scripts/web tools
+	$(CLIPPY) cargo test --workspace --locked --no-run --quiet
+	cd dashboard/web && ORCA_TEST_BINARY="$(CURDIR)/$(QUICK_ORCA)" npm test --silent -- $(ARGS)
+
+screenshots: ## Capture every dashboard page into target/dashboard-tests, and update the README's image (needs root)
+	ORCA_TEST_SCREENSHOTS=1 $(MAKE) test-dashboard
+
 test-clients: quick ## Test the Engine API with Docker's CLI and other real clients (needs root): make test-clients [ARGS=traefik]
 	@scripts/need $(TEST_PACKAGES) openssh-server python3-venv
 	compat/clients/run $(QUICK_ORCA) $(ARGS)
@@ -71,7 +82,7 @@ record-docker: ## Record how real Docker behaves in the scenarios of compat/ (ne
 	@scripts/need $(TEST_PACKAGES)
 	compat/run --record $(ARGS)
 
-test-all: record-docker test test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
+test-all: record-docker test test-dashboard test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) chaos MINUTES=0 SEED=1
 
 sim: ## Run the simulator: make sim [SEED=n] [SEEDS=n] [NODES=n] [SCENARIO=name]
