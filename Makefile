@@ -20,7 +20,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check test test-external test-clients record-docker test-all sim sim-scale \
-	test-dashboard screenshots fuzz mutate bench bench-net bench-swarm bench-images leaks partition faults chaos man deny
+	test-dashboard screenshots fuzz mutate bench bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -115,14 +115,20 @@ bench-net: build ## Benchmark networking against wireguard-go, VXLAN and Docker 
 	@benches/run net $(ORCA) $(ARGS)
 
 bench-swarm: build ## Benchmark a cluster against Docker Swarm (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io openssh-server rsync
-	$(BUILD_BENCHES) --bin commits
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io openssh-server rsync chromium
+	@scripts/web tools
+	$(BUILD_BENCHES) --bin commits --bin stub_agents
 	@benches/run swarm $(ORCA) $(ARGS)
 
 bench-images: build ## Benchmark builds, pulls and image distribution (needs root)
 	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
 	cargo build --locked -q -p chaos-tests --bin cluster
 	@benches/run images $(ORCA) $(ARGS)
+
+bench-scale: build ## Benchmark three managers with stub agents (needs root): make bench-scale [NODES="100 1000"]
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	$(BUILD_BENCHES) --bin stub_agents --bin overload
+	@benches/run scale $(ORCA) $(ARGS)
 
 leaks: ## Start and remove 200 containers and check for leaked resources
 	ORCA_LEAKS=200 cargo test --locked -q -p orca --test e2e -- leaks::

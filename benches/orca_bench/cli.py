@@ -9,9 +9,9 @@ from pathlib import Path
 from . import environment
 from .measure import Failed, timeout
 from .sandbox import Sandbox, cpu_utilization, enter_mount_namespace
-from .suites import engine, images, net, swarm
+from .suites import engine, images, net, scale, swarm
 
-SUITES = {"engine": engine, "net": net, "swarm": swarm, "images": images}
+SUITES = {"engine": engine, "net": net, "swarm": swarm, "images": images, "scale": scale}
 RESULTS = Path(__file__).resolve().parents[2] / "target/bench/results.jsonl"
 # Timeout for one measurement, in seconds.
 MEASUREMENT_TIMEOUT = 1800

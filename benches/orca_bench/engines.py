@@ -1,8 +1,10 @@
 """Runs an Orca node or a Docker daemon in a separate network namespace and data directory."""
 
+import contextlib
 import json
 import os
 import shutil
+import signal
 import subprocess
 import time
 from pathlib import Path
@@ -241,6 +243,38 @@ class Docker(Engine):
     @staticmethod
     def is_daemon(argv):
         return Path(argv[0]).name in ("dockerd", "containerd")
+
+
+class Node:
+    """Mixin that lets an engine act as a cluster node."""
+
+    def join_switch(self, switch, number):
+        self.address = switch.plug(number, self.daemon.pid)
+
+    def crash(self):
+        """Kills the daemons and leaves the containers running."""
+        for pid, argv in self.sandbox.processes():
+            if self.is_daemon(argv) and any(f"/{self.name}/" in word for word in argv):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+        with timeout(TIMEOUT, f"{self.name}'s daemon to exit after SIGKILL"):
+            self.daemon.wait()
+
+
+class OrcaNode(Node, Orca):
+    create_flags = []
+
+    def __init__(self, sandbox, archive, program, number):
+        super().__init__(sandbox, archive, program, f"orca{number}")
+
+
+class DockerNode(Node, Docker):
+    # There is no registry to resolve the image against.
+    create_flags = ["--no-resolve-image"]
+
+    def __init__(self, sandbox, archive, number):
+        self.name = f"docker{number}"
+        super().__init__(sandbox, archive)
 
 
 def archive(sandbox, root):

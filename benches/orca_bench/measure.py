@@ -113,12 +113,17 @@ def rounded(number):
     return float(f"{number:.3g}")
 
 
+def kib_field(path, name):
+    """Returns a field of a file in /proc that has lines such as `Pss: 12 kB`."""
+    for line in path.read_text().splitlines():
+        if line.startswith(f"{name}:"):
+            return int(line.split()[1])
+    raise Failed(f"{path} has no {name} line")
+
+
 def pss_bytes(pid):
     """Returns the proportional set size of a process (proc_pid_smaps(5))."""
-    for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
-        if line.startswith("Pss:"):
-            return int(line.split()[1]) * 1024
-    raise Failed(f"/proc/{pid}/smaps_rollup has no Pss line")
+    return kib_field(Path(f"/proc/{pid}/smaps_rollup"), "Pss") * 1024
 
 
 def pss_mib(pids):

@@ -1,19 +1,18 @@
 """Compares Orca clusters with Docker Swarm. Each node runs in a separate network namespace."""
 
 import concurrent.futures
-import contextlib
 import http.client
 import json
-import os
-import signal
 import socket
 import subprocess
 import time
 
 from .. import engines, volumes
+from ..dashboard import measure as measure_dashboard
 from ..measure import Failed, bench_binary, rounded, timeout
 from ..hosts import Switch
 from ..sandbox import busybox
+from ..stub_cluster import StubCluster
 
 NODES, MANAGERS = 5, 3
 REPLICAS = 50
@@ -27,38 +26,6 @@ POLL = 0.02
 SWARM_NODE_TIMEOUT = 15
 # Seconds to let a cluster settle, to measure it while idle, and to write to it.
 SETTLE_SECONDS, IDLE_SECONDS, WRITE_SECONDS = 15, 20, 5
-
-
-class Node:
-    """Mixin that lets an engine act as a cluster node."""
-
-    def join_switch(self, switch, number):
-        self.address = switch.plug(number, self.daemon.pid)
-
-    def crash(self):
-        """Kills the daemons and leaves the containers running."""
-        for pid, argv in self.sandbox.processes():
-            if self.is_daemon(argv) and any(f"/{self.name}/" in word for word in argv):
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
-        with timeout(engines.TIMEOUT, f"{self.name}'s daemon to exit after SIGKILL"):
-            self.daemon.wait()
-
-
-class OrcaNode(Node, engines.Orca):
-    create_flags = []
-
-    def __init__(self, sandbox, archive, program, number):
-        super().__init__(sandbox, archive, program, f"orca{number}")
-
-
-class DockerNode(Node, engines.Docker):
-    # There is no registry to resolve the image against.
-    create_flags = ["--no-resolve-image"]
-
-    def __init__(self, sandbox, archive, number):
-        self.name = f"docker{number}"
-        super().__init__(sandbox, archive)
 
 
 class Cluster:
@@ -150,8 +117,8 @@ class Suite:
 
     def node(self, name, number):
         if name == "orca":
-            return OrcaNode(self.sandbox, self.archive, self.orca, number)
-        return DockerNode(self.sandbox, self.archive, number)
+            return engines.OrcaNode(self.sandbox, self.archive, self.orca, number)
+        return engines.DockerNode(self.sandbox, self.archive, number)
 
     def write_orca(self, node, clients):
         """Returns configs created per second. Uses a Rust client, because Python would be the bottleneck."""
@@ -340,4 +307,10 @@ def volume_move(suite):
     return suite.each(lambda cluster: volumes.measure(suite.sandbox, cluster), names=["orca"])["orca"]
 
 
-MEASUREMENTS = [create, leader_loss, worker_loss, rolling, job, commits, idle, volume_move]
+def dashboard(suite):
+    """Speed and cost of the dashboard with 100 nodes and 5,000 tasks."""
+    with StubCluster(suite.sandbox, suite.archive, suite.orca) as cluster:
+        yield from measure_dashboard(cluster)
+
+
+MEASUREMENTS = [create, leader_loss, worker_loss, rolling, job, commits, idle, volume_move, dashboard]
