@@ -1,5 +1,5 @@
+import { Store, useStore } from "../api/store";
 import { formatDateTime, formatRelative } from "./format";
-import { Store, useStore } from "./store";
 
 const clock = new Store(Date.now());
 setInterval(() => document.hidden || clock.set(Date.now()), 1000);

@@ -1,7 +1,7 @@
 import { X } from "lucide-preact";
+import { Store, useStore } from "../api/store";
 import { type Tone, ToneIcon } from "./Badge";
 import { IconButton } from "./Button";
-import { Store, useStore } from "./store";
 import { Prose } from "./Text";
 import "./Toast.css";
 

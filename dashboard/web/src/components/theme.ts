@@ -1,5 +1,5 @@
+import { Store, useStore } from "../api/store";
 import { applyTheme, savedTheme, saveTheme, type ThemePreference } from "../styles/preference";
-import { Store, useStore } from "./store";
 
 const darkQuery = matchMedia("(prefers-color-scheme: dark)");
 const systemIsDark = new Store(darkQuery.matches);

@@ -24,7 +24,7 @@ const LINKS: Record<Problem["kind"], (target: string) => string> = {
   service: paths.service,
   node: paths.node,
   quorum: () => "/nodes",
-  certificate: (host) => `/routes?q=${encodeURIComponent(host)}`,
+  certificate: (host) => (host ? `/routes?q=${encodeURIComponent(host)}` : "/nodes"),
 };
 
 export function Problems({ problems, omitted }: { problems: Problem[]; omitted: number }) {

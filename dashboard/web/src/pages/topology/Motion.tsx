@@ -35,9 +35,10 @@ export class Motion extends Component<MotionProps> {
     const byName = new Map(before.map((position) => [position.element.dataset.name, position]));
     for (const { element, x, y } of this.measure()) {
       const from = byId.get(element.dataset.task) ?? byName.get(element.dataset.name);
-      if (!from) element.animate({ scale: [0.5, 1] }, TIMING);
-      else if (from.x !== x || from.y !== y) {
+      if (from && (from.x !== x || from.y !== y)) {
         element.animate({ translate: [`${from.x - x}px ${from.y - y}px`, "0 0"] }, { ...TIMING, composite: "add" });
+      } else if (from?.element !== element) {
+        element.animate({ scale: [0.7, 1] }, TIMING);
       }
     }
   }
