@@ -34,6 +34,8 @@ pub struct Liveness {
     timeout: Duration,
     /// The time by which all leases granted under an earlier timeout have expired.
     old_leases_expire_at: Duration,
+    /// When the timeout was last shortened. Until then, agents sent heartbeats at a longer interval.
+    shortened_at: Duration,
     last_heartbeat: BTreeMap<NodeId, Duration>,
     /// The nodes that are not down, oldest heartbeat first.
     order: BTreeSet<(Duration, NodeId)>,
@@ -43,8 +45,15 @@ pub struct Liveness {
 
 impl Default for Liveness {
     fn default() -> Self {
-        let (old_leases_expire_at, last_heartbeat, order, hung) = Default::default();
-        Self { timeout: ClusterSpec::default().heartbeat, old_leases_expire_at, last_heartbeat, order, hung }
+        let (old_leases_expire_at, shortened_at, last_heartbeat, order, hung) = Default::default();
+        Self {
+            timeout: ClusterSpec::default().heartbeat,
+            old_leases_expire_at,
+            shortened_at,
+            last_heartbeat,
+            order,
+            hung,
+        }
     }
 }
 
@@ -76,7 +85,7 @@ pub fn step(liveness: &mut Liveness, event: Event, now: Duration) -> Vec<Down> {
             Vec::new()
         }
         Event::Tick => {
-            let is_late = |(at, _): &(Duration, NodeId)| *at + liveness.timeout <= now;
+            let is_late = |(at, _): &(Duration, NodeId)| liveness.shortened_at.max(*at) + liveness.timeout <= now;
             let mut late = Vec::new();
             while let Some((at, node)) = liveness.order.first().copied().filter(is_late) {
                 liveness.order.remove(&(at, node));
@@ -96,6 +105,9 @@ impl Liveness {
     /// Changes the heartbeat timeout, and records when leases granted under the old timeout expire.
     pub fn set_timeout(&mut self, timeout: Duration, now: Duration) {
         self.old_leases_expire_at = self.old_leases_expire_at.max(now + self.timeout);
+        if timeout < self.timeout {
+            self.shortened_at = now;
+        }
         self.timeout = timeout;
     }
 
@@ -117,7 +129,7 @@ impl Liveness {
 
     /// Returns the nearest heartbeat deadline.
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.order.first().map(|(at, _)| *at + self.timeout)
+        self.order.first().map(|(at, _)| self.shortened_at.max(*at) + self.timeout)
     }
 
     /// Returns the time since the node's last heartbeat. Time before this leader's term is not counted.
@@ -146,6 +158,17 @@ mod tests {
         );
         step(&mut liveness, Event::Heartbeat(node), Duration::from_secs(100));
         assert_eq!(step(&mut liveness, Event::Tick, Duration::from_secs(105)), [Down(node)]);
+    }
+
+    #[test]
+    fn shorter_timeout_counts_from_the_change() {
+        let (mut liveness, node, seconds) = (Liveness::default(), NodeId::from_random(1), Duration::from_secs);
+        liveness.set_timeout(seconds(60), seconds(0));
+        step(&mut liveness, Event::Heartbeat(node), seconds(1));
+        liveness.set_timeout(seconds(5), seconds(20));
+        assert_eq!(liveness.next_deadline(), Some(seconds(25)));
+        assert_eq!(step(&mut liveness, Event::Tick, seconds(24)), []);
+        assert_eq!(step(&mut liveness, Event::Tick, seconds(25)), [Down(node)]);
     }
 
     #[test]
