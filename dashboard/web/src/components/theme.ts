@@ -33,12 +33,12 @@ export function cssColor(color: string): string {
   return resolved;
 }
 
-/** Returns an OKLCH hue that depends only on the name. Red is left out, because it marks failures. */
+/** Returns an OKLCH hue that depends only on the name. Red and amber are left out, because they mark problems. */
 export function serviceHue(name: string): number {
   let hash = 0;
   for (let index = 0; index < name.length; index++) hash = (hash * 31 + name.charCodeAt(index)) % 65521;
   // Steps of the golden ratio put similar names, such as `web1` and `web2`, far apart.
-  return Math.round(65 + ((hash * 0.6180339887) % 1) * 280);
+  return Math.round(118 + ((hash * 0.6180339887) % 1) * 232);
 }
 
 /** Returns the colour of a service, with enough contrast for text in both themes. */

@@ -16,6 +16,8 @@ import {
   Stats,
   View,
 } from "../../components";
+import { RecentServiceTable } from "../services/ServiceTable";
+import type { ServiceRow } from "../services/types";
 import { Events } from "./Events";
 import { Problems } from "./Problems";
 import type { Count, Overview } from "./types";
@@ -30,17 +32,15 @@ export function OverviewPage() {
           <>
             <Totals overview={overview} />
             <div class="overview">
-              <div class="column">
-                <Problems problems={overview.problems} omitted={overview.omittedProblems} />
-                {overview.services.total === 0 && <FirstSteps swarm={overview.swarm} />}
-              </div>
-              <div class="column">
+              <Problems problems={overview.problems} omitted={overview.omittedProblems} />
+              <div class="column overview-side">
                 <Card title="Capacity">
                   <Reservation label="CPU" amount={overview.cpu} format={formatCpus} />
                   <Reservation label="Memory" amount={overview.memory} format={formatBytes} />
                 </Card>
                 <Events events={overview.events} />
               </div>
+              {overview.services.total === 0 ? <FirstSteps swarm={overview.swarm} /> : <Services />}
             </div>
           </>
         )}
@@ -112,6 +112,17 @@ function Reservation({
   );
 }
 
+function Services() {
+  const result = useView<ServiceRow[]>({ view: "services" });
+  return (
+    <Card title="Services" flush>
+      <View result={result} what="services">
+        {(services) => <RecentServiceTable services={services} />}
+      </View>
+    </Card>
+  );
+}
+
 function FirstSteps({ swarm }: { swarm: boolean }) {
   return (
     <Card>
@@ -119,7 +130,7 @@ function FirstSteps({ swarm }: { swarm: boolean }) {
         icon={Rocket}
         tone="info"
         title="No services yet"
-        command={swarm ? "orca stack deploy -c compose.yaml app" : "orca up -d"}
+        command={swarm ? "orca stack deploy -c compose.yml myapp" : "orca up -d"}
         action={<LinkButton href="/containers">View containers</LinkButton>}
       >
         Deploy a Compose file, and its services appear here as they start.

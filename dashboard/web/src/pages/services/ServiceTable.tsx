@@ -76,3 +76,9 @@ export function ServiceTable({ services, empty }: { services: ServiceRow[]; empt
 export function StackServiceTable({ services }: { services: ServiceRow[] }) {
   return <Table {...COMMON} rows={services} columns={COLUMNS.filter((column) => column.id !== "stack")} />;
 }
+
+/** The most recently updated services, with only the main columns. */
+export function RecentServiceTable({ services }: { services: ServiceRow[] }) {
+  const columns = COLUMNS.filter(({ id }) => id !== "stack" && id !== "image");
+  return <Table {...COMMON} rows={services} columns={columns} defaultSort="-updated" pageSize={10} />;
+}
