@@ -76,13 +76,4 @@ impl App {
     pub fn is_admin(&self) -> bool {
         self.principal.role == Role::Admin
     }
-
-    /// Returns whether the role may change the services of `stack`. `None` means services outside any stack.
-    pub fn may_change(&self, stack: Option<&str>) -> bool {
-        match self.principal.role {
-            Role::Viewer => false,
-            Role::Deployer => stack.is_some_and(|stack| self.principal.stacks.contains(stack)),
-            Role::Admin => true,
-        }
-    }
 }

@@ -117,7 +117,7 @@ impl Handler {
         if is_post {
             self.app.refresh.send_replace(());
         }
-        // The daemon rejected the context. A 401 would tell the page that its own session has ended.
+        // The daemon rejected the context. For the page, status 401 means that its own session has ended.
         if response.status() == StatusCode::UNAUTHORIZED {
             *response.status_mut() = StatusCode::FORBIDDEN;
         }
