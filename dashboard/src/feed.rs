@@ -32,7 +32,7 @@ pub fn derived<T: Serialize>(app: &App, mut view: impl FnMut(&Snapshot) -> Resul
     let snapshots = stream::unfold((changes, Instant::now()), |(mut changes, earliest)| async move {
         changes.changed().await.ok()?;
         sleep_until(earliest).await;
-        let snapshot = changes.wait_for(|snapshot| !snapshot.is_connecting()).await.ok()?.clone();
+        let snapshot = changes.borrow_and_update().clone();
         Some((snapshot, (changes, Instant::now() + MIN_INTERVAL)))
     });
     distinct(snapshots.filter_map(move |snapshot| {

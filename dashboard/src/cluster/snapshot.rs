@@ -1,4 +1,4 @@
-//! One consistent version of the cluster state, and how updates and outages change it. Pure.
+//! One consistent version of the cluster state, and how updates and outages change it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;

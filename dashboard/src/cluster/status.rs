@@ -1,4 +1,4 @@
-//! The status of the connection to the cluster. Pure.
+//! The status of the connection to the cluster.
 
 use api::client::retry::is_transient;
 use api::client::status_message;
