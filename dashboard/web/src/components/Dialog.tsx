@@ -28,7 +28,14 @@ export function Modal({ label, class: extra, onClose, children }: ModalProps) {
     onClose();
   }
   return (
-    <dialog ref={ref} class={`modal ${extra}`} aria-label={label} onCancel={dismiss} onMouseDown={dismiss}>
+    <dialog
+      ref={ref}
+      class={`modal ${extra}`}
+      aria-label={label}
+      onCancel={dismiss}
+      onClose={dismiss}
+      onMouseDown={dismiss}
+    >
       {children}
     </dialog>
   );

@@ -1,7 +1,8 @@
 import { useView } from "../api";
 import type { Why } from "../api/cluster";
-import { plural, safeText } from "./format";
+import { plural } from "./format";
 import { Prose } from "./Text";
+import { paths } from "./url";
 import { View } from "./View";
 import "./Explanation.css";
 
@@ -27,7 +28,7 @@ export function WhyText({ why }: { why: Why }) {
         <ul>
           {why.items.map(({ task, text }) => (
             <li key={task}>
-              <strong>{safeText(task)}</strong> <Prose text={text} />
+              <Prose text={text} /> <a href={paths.task(task)}>View task</a>
             </li>
           ))}
           {why.omitted > 0 && <li class="muted">and {plural(why.omitted, "more task")}</li>}

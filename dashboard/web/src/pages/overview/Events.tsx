@@ -28,7 +28,8 @@ export function Events({ events }: { events: EventRow[] }) {
 }
 
 function EventItem({ event }: { event: EventRow }) {
-  const change = `${capitalize(event.kind)} ${event.action}${event.actor && ` by ${event.actor}`}`;
+  const action = event.action.replace(/^(create|update|remove)$/, "$1d");
+  const change = `${capitalize(event.kind)} ${action}${event.actor && ` by ${event.actor}`}`;
   const text = safeText(event.detail ? `${change} · ${event.detail}` : change);
   return (
     <li>

@@ -60,6 +60,11 @@ function ratio({ ok, total }: Count) {
   };
 }
 
+function shortfall({ ok, total }: Count, state: string): string {
+  if (total === 0) return "None";
+  return ok < total ? `${formatCount(total - ok)} not ${state}` : `All ${state}`;
+}
+
 function Totals({ overview }: { overview: Overview }) {
   const { swarm, leader, nodes, managers, services, tasks, stacks } = overview;
   return (
@@ -68,11 +73,17 @@ function Totals({ overview }: { overview: Overview }) {
         label="Services"
         icon={Boxes}
         href="/services"
-        hint={`Healthy · ${plural(stacks, "stack")}`}
+        hint={`${shortfall(services, "healthy")} · ${plural(stacks, "stack")}`}
         {...ratio(services)}
       />
-      <Stat label="Tasks" icon={Box} href="/topology" hint="Running" {...ratio(tasks)} />
-      <Stat label="Nodes" icon={Server} href="/nodes" hint={swarm ? "Ready" : "Not in a swarm"} {...ratio(nodes)} />
+      <Stat label="Tasks" icon={Box} href="/topology" hint={shortfall(tasks, "running")} {...ratio(tasks)} />
+      <Stat
+        label="Nodes"
+        icon={Server}
+        href="/nodes"
+        hint={swarm ? shortfall(nodes, "ready") : "Not in a swarm"}
+        {...ratio(nodes)}
+      />
       {swarm && (
         <Stat
           label="Managers"
