@@ -19,7 +19,7 @@ export function Diff({ changes }: { changes: readonly DiffChange[] }) {
           <div>
             {typeof before === "string" && <del data-tone="danger">{safeText(before)}</del>}
             {typeof after === "string" && <ins data-tone="ok">{safeText(after)}</ins>}
-            {hidden && <span class="muted">Value hidden</span>}
+            {hidden && <span class="sr-only">Value hidden</span>}
           </div>
         </li>
       ))}

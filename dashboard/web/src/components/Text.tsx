@@ -66,10 +66,16 @@ export function Labels({ labels }: { labels: Record<string, string> }) {
 
 export type Fact = readonly [term: string, value: ComponentChildren];
 
+interface FactsProps {
+  items: readonly (Fact | false | null | undefined | "" | 0)[];
+  /** Spreads the items over several columns, for a card that spans the page. */
+  wide?: boolean;
+}
+
 /** A description list. Items that are false or empty are left out. */
-export function Facts({ items }: { items: readonly (Fact | false | null | undefined | "" | 0)[] }) {
+export function Facts({ items, wide }: FactsProps) {
   return (
-    <dl class="facts">
+    <dl class={wide ? "facts facts-wide" : "facts"}>
       {items
         .filter((item) => !!item)
         .map(([term, value]) => (

@@ -37,7 +37,7 @@ const COLUMNS: Column<Evidence>[] = [
     align: "right",
   },
   { id: "mean", header: "Mean latency", cell: (row) => row.mean, align: "right" },
-  { id: "p95", header: "95th percentile", cell: (row) => row.p95, align: "right" },
+  { id: "p95", header: "95th percentile", cell: (row) => row.p95.replace("<=", "≤ "), align: "right" },
 ];
 
 /** The latest canary release, and the requests on which it is judged. */
@@ -88,12 +88,12 @@ function Observation({ since, duration }: { since: number; duration: number }) {
 function Criteria({ trial }: { trial: CanaryTrial }) {
   return (
     <Facts
+      wide
       items={[
         ["Canary replicas", `${trial.ready} of ${trial.replicas} ready`],
         ["Share of requests", `${trial.weight}%`],
         ["Minimum requests", formatCount(trial.minRequests)],
-        ["Maximum error rate increase", percent(trial.maxErrorRate)],
-        ["Maximum latency increase", percent(trial.maxLatencyIncrease)],
+        ["Tolerance", `+${percent(trial.maxErrorRate)} errors, +${percent(trial.maxLatencyIncrease)} latency`],
       ]}
     />
   );

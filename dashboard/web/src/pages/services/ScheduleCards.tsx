@@ -93,6 +93,7 @@ export function ScheduleCards({ schedule }: { schedule: Schedule }) {
     <>
       <Card title="Schedule">
         <Facts
+          wide
           items={[
             ["Expression", <Name value={schedule.expression} mono />],
             ["Next run", <NextRun {...schedule} />],

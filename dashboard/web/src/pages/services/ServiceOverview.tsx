@@ -44,6 +44,9 @@ export function ServiceOverview({ service }: { service: ServiceDetail }) {
       {(!schedule || service.desired > 0) && (
         <Card
           title="Current tasks"
+          description={
+            service.desired > service.tasks.length && `Showing ${service.tasks.length} of ${service.desired}`
+          }
           flush
           actions={
             <LinkButton small href={paths.service(name, "tasks")}>
@@ -80,8 +83,9 @@ function Details({ service }: { service: ServiceDetail }) {
   return (
     <Card title="Details">
       <Facts
+        wide
         items={[
-          ["Replicas", <Replicas {...service} />],
+          (service.desired > 0 || !service.mode.endsWith("job")) && ["Replicas", <Replicas {...service} />],
           ["Mode", capitalize(service.mode.replace("-", " "))],
           ["Image", <Name value={service.image} mono />],
           digest !== undefined && ["Digest", <Id value={digest} />],

@@ -129,6 +129,7 @@ function Details({ task }: { task: TaskDetail }) {
   return (
     <Card title="Details">
       <Facts
+        wide
         items={[
           ["Node", nodeId ? <Name value={task.node ?? nodeId} href={paths.node(nodeId)} /> : "Not assigned"],
           ["Image", <Name value={task.image} mono />],

@@ -49,7 +49,6 @@ const COLUMNS: Column<TaskRow>[] = [
     header: "Restarts",
     cell: (task) => task.restarts,
     sort: (task) => task.restarts,
-    align: "right",
     secondary: true,
   },
   { id: "created", header: "Created", cell: (task) => <Time value={task.createdAt} />, sort: (task) => task.createdAt },
