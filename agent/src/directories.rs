@@ -33,7 +33,11 @@ pub(crate) fn secure_data_dir(path: &Path) -> Result<()> {
 /// Returns [`Error::Io`] if a directory cannot be created, or its mode cannot be set.
 pub(crate) fn create(paths: &Paths) -> Result<()> {
     secure_run_dir(paths.run()).map_err(Error::io("create", paths.run()))?;
-    let private = [paths.volumes(), paths.mounts(), paths.run().join("shim")].into_iter().chain(paths.namespace_dirs());
+    // Another release may have compiled the filters, and a power loss may have truncated them.
+    let filters = paths.seccomp_cache();
+    let _ = std::fs::remove_dir_all(&filters);
+    let private = [paths.volumes(), paths.mounts(), paths.run().join("shim"), filters];
+    let private = private.into_iter().chain(paths.namespace_dirs());
     // Group 0 may traverse `containers`, so that a log collector that mounts the directory can read logs, as in Docker.
     for (dir, mode) in private.map(|dir| (dir, 0o700)).chain([(paths.containers(), 0o710)]) {
         ensure_dir(&dir, mode).map_err(Error::io("create the private directory", &dir))?;

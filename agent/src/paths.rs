@@ -155,6 +155,11 @@ impl Paths {
         self.secrets().join("lease")
     }
 
+    /// Returns the directory in which shims share compiled seccomp filters.
+    pub fn seccomp_cache(&self) -> PathBuf {
+        self.run.join("seccomp")
+    }
+
     /// Returns the scratch directory of a container's shim.
     pub fn shim_state(&self, id: ContainerId) -> PathBuf {
         self.run.join("shim").join(id.to_string())

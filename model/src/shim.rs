@@ -113,6 +113,10 @@ pub struct ShimSpec {
     /// The socket to create at [`API_SOCKET_FILE`], which the OCI configuration mounts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_socket: Option<ApiSocket>,
+    /// The directory in which shims share compiled seccomp filters. Only root may be able to write to it. With `None`,
+    /// the shim compiles the filter itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seccomp_cache: Option<PathBuf>,
 }
 
 /// A listening socket that the shim keeps open for the daemon. See [`Request::ApiSocket`].

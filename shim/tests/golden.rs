@@ -66,6 +66,7 @@ fn bundle_files_and_reports_match_golden_files() {
         namespace_sources: Vec::new(),
         lease: None,
         api_socket: None,
+        seccomp_cache: None,
     };
     golden("shim", &spec);
     let lease = Lease { file: "/run/orca/lease".into(), grace: std::time::Duration::from_secs(10) };

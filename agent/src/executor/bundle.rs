@@ -241,6 +241,7 @@ impl Executor {
             }),
             namespace_sources: [peers.pid, peers.ipc].into_iter().flatten().filter_map(namespace_source).collect(),
             api_socket: self.api_socket_config(record),
+            seccomp_cache: Some(self.paths.seccomp_cache()),
             lease: record.needs_lease().then(|| Lease { file: self.paths.lease(), grace: record.spec.stop_grace() }),
         })
     }

@@ -82,6 +82,7 @@ impl Sandbox {
             namespace_sources: Vec::new(),
             lease: None,
             api_socket: None,
+            seccomp_cache: None,
         };
         Self { dir, id, config, spec, children: Vec::new() }
     }
