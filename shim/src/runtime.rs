@@ -12,6 +12,7 @@ pub mod init_process;
 mod nested_mounts;
 pub mod process;
 pub mod rootfs_setup;
+mod seccomp;
 mod sysctls;
 mod systemd_cgroups;
 

@@ -275,3 +275,23 @@ fn container_sees_its_cgroup_limits_read_only() {
     }
     node.ok(&["run", "--rm", "-v", "/sys/fs/cgroup:/sys/fs/cgroup:ro", "busybox", "true"]);
 }
+
+#[test]
+fn default_seccomp_profile_denies_namespaces_in_clone() {
+    let node = Node::start().with_busybox();
+    let source = node.file(
+        "clone.c",
+        "#include <errno.h>\n#include <linux/sched.h>\n#include <sys/syscall.h>\n#include <unistd.h>\n\
+         int main(void) { return syscall(SYS_clone, CLONE_NEWUSER, 0, 0, 0, 0) < 0 ? errno : 0; }\n",
+    );
+    let program = source.with_extension("");
+    let compiled = std::process::Command::new("gcc").args(["-static", "-o"]).args([&program, &source]).status();
+    assert!(compiled.unwrap().success());
+    let mount = format!("{}:/clone", program.display());
+    const EPERM: i32 = 1;
+    node.fails(EPERM, &["run", "--rm", "-v", &mount, "busybox", "/clone"]);
+    // This capability changes the profile. Neither container may get the other's cached filter.
+    node.ok(&["run", "--rm", "--cap-add=SYS_ADMIN", "-v", &mount, "busybox", "/clone"]);
+    node.ok(&["run", "-d", "--name", "cached", "-v", &mount, "busybox", "sleep", "1000"]);
+    assert_eq!(node.ok(&["exec", "cached", "sh", "-c", "/clone; echo $?"]), format!("{EPERM}\n"));
+}

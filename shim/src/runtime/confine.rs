@@ -5,14 +5,15 @@
 
 use std::os::fd::RawFd;
 
+use libcontainer::capabilities;
 use libcontainer::syscall::syscall::create_syscall;
-use libcontainer::{capabilities, seccomp};
 use model::shim::ErrorClass;
 use nix::errno::Errno;
 use nix::unistd::{Gid, Uid, chdir};
-use oci_spec::runtime::{LinuxSeccomp, Process};
+use oci_spec::runtime::Process;
 
 use super::descriptors::close_all_except;
+use super::seccomp::Filter;
 use crate::file_kind::{DEVPTS, is_on_fs};
 
 /// The reason why a process cannot execute its command, as written to the error pipe.
@@ -26,7 +27,7 @@ pub type LaunchError = (ErrorClass, String);
 ///
 /// # Safety
 /// The requirements of [`close_all_except`] apply.
-pub unsafe fn confine(process: &Process, filter: Option<&LinuxSeccomp>, keep: &[RawFd]) -> Result<(), LaunchError> {
+pub unsafe fn confine(process: &Process, filter: Option<&Filter>, keep: &[RawFd]) -> Result<(), LaunchError> {
     if let Some(label) = process.selinux_label() {
         crate::selinux::set_exec_label(label)
             .map_err(|error| launch_error(&format!("set SELinux label {label}"), &error))?;
@@ -113,9 +114,9 @@ fn cwd_is_inside_root() -> nix::Result<bool> {
     Ok(path[0] == b'/')
 }
 
-fn load_filter(filter: Option<&LinuxSeccomp>) -> Result<(), LaunchError> {
+fn load_filter(filter: Option<&Filter>) -> Result<(), LaunchError> {
     let Some(filter) = filter else { return Ok(()) };
-    seccomp::initialize_seccomp(filter).map(drop).map_err(|error| launch_error("load the seccomp filter", &error))
+    filter.load().map_err(|error| launch_error("load the seccomp filter", &error))
 }
 
 /// Changes the user and groups but keeps the permitted capabilities, which the caller then reduces to the container's

@@ -19,6 +19,7 @@ use super::descriptors::ShimDescriptors;
 use super::exec::ExecLauncher;
 use super::init_process::{InitExecutor, InitProcess};
 use super::process::{ExecPlan, ExecTemplate};
+use super::seccomp::Filter;
 use super::{Launched, ProcessIo, Runtime};
 use crate::cgroup::Cgroup;
 use crate::daemonize::{oom_score_adj, set_oom_score_adj};
@@ -38,6 +39,9 @@ pub struct Embedded {
     /// Consumed when the container is created.
     init_process: Option<InitProcess>,
     template: ExecTemplate,
+    seccomp_cache: Option<PathBuf>,
+    /// Set when the container is created.
+    filter: Option<Rc<Filter>>,
     container: Option<Container>,
     /// The OCI `poststart` hooks, which the shim runs instead of libcontainer.
     poststart: Vec<Hook>,
@@ -62,6 +66,8 @@ impl Embedded {
             cgroup: spec.cgroup.clone(),
             init_process: Some(init_process),
             template,
+            seccomp_cache: spec.seccomp_cache.clone(),
+            filter: None,
             container: None,
             poststart: Vec::new(),
         }
@@ -114,10 +120,14 @@ impl Embedded {
         };
         let init_process =
             self.init_process.take().ok_or(ShimError::WrongState { action: "create", state: "created" })?;
+        if let Some(profile) = &init_process.seccomp {
+            self.filter = Some(Rc::new(Filter::new(profile, self.seccomp_cache.as_deref())?));
+        }
         let inherited = Rc::new(ShimDescriptors::list()?);
         let container = builder
             .with_executor(InitExecutor {
                 init_process: Rc::new(init_process),
+                filter: self.filter.clone(),
                 inherited,
                 error_pipe: report.as_raw_fd(),
             })
@@ -177,7 +187,6 @@ impl Runtime for Embedded {
         let init_pid = self.init_pid()?;
         let ExecPlan { spec, process, .. } = self.template.plan(init_pid, request)?;
         io.chown(host_uid(&spec, process.user().uid()))?;
-        let seccomp = spec.linux().as_ref().and_then(|linux| linux.seccomp().as_ref());
         let wants_terminal = matches!(io, ProcessIo::Terminal);
         let (error_pipe, write) = error_pipe::channel()?;
         let join = ExecLauncher {
@@ -185,7 +194,7 @@ impl Runtime for Embedded {
             namespaces: namespace_flags(&spec),
             procs_files: Cgroup::from_path(&self.cgroup)?.procs_files().collect(),
             process: &process,
-            seccomp,
+            seccomp: self.filter.as_deref(),
             terminal_size: request.terminal_size,
             error_pipe: write.as_raw_fd(),
         };

@@ -13,7 +13,7 @@ use libcontainer::{apparmor, tty};
 use model::shim::TerminalSize;
 use nix::sched::{CloneFlags, setns};
 use nix::unistd::{ForkResult, Gid, Uid, fork};
-use oci_spec::runtime::{LinuxSeccomp, Process};
+use oci_spec::runtime::Process;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fcntl_setfl, openat2};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
@@ -21,6 +21,7 @@ use super::ProcessIo;
 use super::command::execute;
 use super::confine::{LaunchError, confine, launch_error, set_identity};
 use super::descriptors::close_all_except;
+use super::seccomp::Filter;
 use crate::error::{Result, ShimError};
 use crate::error_pipe;
 use crate::file_kind::is_null_device;
@@ -36,7 +37,7 @@ pub struct ExecLauncher<'a> {
     /// The command, user and other process settings.
     pub process: &'a Process,
     /// The container's seccomp filter.
-    pub seccomp: Option<&'a LinuxSeccomp>,
+    pub seccomp: Option<&'a Filter>,
     /// The initial terminal size, set before the command starts.
     pub terminal_size: Option<TerminalSize>,
     /// The write end of the error pipe.

@@ -17,13 +17,15 @@ use super::command::{environment, execute, find};
 use super::confine::{LaunchError, confine, launch_error, reenter_working_directory};
 use super::descriptors::ShimDescriptors;
 use super::rootfs_setup::RootfsSetup;
+use super::seccomp::Filter;
 use super::systemd_cgroups::SystemdCgroups;
 use crate::error_pipe;
 
 /// The settings of the init process that the shim applies instead of libcontainer.
 pub struct InitProcess {
     process: Process,
-    seccomp: Option<LinuxSeccomp>,
+    /// The profile that is compiled to [`InitExecutor::filter`].
+    pub(super) seccomp: Option<LinuxSeccomp>,
     setup: RootfsSetup,
     cgroups: SystemdCgroups,
 }
@@ -56,6 +58,7 @@ impl InitProcess {
 #[derive(Clone)]
 pub struct InitExecutor {
     pub init_process: Rc<InitProcess>,
+    pub(super) filter: Option<Rc<Filter>>,
     /// The descriptors inherited from the shim.
     pub inherited: Rc<ShimDescriptors>,
     /// The write end of the error pipe.
@@ -64,12 +67,12 @@ pub struct InitExecutor {
 
 impl InitExecutor {
     fn prepare(&self) -> Result<(), LaunchError> {
-        let InitProcess { process, seccomp, setup, cgroups } = self.init_process.as_ref();
+        let InitProcess { process, setup, cgroups, .. } = self.init_process.as_ref();
         cgroups.join().map_err(|error| launch_error("enter the container's cgroups", &error))?;
         setup.apply().map_err(|error| (error.class(), error.to_string()))?;
         let keep: Vec<RawFd> = self.inherited.new_sockets().chain([self.error_pipe]).collect();
         // SAFETY: this is libcontainer's forked init process. It only uses its sockets until it executes or exits.
-        unsafe { confine(process, seccomp.as_ref(), &keep) }?;
+        unsafe { confine(process, self.filter.as_deref(), &keep) }?;
         find(process).map(drop)
     }
 }

@@ -112,3 +112,27 @@ fn capabilities_and_seccomp_match_crun() {
         row("linux.seccomp with noNewPrivileges", strict, "mkdir /tmp/x 2>&1 | wc -l", "1\n"),
     ]);
 }
+
+#[test]
+fn seccomp_argument_conditions_match_crun() {
+    let deny_kill = |args: Value| {
+        let rule = json!({"names": ["kill"], "action": "SCMP_ACT_ERRNO", "args": args});
+        set("/linux/seccomp", json!({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule]}))
+    };
+    let signal = |op: &str, value: u8| json!({"index": 1, "op": op, "value": value});
+    // These signals are ignored by default.
+    let denied = "for signal in 18 23 28; do kill -$signal $$ 2>/dev/null || echo $signal; done";
+    let masked = json!({"index": 1, "op": "SCMP_CMP_MASKED_EQ", "value": 15, "valueTwo": 2});
+    let other_pid = json!({"index": 0, "op": "SCMP_CMP_EQ", "value": 0});
+    let [first, last] = [18, 28].map(|value| signal("SCMP_CMP_EQ", value));
+    assert_conforms(vec![
+        row("not equal", deny_kill(json!([signal("SCMP_CMP_NE", 23)])), denied, "18\n28\n"),
+        row("less", deny_kill(json!([signal("SCMP_CMP_LT", 23)])), denied, "18\n"),
+        row("at most", deny_kill(json!([signal("SCMP_CMP_LE", 23)])), denied, "18\n23\n"),
+        row("at least", deny_kill(json!([signal("SCMP_CMP_GE", 23)])), denied, "23\n28\n"),
+        row("greater", deny_kill(json!([signal("SCMP_CMP_GT", 23)])), denied, "28\n"),
+        row("value is the mask", deny_kill(json!([masked])), denied, "18\n"),
+        row("both arguments must match", deny_kill(json!([other_pid, first])), denied, ""),
+        row("alternatives for one argument", deny_kill(json!([first, last])), denied, "18\n28\n"),
+    ]);
+}
