@@ -88,7 +88,7 @@ export interface EventRow {
 /** The output of `orca why`. Commands in the text are enclosed in backticks. */
 export interface Why {
   lines: string[];
-  /** Sentences about single tasks. */
+  /** Sentences about single tasks. `task` is the ID, and `text` starts with the task's name. */
   items: { task: string; text: string }[];
   /** The number of items that were left out. */
   omitted: number;
