@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import shutil
+import signal
 import statistics
 import subprocess
 import threading
@@ -35,11 +36,11 @@ class Dashboard:
         argv = enter(host.pid, [*node.client, "dashboard", "--no-open", "--listen", "127.0.0.1:0"])
         if assets := os.environ.get("ASSETS"):
             argv += ["--assets", assets]
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "text": True}
         self.server = subprocess.Popen(argv, env=node.environment, **pipes)
 
     def next_link(self):
-        """Returns an unused sign-in link. The server prints one when it starts, and one for each line of input."""
+        """Returns an unused sign-in link. The server prints one when it starts, and one for each SIGUSR1."""
         with timeout(READY_TIMEOUT, "a link from `orca dashboard`"):
             if not (link := self.server.stdout.readline().strip()):
                 raise Failed(f"`orca dashboard` exited with {self.server.wait()}")
@@ -61,10 +62,12 @@ class Dashboard:
 
 
 def measure(cluster):
+    begin = time.perf_counter()
     cluster.grow(NODES)
     cluster.deploy(TASKS, os.environ.get("WORKLOAD", "plain"))
     cluster.wait_for_tasks()
-    time.sleep(2)
+    cluster.wait_until_quiet()
+    yield "setup", {"s": rounded(time.perf_counter() - begin), "wrongly_down": len(cluster.marked_down())}
     leader = cluster.leader()
     closed = cluster.cpu_percent(PAGE_SECONDS)[leader]
     with contextlib.closing(Dashboard(cluster.sandbox, leader)) as dashboard:
@@ -79,7 +82,7 @@ def first_load(dashboard):
     loads = []
     for _ in range(LOADS):
         loads.append(dashboard.call("load", dashboard.next_link(), TASKS))
-        print(file=dashboard.server.stdin, flush=True)
+        dashboard.server.send_signal(signal.SIGUSR1)
     times, size = [load["ms"] for load in loads], max(load["bytes"] for load in loads)
     usable = spread(times) | {"first": rounded(times[0])}
     return {"usable_ms": usable, "target_ms": 1000, "kb": rounded(size / 1000), "target_kb": 300}

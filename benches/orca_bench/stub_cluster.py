@@ -17,7 +17,7 @@ from .stubs import STUBS_PER_PROCESS, Stubs
 MANAGERS = 3
 REPLICAS = 100
 SERVICES_PER_NETWORK = 5
-WORKLOADS = ("plain", "overlay", "ingress")
+WORKLOADS = ("host", "plain", "overlay", "ingress")
 # Stub agents pull nothing.
 IMAGE = "registry.invalid/app"
 METRICS_ADDRESS = "127.0.0.1:9323"
@@ -109,13 +109,17 @@ class StubCluster:
 
     def deploy(self, tasks, workload):
         """Creates services with `tasks` tasks in total, without waiting for the tasks."""
+        if workload not in WORKLOADS:
+            raise Failed(f"WORKLOAD must be one of {', '.join(WORKLOADS)}")
         leader, commands = self.leader(), []
         for number, first in enumerate(range(0, tasks, REPLICAS)):
             group, member = divmod(number, SERVICES_PER_NETWORK)
             self.services.append(f"app{group}-service{member}")
             flags = ["--name", self.services[-1], "--replicas", str(min(REPLICAS, tasks - first))]
             flags += ["--constraint", "node.role==worker", "--reserve-cpu", "0.1", "--reserve-memory", "256m"]
-            if workload != "plain":
+            if workload == "host":
+                flags += ["--network", "host"]
+            elif workload != "plain":
                 if member == 0:
                     leader.run("network", "create", "--driver", "overlay", f"app{group}")
                 flags += ["--network", f"app{group}"]
@@ -140,6 +144,17 @@ class StubCluster:
             lambda: self.stubs.counters()["running"] == self.tasks
             and self.managers[0].metrics()["orca_service_running_tasks"] == self.tasks,
         )
+
+    def wait_until_quiet(self):
+        """Waits until all agents are connected and have received nothing for two seconds."""
+
+        def is_quiet():
+            before = self.stubs.counters()
+            time.sleep(2)
+            after = self.stubs.counters()
+            return after["connected"] == self.stubs.count and after["messages"] == before["messages"]
+
+        self.wait_for("the assignments to stop changing", is_quiet)
 
     def marked_down(self):
         """Counts how often each hostname was marked down. Reads the logs, because polling misses short outages."""

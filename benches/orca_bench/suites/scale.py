@@ -5,7 +5,7 @@ import time
 
 from .. import engines
 from ..measure import Failed, bench_binary, pss_mib, rounded, run_json, spread, timed
-from ..stub_cluster import IMAGE, MANAGERS, REPLICAS, WORKLOADS, StubCluster
+from ..stub_cluster import IMAGE, MANAGERS, REPLICAS, StubCluster
 from .base import SingleHostSuite
 from .swarm import wait_for_write
 
@@ -21,8 +21,8 @@ class Suite(SingleHostSuite):
     def cluster(self):
         """Runs every phase on one cluster of each size in NODES."""
         sizes, workload = os.environ.get("NODES", "100").replace(",", " ").split(), os.environ.get("WORKLOAD", "plain")
-        if workload not in WORKLOADS or not all(size.isdigit() and int(size) > MANAGERS for size in sizes):
-            raise Failed(f"NODES must list numbers above {MANAGERS}, and WORKLOAD must be one of {', '.join(WORKLOADS)}")
+        if not all(size.isdigit() and int(size) > MANAGERS for size in sizes):
+            raise Failed(f"NODES must list numbers above {MANAGERS}")
         for nodes in map(int, sizes):
             with StubCluster(self.sandbox, self.archive, self.orca_binary) as cluster:
                 run = Run(cluster, nodes, workload)
@@ -115,8 +115,8 @@ class Run:
 
     def idle(self):
         """CPU usage and memory of the leader and of the busier follower."""
+        self.cluster.wait_until_quiet()
         leader = self.cluster.leader()
-        time.sleep(SETTLE_SECONDS)
         cpu = self.cluster.cpu_percent(IDLE_SECONDS)
         memory = {node: pss_mib([node.daemon.pid]) for node in cpu}
         return {

@@ -22,7 +22,7 @@ async function waitForTasks(count) {
 async function load(link, tasks) {
   await page?.close();
   page = await browser.newPage({ viewport: { width: 1440, height: 900 }, locale: "en-US" });
-  page.setDefaultTimeout(120_000);
+  page.setDefaultTimeout(30_000);
   devtools = await page.context().newCDPSession(page);
   let bytes = 0;
   devtools.on("Network.loadingFinished", (event) => {
@@ -77,6 +77,9 @@ try {
     const [name, ...args] = JSON.parse(line);
     console.log(JSON.stringify(await commands[name](...args)));
   }
+} catch (error) {
+  console.error(`The page shows: ${(await page?.innerText("body"))?.slice(0, 1000)}`);
+  throw error;
 } finally {
   await browser.close();
 }
