@@ -2,10 +2,9 @@ import { ArrowRight } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { ServiceSummary } from "../../api/cluster";
 import { Button, capitalize, HEALTH_TONES, LinkButton, Name, paths, Spinner, ToneIcon } from "../../components";
+import { hasProblem } from "./tasks";
 
 const COLLAPSED_COUNT = 14;
-
-const hasProblem = ({ health }: ServiceSummary) => health === "failing" || health === "degraded";
 
 interface ServiceLegendProps {
   services: ServiceSummary[];

@@ -15,7 +15,7 @@ import { HealthKey, ServiceLegend } from "./Legend";
 import { Motion } from "./Motion";
 import { NodeCard } from "./NodeCard";
 import { TaskTooltip } from "./TaskTooltip";
-import { expandTasks } from "./tasks";
+import { expandTasks, hasProblem } from "./tasks";
 import type { Topology } from "./types";
 import "./topology.css";
 
@@ -23,6 +23,9 @@ import "./topology.css";
 const MAX_DETAILED_TASKS = 120;
 /** With more tasks than this, measuring their positions on each update would slow the page down. */
 const MAX_ANIMATED_TASKS = 500;
+
+/** With more nodes than this, some are off the screen, so the nodes with problems come first. */
+const MAX_NODES_BY_NAME = 12;
 
 const DENSITIES = [
   { value: "detailed", label: "Detailed" },
@@ -61,10 +64,16 @@ export function TopologyPage() {
   );
 }
 
+function urgency({ node, tasks }: Topology["nodes"][number]): number {
+  if (hasProblem(node)) return 2;
+  return tasks.some(([, , , health]) => hasProblem({ health })) ? 1 : 0;
+}
+
 /** Returns the nodes that match with all their tasks, and the other nodes with the tasks that match. */
 function groupTasks({ nodes, services, unassigned }: Topology, search: string) {
   const matches = matcher(search);
-  return [...nodes, { node: null, tasks: unassigned }].flatMap(({ node, tasks }) => {
+  const ordered = nodes.length > MAX_NODES_BY_NAME ? nodes.toSorted((a, b) => urgency(b) - urgency(a)) : nodes;
+  return [...ordered, { node: null, tasks: unassigned }].flatMap(({ node, tasks }) => {
     const found = expandTasks(tasks, services).filter((task) =>
       matches(`${node?.name ?? ""} ${task.name} ${task.state}`),
     );

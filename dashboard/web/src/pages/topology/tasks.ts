@@ -18,3 +18,5 @@ export function expandTasks(tasks: TopologyTask[], services: ServiceSummary[]): 
     return { id, name: `${service}.${slot || id.slice(0, 6)}`, service, health, state, outdated };
   });
 }
+
+export const hasProblem = ({ health }: { health: Health }) => health === "failing" || health === "degraded";
