@@ -33,12 +33,3 @@ export function Command({ text }: { text: string }) {
     </div>
   );
 }
-
-export function Code({ text, label }: { text: string; label: string }) {
-  return (
-    <figure class="code-block" aria-label={label}>
-      <pre>{safeText(text)}</pre>
-      <CopyButton text={text} />
-    </figure>
-  );
-}

@@ -78,6 +78,7 @@ export function ContainersPage() {
   return (
     <Page
       title="Containers"
+      description="The containers of services and projects, and those started by hand."
       actions={
         nodes.length > 1 && (
           <Select label="Node" value={result.data?.selected ?? node} options={options} onChange={setNode} />

@@ -73,7 +73,7 @@ function Totals({ overview }: { overview: Overview }) {
         label="Services"
         icon={Boxes}
         href="/services"
-        hint={`${shortfall(services, "healthy")} · ${plural(stacks, "stack")}`}
+        hint={shortfall(services, "healthy") + (stacks > 0 ? ` · ${plural(stacks, "stack")}` : "")}
         {...ratio(services)}
       />
       <Stat label="Tasks" icon={Box} href="/topology" hint={shortfall(tasks, "running")} {...ratio(tasks)} />
