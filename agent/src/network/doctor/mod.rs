@@ -112,6 +112,8 @@ impl NetworkController {
         };
         let known = self.assignments();
         let balanced = known.endpoints.values().filter(|endpoint| endpoint.mode != EndpointMode::Container);
+        // Managers send no backends for a service that receives no traffic through this node.
+        let balanced = balanced.filter(|it| !(it.networks.is_empty() && it.ports.is_empty() && it.routes.is_empty()));
         let known = balanced.filter(|endpoint| is_selected(Some(endpoint.service)));
         let serving = known.map(|endpoint| (endpoint.service, serving(endpoint))).collect();
         Ok(Diagnosis { findings, serving })
