@@ -120,7 +120,10 @@ fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<
 
 /// Returns the service's endpoint if `node` needs it. `is_own` is true if the service has tasks on the node.
 fn endpoint_for_node(state: &State, service: &Service, node: NodeId, is_own: bool) -> Option<ServiceEndpoint> {
-    let serves = |on: &AttachmentSpec| state.network_of(on).is_some_and(|network| network.leases.contains_key(&node));
+    // The default bridge has no service discovery or VIPs, although nodes have leases in it.
+    let serves = |on: &AttachmentSpec| {
+        on.network != BRIDGE && state.network_of(on).is_some_and(|network| network.leases.contains_key(&node))
+    };
     let publishes = is_own && !service.endpoint.ports.is_empty() || routes::is_balanced_everywhere(service);
     if publishes || service.spec.network.attachments().iter().any(serves) {
         return Some(endpoint(state, service, node));

@@ -64,6 +64,20 @@ fn node_receives_labels_of_own_service_without_networks_or_ports() {
 }
 
 #[test]
+fn backends_on_the_default_bridge_are_sent_only_for_published_ports() {
+    for (ports, expected) in [(vec![], 0), (vec![port(Some(8080))], 1)] {
+        let mut world = TestCluster::new(2);
+        let network = NetworkMode::Networks(vec![on("bridge")]);
+        world.up(stack([ServiceSpec { network, ports, ..service("web") }])).unwrap();
+        world.converge();
+        for number in [1, 2] {
+            let endpoints = assignments(&world.state, node(number)).endpoints;
+            assert_eq!(endpoints.values().map(|endpoint| endpoint.backends.len()).sum::<usize>(), expected);
+        }
+    }
+}
+
+#[test]
 fn node_keeps_the_container_of_an_orphaned_task_in_the_history() {
     let mut world = TestCluster::new(2);
     world.up(stack([rolling("web", |_| ())])).unwrap();
