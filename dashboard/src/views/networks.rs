@@ -53,7 +53,8 @@ pub fn cluster(snapshot: &Snapshot) -> Result<Vec<NetworkRow>> {
             containers.entry(endpoint.network).or_default().extend(attached);
         }
     }
-    let rows = snapshot.networks().map(|network| NetworkRow {
+    // As in `orca network ls`, the managers' `bridge` network is left out, because each node has a local one.
+    let rows = snapshot.networks().filter(|network| network.spec.name != "bridge").map(|network| NetworkRow {
         id: network.id.to_string(),
         name: network.spec.name.clone(),
         driver: network.spec.driver.clone(),

@@ -83,6 +83,10 @@ test("networks list their services and containers", async ({ page, cluster, uniq
   ]);
   await expect(rows(page, "Local networks", "blog_default")).toContainText("blog-app-1");
   await expect(rows(page, "Local networks", "shop_front")).toHaveCount(0);
+  await expect(rows(page, "Cluster networks", "bridge")).toHaveCount(0);
+  await select(page, "Node", "host2");
+  await expect(rows(page, "Local networks", "blog_default")).toHaveCount(0);
+  await expect(rows(page, "Local networks", "none")).toBeVisible();
 
   const [network, container] = [unique("private"), unique("client")];
   await cluster.orca("network", "create", "--driver=overlay", "--internal", "--attachable", network);

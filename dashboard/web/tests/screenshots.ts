@@ -36,5 +36,6 @@ test("every page", async ({ page, cluster }) => {
 
 test("README image", async ({ page, cluster }) => {
   await visit(page, cluster, PAGES.cluster.overview);
+  await page.waitForTimeout(REDRAW_MS);
   await page.screenshot({ path: join(REPOSITORY, "docs/images/dashboard.png") });
 });

@@ -8,6 +8,7 @@ import {
   Name,
   paths,
   safeText,
+  shortId,
   Table,
   type Tone,
 } from "../../components";
@@ -47,7 +48,7 @@ const COLUMNS: Column<Entry>[] = [
         <span class="muted">
           <Name value={entry.kind} />
         </span>
-        <Name value={entry.name || entry.id} href={link(entry)} />
+        <Name value={(entry.name || entry.id).replace(/^[0-9a-f]{64}$/, shortId)} href={link(entry)} />
       </span>
     ),
   },

@@ -111,7 +111,7 @@ function Tasks({ tasks }: { tasks: TaskRow[] }) {
         />
       }
     >
-      <TaskTable tasks={shown} searchable />
+      <TaskTable tasks={shown} searchable singleNode />
     </Card>
   );
 }

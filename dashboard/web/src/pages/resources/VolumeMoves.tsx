@@ -7,7 +7,7 @@ function progress({ state, step, message }: VolumeMove) {
   return (
     message && (
       <>
-        <Prose text={message} />
+        <Prose text={capitalize(message)} />
         {state === "moving" && (
           <Meter
             label="Progress"

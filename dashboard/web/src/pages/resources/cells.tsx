@@ -14,7 +14,7 @@ export function Users({ items, none = "Unused" }: { items: Item[]; none?: string
   const [expanded, setExpanded] = useState(false);
   if (items.length === 0) return <span class="muted">{none}</span>;
   return (
-    <span class="row">
+    <span class="row" style={{ gap: "var(--space-1) var(--space-4)" }}>
       {items.slice(0, expanded ? undefined : COLLAPSED_NAMES).map((item) => (
         <Name key={`${item.href} ${item.value}`} {...item} />
       ))}

@@ -64,19 +64,27 @@ const SEARCH = {
   ],
 };
 
-export function TaskTable({ tasks, searchable }: { tasks: TaskRow[]; searchable?: boolean }) {
+interface TaskTableProps {
+  tasks: TaskRow[];
+  searchable?: boolean;
+  /** Hides the node's column and filter. */
+  singleNode?: boolean;
+}
+
+export function TaskTable({ tasks, searchable, singleNode }: TaskTableProps) {
+  const isShown = ({ id }: { id: string }) => !singleNode || id !== "node";
   return (
     <Table
       label="Tasks"
       rows={tasks}
       rowKey={(task) => task.id}
-      columns={tasks.some(details) ? [...COLUMNS, DETAILS] : COLUMNS}
+      columns={(tasks.some(details) ? [...COLUMNS, DETAILS] : COLUMNS).filter(isShown)}
       empty={
         <EmptyState icon={Box} title="No tasks">
           No task is running or waiting to run.
         </EmptyState>
       }
-      {...(searchable && SEARCH)}
+      {...(searchable && { ...SEARCH, filters: SEARCH.filters.filter(isShown) })}
     />
   );
 }
