@@ -12,7 +12,7 @@ TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack 
 	iperf3 iproute2 iptables iputils-ping jq nftables openssh-client openssl pebble python3 runc skopeo tcpdump util-linux
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio debootstrap kmod nfs-kernel-server qemu-system-x86 secilc \
 	user-mode-linux wireguard-go wireguard-tools
-BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core iproute2 nftables procps util-linux
+BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux
 
 PREFIX ?= /usr/local
 

@@ -22,7 +22,7 @@ async function bundle(entryPoint, options) {
     entryNames: "[name]-[hash]",
     // The first versions with the CSS function light-dark().
     target: ["chrome123", "firefox120", "safari17.5"],
-    loader: { ".woff2": "file", ".svg": "file" },
+    loader: { ".svg": "file" },
     bundle: true,
     minify: true,
     metafile: true,

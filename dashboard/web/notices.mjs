@@ -3,8 +3,8 @@
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 
-/** The licences that the bundle may contain. OFL-1.1 is for fonts. */
-const ALLOWED = ["Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT", "OFL-1.1"];
+/** The licences that the bundle may contain. */
+const ALLOWED = ["Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT"];
 
 async function notice(directory) {
   const { name, version, license } = JSON.parse(await readFile(join(directory, "package.json"), "utf8"));
