@@ -103,8 +103,8 @@ fn describe_reservations(node: &Node, tasks: &[&Task]) -> Vec<String> {
         tasks.len(),
         in_cpus(used_cpus),
         in_cpus(all_cpus),
-        human::size(used_memory),
-        human::size(all_memory),
+        human::binary_size(used_memory),
+        human::binary_size(all_memory),
     )];
     let is_full = |used: u64, all: u64| all > 0 && used.saturating_mul(10) >= all.saturating_mul(9);
     let mut name = |what: &str, amount: &dyn Fn(&Task) -> u64, format_amount: &dyn Fn(u64) -> String| {
@@ -119,7 +119,7 @@ fn describe_reservations(node: &Node, tasks: &[&Task]) -> Vec<String> {
         name("CPU", &cpus, &in_cpus);
     }
     if is_full(used_memory, all_memory) {
-        name("memory", &memory, &human::size);
+        name("memory", &memory, &human::binary_size);
     }
     lines
 }

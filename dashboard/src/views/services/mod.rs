@@ -83,11 +83,14 @@ pub fn detail(snapshot: &Snapshot, name: &str) -> Result<ServiceDetail> {
     let is_current = |task: &&Task| task.is_live() && (task.run.is_none() || !task.status.state.is_terminal());
     let mut current: Vec<&Task> = snapshot.tasks_of(service.id).filter(is_current).collect();
     current.sort_by_cached_key(|task| !task_health(snapshot, task).0.needs_attention());
+    // No node serves a VIP on the default bridge.
+    let bridge = snapshot.networks().find(|network| network.spec.name == "bridge").map(|it| it.id);
+    let vips = service.endpoint.vips.iter().filter(|vip| Some(vip.network) != bridge);
     Ok(ServiceDetail {
         summary: ServiceSummary::new(snapshot, service),
         image_reference: service.spec.container.image.clone(),
         created_at: millis(service.meta.created_at),
-        virtual_ips: service.endpoint.vips.iter().map(|vip| Address::new(snapshot, vip.network, vip.address)).collect(),
+        virtual_ips: vips.map(|vip| Address::new(snapshot, vip.network, vip.address)).collect(),
         ports: Port::list(service),
         has_routes: !service.active_routes().is_empty(),
         tasks: current.into_iter().take(OVERVIEW_TASKS).map(|task| TaskRow::new(snapshot, task)).collect(),

@@ -44,7 +44,7 @@ const COLUMNS: Column<Entry>[] = [
     id: "object",
     header: "Object",
     cell: (entry) => (
-      <span class="row">
+      <span class="row" style={{ flexWrap: "nowrap" }}>
         <span class="muted">
           <Name value={entry.kind} />
         </span>
