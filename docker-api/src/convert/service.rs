@@ -1,5 +1,6 @@
 //! Converts services to the output of `service inspect`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::{EndpointMode, Network, NetworkId, PortSpec, PublishMode, Task, TaskState, Vip};
@@ -46,12 +47,13 @@ pub fn service_status<'a>(
         let completed_tasks = tasks.iter().filter(|task| task.status.state == TaskState::Complete).count();
         return ServiceStatus { running_tasks, desired_tasks, completed_tasks };
     }
-    let current: Vec<&Task> =
-        tasks.filter(|task| task.is_live() && task.spec_version == service.spec_version).collect();
+    let live: Vec<&Task> = tasks.filter(|task| task.is_live()).collect();
+    let current: Vec<&Task> = live.iter().copied().filter(|task| task.spec_version == service.spec_version).collect();
     let done = current.iter().filter(|task| task.status.state == TaskState::Complete).count();
     let (desired_tasks, completed_tasks) = match service.spec.mode {
         model::ServiceMode::Replicated { replicas } => (replicas as usize, 0),
-        model::ServiceMode::Global => (current.len(), 0),
+        // During an update, a node has an outdated task, a current one, or both.
+        model::ServiceMode::Global => (live.iter().map(|task| task.slot_key()).collect::<BTreeSet<_>>().len(), 0),
         model::ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             ((total_completions as usize).saturating_sub(done).min(max_concurrent as usize), done)
         }

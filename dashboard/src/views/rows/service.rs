@@ -117,7 +117,7 @@ mod tests {
     use model::{ContainerPhase, TaskState};
 
     use super::*;
-    use crate::cluster::test_fixture::{cluster, pending_task, running_task, service};
+    use crate::cluster::test_fixture::{cluster, node_id, pending_task, running_task, service};
 
     /// Summarizes a service of two tasks after changing the first `count` of them.
     fn summary(count: u32, change: impl Fn(&mut Task)) -> (Health, &'static str) {
@@ -143,6 +143,17 @@ mod tests {
         assert_eq!(summary(2, |task| *task = pending_task(1, task.slot)), (Health::Starting, "starting"));
         assert_eq!(summary(2, |task| task.intent.stopped = true), (Health::Stopped, "stopped"));
         assert_eq!(summary(2, |task| task.status.state = TaskState::Complete), (Health::Complete, "complete"));
+    }
+
+    #[test]
+    fn global_service_wants_one_task_per_node_during_an_update() {
+        let (mut snapshot, mut global) = (cluster(), service(1));
+        (global.spec.mode, global.spec_version) = (ServiceMode::Global, 2);
+        for (number, node, spec_version) in [(1, 1, 1), (2, 2, 1), (3, 2, 2)] {
+            let task = Task { pinned_node: Some(node_id(node)), spec_version, ..running_task(1, number) };
+            snapshot.state.put_task(task, None);
+        }
+        assert_eq!(ServiceSummary::new(&snapshot, &global).desired, 2);
     }
 
     #[test]
