@@ -22,6 +22,7 @@ const INVENTORY: Duration = Duration::from_secs(5);
 pub enum Query {
     // The cluster.
     Status,
+    InSwarm,
     Overview,
     Topology,
     Why { kind: why::Subject, id: String },
@@ -66,6 +67,7 @@ impl Query {
         match self {
             // The cluster.
             Self::Status => feed::derived(app, |snapshot| Ok(snapshot.status.clone())),
+            Self::InSwarm => feed::derived(app, |snapshot| Ok(snapshot.require()?.is_swarm)),
             Self::Overview => feed::derived(app, |snapshot| Ok(overview::overview(snapshot.require()?))),
             Self::Topology => feed::derived(app, |snapshot| Ok(topology::topology(snapshot.require()?))),
             Self::Why { kind, id } => feed::streamed(why::watch(app.clone(), kind, id)),

@@ -57,6 +57,11 @@ impl Snapshot {
         if self.loaded { Ok(self) } else { Err(Status::unavailable(self.status.message.clone())) }
     }
 
+    /// Returns the role of `node`. A node outside a swarm manages itself, whatever its spec says.
+    pub fn role_of(&self, node: &model::Node) -> model::NodeRole {
+        if self.is_swarm { node.spec.role } else { model::NodeRole::Manager }
+    }
+
     /// Returns whether the first attempt to load the state is still in progress.
     pub fn is_connecting(&self) -> bool {
         self.status.state == ConnectionState::Connecting

@@ -27,7 +27,7 @@ pub enum ConnectionState {
 pub struct ConnectionStatus {
     pub state: ConnectionState,
     pub title: &'static str,
-    /// The cause, in the words that the CLI would print. Empty while connected.
+    /// The cause, and what to do. Empty while connected.
     pub message: String,
     pub notice: Option<Notice>,
 }
@@ -71,7 +71,10 @@ impl ConnectionStatus {
         let is_worker = !swarm.cluster.is_empty() && swarm.role() == NodeRole::Worker;
         let state = match error.code() {
             Code::FailedPrecondition if swarm.locked => ConnectionState::Locked,
-            Code::FailedPrecondition if is_worker => ConnectionState::Worker,
+            Code::FailedPrecondition if is_worker => {
+                let message = "a worker has no cluster state. Run `orca dashboard` on a manager to see the cluster.";
+                return Self::new(ConnectionState::Worker, message);
+            }
             Code::FailedPrecondition => {
                 return Self::new(ConnectionState::Unreachable, "its manager is not running yet");
             }

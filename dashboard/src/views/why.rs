@@ -123,7 +123,11 @@ impl Subscription {
                 let task = snapshot.find_task(id).ok_or_else(|| missing("task"))?;
                 Explanation { lines: vec![explainer.task(task)], ..Explanation::default() }
             }
-            Subject::Node => explainer.node(snapshot.find_node(id).ok_or_else(|| missing("node"))?),
+            Subject::Node => {
+                let mut node = snapshot.find_node(id).ok_or_else(|| missing("node"))?.clone();
+                node.spec.role = snapshot.role_of(&node);
+                explainer.node(&node)
+            }
         }))
     }
 }

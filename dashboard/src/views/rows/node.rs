@@ -57,7 +57,7 @@ impl NodeSummary {
         Self {
             id: node.id.to_string(),
             name: node.name(),
-            role: if snapshot.is_swarm { node.spec.role } else { NodeRole::Manager },
+            role: snapshot.role_of(node),
             state: node.state,
             availability: node.spec.availability,
             manager: node.manager.as_ref().map(|_| match is_unreachable {

@@ -60,7 +60,8 @@ impl TaskRow {
             canary: task.is_canary(),
             outdated: service.is_some_and(|service| is_outdated(service, task)),
             message: task.status.error.as_deref().or(snapshot.waiting(task.id)).map(str::to_owned),
-            exit_code: container.and_then(|container| container.exit_code),
+            // A restarted container still reports the exit code of its previous run.
+            exit_code: container.filter(|_| health != Health::Healthy).and_then(|container| container.exit_code),
             restarts: container.map_or(0, |container| container.restart_count),
             run: task.run,
             created_at: millis(task.meta.created_at),
