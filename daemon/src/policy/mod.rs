@@ -57,7 +57,7 @@ pub async fn enforce<F: Future<Output = Response<Body>>>(
     let uri = request.uri().clone();
     let is_admin = principal.role == Role::Admin;
     let is_proxied = request.headers().contains_key(api::tunnel::NODE_HEADER);
-    let decodes_proxied = is_proxied && request.extensions().get::<InProcess>().is_some();
+    let is_limited = is_proxied && (request.extensions().get::<InProcess>().is_some() || is_polled(uri.path()));
     let record = |status: &Status| audit.denial(&principal.name, uri.path(), status.message());
     let (rule, request) = match admit(&principal, request).await.inspect_err(record) {
         Ok(admitted) => admitted,
@@ -69,7 +69,7 @@ pub async fn enforce<F: Future<Output = Response<Body>>>(
     } else {
         serve(request).await
     };
-    if is_admin && !decodes_proxied {
+    if is_admin && !is_limited {
         return response;
     }
     if let Some(status) = Status::from_header_map(response.headers()) {
@@ -81,11 +81,19 @@ pub async fn enforce<F: Future<Output = Response<Body>>>(
         }
     }
     let filter = rule.response.filter(|_| !is_admin);
-    if filter.is_none() && !decodes_proxied {
+    if filter.is_none() && !is_limited {
         return response;
     }
     let limit = if is_proxied { Limit::of_node(uri.path()) } else { Limit::TRUSTED };
     response.map(|body| messages::filter_response(body, limit, filter, principal))
+}
+
+/// Returns whether the dashboard polls the RPC at `path`. It often runs on a manager, whose memory a worker's response
+/// must not exhaust.
+fn is_polled(path: &str) -> bool {
+    let methods =
+        ["/InspectContainer", "/ListContainers", "/ListImages", "/ListNetworks", "/ListPulls", "/ListVolumes"];
+    methods.into_iter().any(|method| path.ends_with(method))
 }
 
 /// Returns the request as it may be served, with its rule.

@@ -206,6 +206,18 @@ async fn node_response_with_huge_decoded_size_is_rejected() {
     }
 }
 
+#[tokio::test]
+async fn node_responses_that_the_dashboard_polls_are_limited_for_admins() {
+    for path in ["/orca.node.v1.Node/ListImages", "/orca.network.v1.Networks/ListNetworks"] {
+        for (count, is_accepted) in [(100, true), (700_000, false)] {
+            let request = Request::post(path).header(api::tunnel::NODE_HEADER, "worker").body(Body::empty()).unwrap();
+            let serve = |_| std::future::ready(Response::new(body_of(&field(1, Vec::new()).repeat(count))));
+            let response = enforce(&Recorder::default(), Principal::new("ann", Role::Admin), request, serve).await;
+            assert_eq!(response.into_body().collect().await.is_ok(), is_accepted, "{path} {count}");
+        }
+    }
+}
+
 #[test]
 fn filters_cannot_confirm_a_guess_of_the_config_hash() {
     use model::compose_label::CONFIG_HASH;
