@@ -4,6 +4,8 @@ use api::node::LogRun;
 
 /// The maximum number of bytes buffered for an unterminated line before it is emitted as a line.
 const MAX_LINE_BYTES: usize = 1 << 20;
+/// The maximum size of the timestamp that is repeated for each part of a long line. A worker can send any text.
+const MAX_TIME_BYTES: usize = 64;
 
 /// A log line with its timestamp.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +66,7 @@ impl LineSplitter {
                     continue;
                 }
                 // The remainder of the line keeps the same timestamp.
-                rest = [split_timestamp(partial).0, b" "].concat();
+                rest = [split_timestamp(&partial[..MAX_TIME_BYTES]).0, b" "].concat();
                 partial.push(b'\n');
             }
             lines.push(Line { stderr: run.stderr, bytes: std::mem::replace(partial, rest) });
@@ -186,5 +188,13 @@ pub mod tests {
         assert_eq!(more, lines("2 d\n3 e\n"));
         assert_eq!(cursor.advance_and_tail(lines("4 f\n"), 0), []);
         assert_eq!(cursor.resume(), Some(("4", false)));
+    }
+
+    #[test]
+    fn oversized_timestamp_is_not_repeated_for_each_chunk() {
+        let run = |text: String| LogRun { text: text.into(), ..LogRun::default() };
+        let mut splitter = LineSplitter::default();
+        assert_eq!(splitter.split(&run("9".repeat(MAX_LINE_BYTES) + " ")).len(), 1);
+        assert!(splitter.split(&run("x".into())).is_empty());
     }
 }
