@@ -201,7 +201,7 @@ impl Attachment {
                 input => input,
             })
         };
-        let input_task = spawn_input(inputs, session.input, handle_input, sender.clone());
+        let input_task = spawn_input(inputs, session.input, handle_input, sender.clone(), None);
         let end = tokio::select! {
             end = pump_output(&mut session.output, &sender) => end,
             () = detached.notified() => OutputEnd::ClientGone,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::node as wire;
 use api::node::exec_input;
@@ -25,6 +26,9 @@ const CHANNEL_CAPACITY: usize = 8;
 const MAX_CREATED: usize = 1024;
 /// The exit code of a process that SIGKILL terminated.
 const KILLED: u8 = 137;
+/// How long a process with `kill_on_disconnect` may leave its input buffer full. A disconnect can be queued behind that
+/// input, and would never arrive.
+const INPUT_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub async fn create_exec(service: &NodeService, start: wire::ExecStart) -> Result<wire::CreateExecResponse, Status> {
     let container = running_container(service, &start)?;
@@ -100,7 +104,8 @@ async fn serve(
         }
         input
     };
-    let input_task = spawn_input(inputs, session.input, handle_input, sender.clone());
+    let stall_timeout = kill_on_disconnect.then_some(INPUT_STALL_TIMEOUT);
+    let input_task = spawn_input(inputs, session.input, handle_input, sender.clone(), stall_timeout);
     let last = match pump_output(&mut session.output, &sender).await {
         OutputEnd::Exited(code) => {
             tracker.exited(code);

@@ -1,5 +1,7 @@
 //! Copies standard I/O between a client's gRPC stream and a shim session, with bounded buffering in both directions.
 
+use std::time::Duration;
+
 use api::node as wire;
 use api::node::stream_output::Output;
 use tokio::sync::mpsc;
@@ -80,16 +82,28 @@ pub async fn pump_output(session: &mut SessionOutput, sender: &OutputSender) -> 
 /// Forwards a client's input to the process until the client closes its stream or the process exits.
 ///
 /// # Errors
-/// Fails if the stream breaks or a message is invalid.
+/// Fails if the stream breaks, a message is invalid, or the process accepts no input for `stall_timeout`.
 pub async fn pump_input<T>(
     mut client: Streaming<T>,
     session: &mut SessionInput,
     read: impl Fn(T) -> Option<Input>,
+    stall_timeout: Option<Duration>,
 ) -> Result<(), Status> {
     while let Some(message) = client.message().await? {
         let input = read(message).ok_or_else(|| {
             Status::invalid_argument("protocol error: only the first message of a stream may be a start message")
         })?;
+        if !send_input(session, input, stall_timeout).await? {
+            // The process has exited. Its exit code arrives on the output stream.
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Sends one message to the shim. Returns `false` if the session has closed.
+async fn send_input(session: &mut SessionInput, input: Input, stall_timeout: Option<Duration>) -> Result<bool, Status> {
+    let send = async {
         let sent = match input {
             Input::Stdin(bytes) => session.stdin(&bytes).await,
             Input::CloseStdin => session.close_stdin().await,
@@ -97,12 +111,12 @@ pub async fn pump_input<T>(
             Input::Signal(name) => session.kill(signal::parse(&name)?).await,
             Input::Detach => Ok(()),
         };
-        if sent.is_err() {
-            // The process has exited. Its exit code arrives on the output stream.
-            break;
-        }
-    }
-    Ok(())
+        Ok::<_, Status>(sent.is_ok())
+    };
+    let Some(limit) = stall_timeout else { return send.await };
+    let stalled =
+        |_| Status::aborted(format!("the session ended because the process left its input unread for {limit:?}"));
+    tokio::time::timeout(limit, send).await.map_err(stalled)?
 }
 
 /// Spawns a task that forwards a client's input to the process. Invalid input ends the stream with an error. The task
@@ -112,9 +126,10 @@ pub fn spawn_input<T: Send + 'static>(
     mut session: SessionInput,
     read: impl Fn(T) -> Option<Input> + Send + 'static,
     sender: OutputSender,
+    stall_timeout: Option<Duration>,
 ) -> JoinHandle<SessionInput> {
     let forward = async move {
-        match pump_input(client, &mut session, read).await {
+        match pump_input(client, &mut session, read, stall_timeout).await {
             // `Cancelled` means that the client disconnected, which the output side handles.
             Ok(()) => {}
             Err(status) if status.code() == tonic::Code::Cancelled => {}
@@ -207,5 +222,17 @@ mod tests {
         };
         assert_eq!(status.code(), tonic::Code::DataLoss);
         assert!(status.message().contains("too far behind"));
+    }
+
+    #[tokio::test]
+    async fn input_that_is_never_read_times_out() {
+        let (_dir, mut session) = session(|stream| async move {
+            let _open = stream;
+            std::future::pending::<()>().await;
+        })
+        .await;
+        let input = Input::Stdin(vec![0; 32 << 20].into());
+        let sent = send_input(&mut session.input, input, Some(Duration::from_millis(10))).await;
+        assert_eq!(sent.unwrap_err().code(), tonic::Code::Aborted);
     }
 }
