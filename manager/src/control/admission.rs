@@ -48,8 +48,9 @@ impl ControlApi {
 
 #[cfg(test)]
 mod tests {
-    use api::control::ApplyStackRequest;
     use api::control::control_client::ControlClient;
+    use api::control::plan_request::Change;
+    use api::control::{ApplyStackRequest, MoveVolumeRequest, PlanRequest, RollbackStackRequest, UpdateNodeRequest};
     use model::{Mount, MountSource, NetworkMode, STACK_LABEL, Stack, StackMember, VolumeSpec};
     use tonic::{Code, Request};
 
@@ -72,10 +73,7 @@ mod tests {
         request
     }
 
-    /// Each request is valid alone, and the state machine would accept them all.
-    #[tokio::test]
-    async fn only_one_of_several_concurrent_deployers_gets_a_volume() {
-        let dir = tempfile::tempdir().unwrap();
+    async fn start(dir: &tempfile::TempDir) -> Manager {
         let config = ManagerConfig {
             data_dir: dir.path().join("data"),
             node: node(1),
@@ -85,12 +83,37 @@ mod tests {
             signers: None,
             acme: None,
         };
-        let manager = Manager::start(config).await.unwrap();
+        Manager::start(config).await.unwrap()
+    }
+
+    /// Each request is valid alone, and the state machine would accept them all.
+    #[tokio::test]
+    async fn only_one_of_several_concurrent_deployers_gets_a_volume() {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = start(&dir).await;
         let client = ControlClient::new(manager.control_service());
         let deploy = async |stack| client.clone().apply_stack(claim(stack, "a_b_c_data")).await.map(drop);
         let results = futures::future::join_all([deploy("a"), deploy("a_b"), deploy("a_b_c")]).await;
         let errors = Vec::from_iter(results.iter().filter_map(|result| Some(result.as_ref().err()?.code())));
         assert_eq!(errors, [Code::PermissionDenied; 2], "{results:?}");
+        manager.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn deployer_cannot_plan_changes_outside_its_stacks() {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = start(&dir).await;
+        let (node, spec) = (node(1).to_string(), Some(model::NodeSpec::default().into()));
+        for change in [
+            Change::MoveVolume(MoveVolumeRequest { name: "data".into(), source: node.clone(), target: None }),
+            Change::UpdateNode(UpdateNodeRequest { node, spec, ..Default::default() }),
+            Change::RollbackStack(RollbackStackRequest { stack: "other".into(), release: 1 }),
+        ] {
+            let mut request = Request::new(PlanRequest { change: Some(change), save: false });
+            request.extensions_mut().insert(Scope(["shop".into()].into()));
+            let error = ControlClient::new(manager.control_service()).plan(request).await.unwrap_err();
+            assert_eq!(error.code(), Code::PermissionDenied, "{error}");
+        }
         manager.shutdown().await;
     }
 }

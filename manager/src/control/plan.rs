@@ -10,6 +10,7 @@ use model::{FieldDiff, NodeSpec};
 use tonic::Status;
 
 use super::{ControlApi, intent_command, parse, releases, saved_plan, services, stacks, to_status, volumes};
+use crate::deployer::Refusal;
 use crate::dry_run::{Action, DryRunResult, ObjectKind, ServiceDiff, Step, TaskChange, dry_run};
 use crate::scheduler::volume_move;
 use crate::state::{Command, State};
@@ -63,8 +64,11 @@ pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Stat
 
 /// Returns the move that would start, and the tasks that would follow the volumes.
 fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Result<PlanResponse, Status> {
+    // The errors of a move describe other stacks, so the role is checked first.
+    if api.scope.is_some() {
+        return Err(Refusal::AdminOnly.into());
+    }
     let planned = volumes::requested_move(state, request)?;
-    api.admit(state, &mut [Command::PutMove(Box::new(planned.clone()))])?;
     let mut tasks: BTreeMap<String, Vec<TaskPlan>> = BTreeMap::new();
     let source = state.nodes.get(&planned.source);
     for task in source.into_iter().flat_map(|source| volume_move::tasks(state, &planned.volumes, source)) {
