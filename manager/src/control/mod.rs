@@ -60,7 +60,7 @@ use api::control::{ListImportsRequest, ListImportsResponse, SetImportApprovalReq
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use model::{ServiceId, TaskId};
-use tokio::sync::{Mutex, RwLock};
+use tokio::sync::{Mutex, RwLock, Semaphore};
 use tonic::{Request, Response, Status};
 
 use crate::ca::external::OptionalSigner;
@@ -90,6 +90,7 @@ pub struct ControlApi {
     admission_lock: Arc<RwLock<()>>,
     /// Serializes updates of the cluster settings, because each one reads the result of the previous one.
     settings_lock: Arc<Mutex<()>>,
+    plan_slots: Arc<Semaphore>,
     signers: OptionalSigner,
     imports: Arc<PendingImports>,
 }
@@ -104,7 +105,8 @@ impl ControlApi {
         imports: Arc<PendingImports>,
     ) -> Self {
         let (request_meta, scope, admission_lock, settings_lock) = Default::default();
-        Self { store, nodes, request_meta, scope, admission_lock, settings_lock, signers, imports }
+        let plan_slots = Arc::new(Semaphore::new(plan::MAX_CONCURRENT));
+        Self { store, nodes, request_meta, scope, admission_lock, settings_lock, plan_slots, signers, imports }
     }
 
     /// Returns a copy of the service that attributes its proposals to the actor and request ID of the given gRPC
@@ -323,7 +325,7 @@ impl Control for ControlApi {
     }
 
     async fn plan(&self, request: Request<PlanRequest>) -> Result<Response<PlanResponse>, Status> {
-        plan::plan(&self.for_request(&request), request.into_inner()).map(Response::new)
+        plan::plan(self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn watch_audit_log(

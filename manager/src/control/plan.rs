@@ -16,8 +16,21 @@ use crate::scheduler::volume_move;
 use crate::state::{Command, State};
 use crate::store::{id_source, now};
 
+/// The number of plans that are computed at the same time. Each holds several copies of the state.
+pub const MAX_CONCURRENT: usize = 2;
+
 /// Computes the effects of a change on the current state without applying it.
-pub fn plan(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Status> {
+pub async fn plan(api: ControlApi, request: PlanRequest) -> Result<PlanResponse, Status> {
+    let permit = api.plan_slots.clone().acquire_owned().await;
+    // A large plan takes seconds, and must not delay the heartbeats of Raft and of the agents.
+    let task = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        compute(&api, request)
+    });
+    task.await.unwrap_or_else(|_| Err(Status::unavailable("this manager has stopped")))
+}
+
+fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Status> {
     let PlanRequest { change, save } = request;
     let state = api.store.snapshot();
     let change = change.ok_or_else(|| Status::invalid_argument("the request has no change to plan"))?;
