@@ -13,6 +13,7 @@ mod history;
 mod outbox;
 mod position;
 mod reader;
+mod slots;
 mod targets;
 mod text;
 
@@ -26,7 +27,7 @@ use axum::response::Response;
 use model::rfc3339;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::app::App;
@@ -40,8 +41,6 @@ use targets::{Source, Target};
 
 /// The shortest time between two batches.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of containers whose existing lines are read at the same time.
-const CONCURRENT_HISTORY_READS: usize = 8;
 /// The number of existing lines that are read from all containers together, and from one container.
 const HISTORY_LINES: usize = 10_000;
 const HISTORY_LINES_PER_CONTAINER: usize = 2000;
@@ -95,7 +94,7 @@ async fn serve(app: App, request: Request, mut socket: Socket) -> Result<()> {
         request: request.node_request()?,
         formatter: text::Formatter::new(request.search.as_deref(), request.regex)?,
         outbox: Mutex::default(),
-        history_reads: Semaphore::new(CONCURRENT_HISTORY_READS),
+        history_reads: slots::Slots::default(),
     });
     tokio::select! {
         result = supervise(&app, &request, &shared, positions) => result,

@@ -15,6 +15,7 @@ use tonic::{Code, Status, Streaming};
 use super::history::History;
 use super::outbox::{Outbox, ReadState};
 use super::position::{Position, TIME_LEN, nanos};
+use super::slots::Slots;
 use super::targets::{Label, Target};
 use super::text::Formatter;
 use crate::app::App;
@@ -42,7 +43,7 @@ pub struct Shared {
     pub request: LogsRequest,
     pub formatter: Formatter,
     pub outbox: Mutex<Outbox>,
-    pub history_reads: Semaphore,
+    pub history_reads: Slots,
 }
 
 /// The reader of one container.
@@ -51,6 +52,7 @@ pub struct Reader {
     source: LogSource,
     request: LogsRequest,
     label: Label,
+    node_id: String,
     /// The last line that was read, whether or not it matched.
     position: Position,
     /// The number of existing lines to read. `None` once reading continues from `position`.
@@ -75,6 +77,7 @@ impl Reader {
             request: LogsRequest { container: target.container.clone(), ..shared.request.clone() },
             shared,
             label: target.label.clone(),
+            node_id: target.node.clone(),
             history: history.filter(|_| position.is_none()),
             position: position.unwrap_or_default(),
             failures: 0,
@@ -163,7 +166,7 @@ impl Reader {
 
     /// Reads ever larger windows of the log, from its end backwards, until more than `wanted` lines have matched.
     async fn read_history(&self, wanted: usize, is_growing: bool) -> Result<(History, Position), Status> {
-        let _permit = self.shared.history_reads.acquire().await;
+        let _permit = self.shared.history_reads.acquire(&self.node_id).await;
         let (mut history, mut end) = (History::new(wanted), None);
         // A fixed end lets the read finish even if the container writes faster than its log can be read.
         let Some(mut until) = self.time_from_end(1, self.request.until).await? else {
