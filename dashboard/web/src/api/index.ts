@@ -3,4 +3,5 @@
 export { ApiError, get, openSocket, post } from "./http";
 export { type Connection, type Query, reconnect, useConnection, useView, type ViewState } from "./live";
 export { type Auth, isAdmin, mayChange, type Role, type Session, signOut, useAuth, useSession } from "./session";
+export { useInSwarm } from "./swarm";
 export { useVisible } from "./visibility";

@@ -1,7 +1,7 @@
 import { useEffect } from "preact/hooks";
 import { reconnect, useConnection, useView } from "../api";
 import type { ConnectionStatus } from "../api/cluster";
-import { Button, Callout, type Tone, toast } from "../components";
+import { Button, Callout, capitalize, type Tone, toast } from "../components";
 
 /** Returns the state of both links: from the browser to `orca dashboard`, and from there to the daemon. */
 function useStatus() {
@@ -55,7 +55,7 @@ export function ConnectionBanner() {
       )}
       {!offline && status && status.state !== "connected" && status.state !== "connecting" && (
         <Callout tone={status.state === "worker" ? "info" : "warn"} title={status.title}>
-          {status.message}
+          {capitalize(status.message)}
         </Callout>
       )}
     </section>

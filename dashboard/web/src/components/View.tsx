@@ -1,5 +1,5 @@
-import { Lock, SearchX, Unplug } from "lucide-preact";
-import type { ComponentChildren } from "preact";
+import { Lock, SearchX, Server, Unplug } from "lucide-preact";
+import type { ComponentChildren, VNode } from "preact";
 import { useConnection, useView, type ViewState } from "../api";
 import type { ConnectionStatus } from "../api/cluster";
 import { LinkButton } from "./Button";
@@ -20,6 +20,10 @@ interface ViewProps<T> {
 
 /** Renders the data of a live view, or the reason why there is none. */
 export function View<T>({ result: { data, error }, what, page, rows, children }: ViewProps<T>) {
+  const status = useView<ConnectionStatus>(error ? { view: "status" } : null).data;
+  // Unlike an outage, this does not pass, so the last known state would mislead.
+  if (status?.state === "worker" && error?.message === status.message)
+    return inPage(page, <NeedsManager what={what} />);
   if (data !== undefined)
     return (
       <>
@@ -32,7 +36,23 @@ export function View<T>({ result: { data, error }, what, page, rows, children }:
   ) : (
     <Waiting what={what} rows={rows} />
   );
+  return inPage(page, state);
+}
+
+function inPage(page: PageProps | undefined, state: VNode) {
   return page ? <Page {...page}>{state}</Page> : state;
+}
+
+function NeedsManager({ what }: { what: string }) {
+  return (
+    <EmptyState
+      icon={Server}
+      title={`Only a manager can show the ${what}`}
+      action={<LinkButton href="/containers">View containers</LinkButton>}
+    >
+      A worker shows its own containers, logs, volumes, networks and images.
+    </EmptyState>
+  );
 }
 
 function Waiting({ what, rows }: { what: string; rows?: number }) {

@@ -25,7 +25,13 @@ export const PAGES = {
     "service-scheduled": "/services/shop_backup",
   },
   tasks: { task: "/tasks/:task", "task-logs": "/tasks/:task/logs", "task-shell": "/tasks/:task/shell" },
-  containers: { containers: "/containers", container: "/containers/:node/:container", logs: "/logs" },
+  containers: {
+    containers: "/containers",
+    container: "/containers/:node/:container",
+    "container-logs": "/containers/:node/:container/logs",
+    "container-shell": "/containers/:node/:container/shell",
+    logs: "/logs",
+  },
   resources: {
     nodes: "/nodes",
     node: "/nodes/host3",

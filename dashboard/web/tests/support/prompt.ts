@@ -20,13 +20,13 @@ export class Prompt {
   private offset = 0;
   private queue: Promise<string> = Promise.resolve("");
 
-  /** Starts three managers. */
-  constructor(dir: string) {
+  /** Starts three managers, or one manager and one worker. */
+  constructor(dir: string, hosts: 2 | 3 = 3) {
     // The program removes the cluster when its input closes. With its own session and a file for its output, it can
     // do so even after this process was killed.
     this.transcript = join(dir, "transcript");
     const output = openSync(this.transcript, "a");
-    const args = ["up", "3", "--orca", orcaBinary(), "--", ...DAEMON_FLAGS];
+    const args = ["up", String(hosts), "--orca", orcaBinary(), "--", ...DAEMON_FLAGS];
     const program = join(dirname(orcaBinary()), "cluster");
     this.child = spawn(program, args, { stdio: ["pipe", output, output], detached: true });
     closeSync(output);

@@ -1,6 +1,6 @@
 import { ArrowRightFromLine, Play } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { isAdmin, useSession } from "../../api";
+import { isAdmin, useInSwarm, useSession } from "../../api";
 import { Button } from "../../components";
 import { ActionDialog } from "./ActionDialog";
 
@@ -14,7 +14,9 @@ interface Props {
 /** Buttons that drain and activate a node. */
 export function NodeActions({ node, name = "this node", availability }: Props) {
   const [open, setOpen] = useState<"drain" | "activate" | null>(null);
-  if (!isAdmin(useSession())) return null;
+  const inSwarm = useInSwarm();
+  // Outside a swarm, the tasks have nowhere to go, and `orca node update` could not undo a drain.
+  if (!isAdmin(useSession()) || !inSwarm) return null;
   const [verb, done] = open === "drain" ? ["Drain", "Draining"] : ["Activate", "Activated"];
   return (
     <>

@@ -1,5 +1,7 @@
+import { SquareTerminal } from "lucide-preact";
+import { useRef } from "preact/hooks";
 import { isAdmin, useSession, useView } from "../../api";
-import { Page, paths, Tabs, View } from "../../components";
+import { EmptyState, Page, paths, Tabs, View } from "../../components";
 import { LogView } from "../logs/LogView";
 import { Shell } from "../shell/Shell";
 import { ContainerOverview } from "./ContainerOverview";
@@ -27,10 +29,22 @@ export function ContainerPage({ node, id, tab }: { node: string; id: string; tab
           fill={fill}
         >
           {tab === "logs" && <LogView source={{ kind: "container", id: container.id, node: container.node.id }} />}
-          {tab === "shell" && <Shell node={container.node.id} container={container.id} />}
+          {tab === "shell" && <ContainerShell key={container.id} container={container} />}
           {!fill && <ContainerOverview container={container} />}
         </Page>
       )}
     </View>
+  );
+}
+
+function ContainerShell({ container: { id, node, state } }: { container: ContainerDetail }) {
+  // The terminal stays after the container stops, so that its output can still be read.
+  const opened = useRef(false);
+  opened.current ||= state === "running";
+  if (opened.current) return <Shell node={node.id} container={id} />;
+  return (
+    <EmptyState icon={SquareTerminal} title="The container is not running">
+      A shell needs a running container.
+    </EmptyState>
   );
 }

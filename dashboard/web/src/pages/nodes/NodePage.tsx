@@ -1,5 +1,5 @@
 import { Box, Cpu, HardDrive, MemoryStick } from "lucide-preact";
-import { useView } from "../../api";
+import { useInSwarm, useView } from "../../api";
 import type { TaskRow } from "../../api/cluster";
 import {
   Card,
@@ -71,16 +71,20 @@ function Content(detail: NodeDetail) {
 }
 
 function Capacity({ node: { id, tasks, cpu, memory }, volumes }: NodeDetail) {
+  // The managers track volumes only in a swarm.
+  const inSwarm = useInSwarm();
   return (
     <Stats>
       <Stat icon={Box} label="Tasks" value={tasks} hint="Running or starting" />
-      <Stat
-        icon={HardDrive}
-        label="Volumes"
-        value={volumes}
-        hint="Named, and stored on this node"
-        href={`/volumes?node=${id}`}
-      />
+      {inSwarm && (
+        <Stat
+          icon={HardDrive}
+          label="Volumes"
+          value={volumes}
+          hint="Named, and stored on this node"
+          href={`/volumes?node=${id}`}
+        />
+      )}
       <Stat icon={Cpu} label="CPU reserved" value={formatCpus(cpu.reserved)} hint={`of ${formatCpus(cpu.total)}`}>
         <Meter label="CPU reserved" value={cpu.reserved} max={cpu.total} />
       </Stat>

@@ -1,5 +1,5 @@
 import { Network } from "lucide-preact";
-import { useView } from "../../api";
+import { useInSwarm, useView } from "../../api";
 import { Badge, Card, type Column, EmptyState, Name, Page, Table, useQueryParam, View } from "../../components";
 import { NodeSelect } from "../nodes/NodeSelect";
 import { CREATED, NAME, STACK, serviceItem, Users } from "./cells";
@@ -53,31 +53,34 @@ const TABLE = {
 };
 
 export function NetworksPage() {
+  const inSwarm = useInSwarm();
   const [node] = useQueryParam("node");
   const cluster = useView<NetworkRow[]>({ view: "networks" });
   const local = useView<NetworkRow[]>({ view: "localNetworks", node });
   return (
     <Page title="Networks" description="Which services and containers can reach each other.">
-      <Card title="Cluster networks" description="Available to the tasks on all nodes." flush>
-        <View result={cluster} what="networks">
-          {(rows) => (
-            <Table
-              label="Cluster networks"
-              rows={rows}
-              {...TABLE}
-              empty={
-                <EmptyState
-                  icon={Network}
-                  title="No cluster networks"
-                  command="orca network create --driver overlay backend"
-                >
-                  Deploying a stack also creates its networks.
-                </EmptyState>
-              }
-            />
-          )}
-        </View>
-      </Card>
+      {inSwarm && (
+        <Card title="Cluster networks" description="Available to the tasks on all nodes." flush>
+          <View result={cluster} what="cluster networks">
+            {(rows) => (
+              <Table
+                label="Cluster networks"
+                rows={rows}
+                {...TABLE}
+                empty={
+                  <EmptyState
+                    icon={Network}
+                    title="No cluster networks"
+                    command="orca network create --driver overlay backend"
+                  >
+                    Deploying a stack also creates its networks.
+                  </EmptyState>
+                }
+              />
+            )}
+          </View>
+        </Card>
+      )}
       <Card
         title="Local networks"
         description="The networks of one node, with their running containers."

@@ -1,5 +1,5 @@
 import { HardDrive } from "lucide-preact";
-import { useView } from "../../api";
+import { useInSwarm, useView } from "../../api";
 import {
   Card,
   type Column,
@@ -23,21 +23,24 @@ import { VolumeMoves } from "./VolumeMoves";
 const KINDS = { named: "Named", anonymous: "Anonymous", mounted: "Mounted file system" };
 
 export function VolumesPage() {
+  const inSwarm = useInSwarm();
   const volumes = useView<Volumes>({ view: "volumes" });
   const sizes = useView<VolumeSizes>({ view: "volumeSizes" }).data ?? {};
   const moves = volumes.data?.moves ?? [];
   return (
     <Page title="Volumes" description="Where your data is stored, and which tasks depend on it.">
       <VolumeMoves id="moving" title="Moves in progress" moves={moves.filter((move) => move.state === "moving")} />
-      <Card
-        title="Cluster volumes"
-        description="Each copy of a named volume. A task runs only on the node that has its copy."
-        flush
-      >
-        <View result={volumes} what="volumes">
-          {({ copies }) => <Copies copies={copies} sizes={sizes} />}
-        </View>
-      </Card>
+      {inSwarm && (
+        <Card
+          title="Cluster volumes"
+          description="Each copy of a named volume. A task runs only on the node that has its copy."
+          flush
+        >
+          <View result={volumes} what="cluster volumes">
+            {({ copies }) => <Copies copies={copies} sizes={sizes} />}
+          </View>
+        </Card>
+      )}
       <VolumeMoves id="moved" title="Recent moves" moves={moves.filter((move) => move.state !== "moving")} />
       <LocalVolumes sizes={sizes} />
     </Page>

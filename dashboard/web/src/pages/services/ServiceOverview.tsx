@@ -1,31 +1,13 @@
-import {
-  Card,
-  type Column,
-  capitalize,
-  Explanation,
-  Facts,
-  Id,
-  LinkButton,
-  Name,
-  paths,
-  Table,
-  Time,
-} from "../../components";
+import { Card, capitalize, Explanation, Facts, Id, LinkButton, Name, paths, Time } from "../../components";
 import { TrafficCharts, UsageCharts } from "../charts";
 import { RoutesCard } from "../routes/RouteTable";
 import { TaskTable } from "../tasks/TaskTable";
 import { CanaryCard } from "./CanaryCard";
 import { Addresses, isUnhealthy, Replicas } from "./cells";
+import { PortsCard } from "./PortsCard";
 import { RolloutCard, RolloutResult } from "./RolloutCard";
 import { ScheduleCards } from "./ScheduleCards";
-import type { Port, ServiceDetail } from "./types";
-
-const PORT_COLUMNS: Column<Port>[] = [
-  { id: "published", header: "Published port", cell: (port) => port.published ?? "Chosen by the node" },
-  { id: "target", header: "Container port", cell: (port) => `${port.target}/${port.protocol}` },
-  { id: "address", header: "Address", cell: (port) => port.hostIp ?? "All addresses" },
-  { id: "mode", header: "Reachable on", cell: (port) => (port.ingress ? "Every node" : "Nodes that run a task") },
-];
+import type { ServiceDetail } from "./types";
 
 export function ServiceOverview({ service }: { service: ServiceDetail }) {
   const { name, rollout, canary, schedule } = service;
@@ -60,18 +42,7 @@ export function ServiceOverview({ service }: { service: ServiceDetail }) {
       <UsageCharts source={source} />
       {service.hasRoutes && <TrafficCharts source={source} />}
       {service.hasRoutes && <RoutesCard service={name} />}
-      {service.ports.length > 0 && (
-        <Card title="Ports" flush>
-          <Table
-            id="ports"
-            label="Published ports"
-            rows={service.ports}
-            rowKey={(port) => JSON.stringify(port)}
-            columns={PORT_COLUMNS}
-            pageSize={10}
-          />
-        </Card>
-      )}
+      {service.ports.length > 0 && <PortsCard service={service} />}
       {canary?.phase === "promoted" && <CanaryCard canary={canary} />}
     </>
   );

@@ -1,0 +1,6 @@
+import { useView } from "./live";
+
+/** Returns whether the node is in a swarm, or undefined until the cluster state has loaded. */
+export function useInSwarm(): boolean | undefined {
+  return useView<boolean>({ view: "inSwarm" }).data;
+}
