@@ -160,7 +160,7 @@ fn interrupted_services<'a>(
     services.filter(|it| !serves(after, it.id) && serves(before, it.id)).map(|it| it.spec.name.clone()).collect()
 }
 
-/// Returns whether the simulation replaces all tasks of `service` at once, although the real update would not.
+/// Returns whether the simulation replaces all tasks of `service` together, although the real update would not.
 fn merges_batches(state: &State, service: &Service) -> bool {
     let tasks = service.spec.mode.slots().map_or(state.nodes.len(), |slots| slots as usize);
     let is_rollback = service.update.as_ref().is_some_and(|update| update.state.is_rollback());

@@ -32,7 +32,7 @@ pub fn active_config(service: &Service) -> UpdateConfig {
     let is_rollback = service.update.as_ref().is_some_and(|update| update.state.is_rollback());
     let config = if is_rollback { service.spec.rollback } else { service.spec.update };
     let mut config = config.unwrap_or_default();
-    // A service with canaries can run two versions at once, so it never needs to give up capacity.
+    // A service with canaries can run two versions in parallel, so it never needs to give up capacity.
     if service.spec.canary().is_some() {
         config.order = model::UpdateOrder::StartFirst;
     }
