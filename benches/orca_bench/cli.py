@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from . import environment
+from . import environment, peers
 from .measure import Failed, timeout
 from .sandbox import Sandbox, cpu_utilization, enter_mount_namespace
 from .suites import engine, images, net, scale, swarm
@@ -46,6 +46,12 @@ def main():
     if not orca.is_file():
         sys.exit(f"bench: {orca} does not exist; run: make build")
     enter_mount_namespace()
+    # The scale suite measures only Orca.
+    if suite != "scale":
+        try:
+            peers.install()
+        except Failed as error:
+            sys.exit(f"bench: {error}")
     if (busy := cpu_utilization()) > 10:
         print(f"bench: warning: the CPUs are already {busy}% busy, so results will be unreliable", file=sys.stderr)
     emit(suite, "environment", environment.describe(orca) | {"busy_percent": busy})

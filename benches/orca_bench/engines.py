@@ -3,12 +3,12 @@
 import contextlib
 import json
 import os
-import shutil
 import signal
 import subprocess
 import time
 from pathlib import Path
 
+from . import peers
 from .measure import COMMAND_TIMEOUT, Cost, Failed, timed, timeout, format_command
 from .sandbox import CpuMeter
 
@@ -198,22 +198,25 @@ class Orca(Engine):
 
 
 class Docker(Engine):
-    """Debian's dockerd with a private containerd."""
+    """The reference dockerd of compat/, with a private containerd, the Docker CLI and Compose."""
 
     name = "docker"
-    # Another docker may come first in PATH.
-    client = ["/usr/bin/docker"]
+    client = [peers.DOCKER / "bin/docker"]
     start_script = PRIVATE_RUN + START
 
     def variables(self):
-        return {"DOCKER_HOST": f"unix://{self.dir}/docker.sock", "DOCKER_CONFIG": str(self.dir / "config")}
+        return {
+            "DOCKER_HOST": f"unix://{self.dir}/docker.sock",
+            "DOCKER_CONFIG": str(peers.DOCKER / "config"),
+            "PATH": f"{peers.DOCKER}/bin:{os.environ['PATH']}",
+        }
 
     def daemon_argv(self):
         # Overrides the host's /etc/docker/daemon.json.
         configuration = self.dir / "daemon.json"
         configuration.write_text("{}")
         return [
-            "/usr/sbin/dockerd",
+            "dockerd",
             f"--data-root={self.dir}/data",
             f"--exec-root={self.sandbox.run_dir}/{self.name}",
             f"--pidfile={self.dir}/pid",
@@ -221,17 +224,6 @@ class Docker(Engine):
             f"--cgroup-parent=/{self.meter.names[1]}",
             f"--config-file={configuration}",
         ]
-
-    def install_compose(self):
-        """Adds the Compose plugin of the differential tests to this client, and returns its version."""
-        root = Path(__file__).resolve().parents[2]
-        reference = Path(os.environ.get("COMPAT_CACHE", root / "target/compat")) / "docker"
-        if subprocess.run([root / "compat/install-docker", reference], stdout=subprocess.DEVNULL).returncode != 0:
-            raise Failed("cannot install Docker Compose")
-        config = Path(self.variables()["DOCKER_CONFIG"])
-        config.mkdir(exist_ok=True)
-        (config / "cli-plugins").symlink_to(reference / "config/cli-plugins")
-        return self.run("compose", "version", "--short").strip()
 
     def extra_cgroups(self):
         return [f"{self.sandbox.prefix}/{self.name}-containers"]
@@ -282,11 +274,3 @@ def archive(sandbox, root):
     path = sandbox.dir / "busybox.tar"
     subprocess.run(["tar", "--numeric-owner", "--create", "--file", path, "--directory", root, "."], check=True)
     return path
-
-
-def version():
-    """Returns the version of dockerd."""
-    if not shutil.which("dockerd", path="/usr/sbin"):
-        raise Failed("/usr/sbin/dockerd is missing; install Debian's docker.io")
-    process = subprocess.run(["/usr/sbin/dockerd", "--version"], check=True, capture_output=True, text=True)
-    return process.stdout.split(",")[0].split()[-1]

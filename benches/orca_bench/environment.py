@@ -6,10 +6,11 @@ import re
 import subprocess
 from pathlib import Path
 
+from . import peers
 from .sandbox import CGROUPS
 
 VERSION_COMMANDS = {
-    "Docker": ["/usr/sbin/dockerd", "--version"],
+    "Docker": [peers.DOCKER / "bin/dockerd", "--version"],
     "crun": ["crun", "--version"],
     "buildah": ["buildah", "--version"],
     "wireguard-go": ["wireguard-go", "--version"],

@@ -96,8 +96,50 @@ def run_json(argv):
 
 
 def spread(samples):
-    """Returns the minimum and the median."""
-    return {"min": rounded(min(samples)), "median": rounded(statistics.median(samples))}
+    """Returns the median, the quartiles, the extremes and the number of samples."""
+    low, high = min(samples), max(samples)
+    q1, _, q3 = statistics.quantiles(samples) if len(samples) > 2 else (low, None, high)
+    values = {"median": statistics.median(samples), "q1": q1, "q3": q3, "min": low, "max": high}
+    return {name: rounded(value) for name, value in values.items()} | {"rounds": len(samples)}
+
+
+def round_count(default):
+    """Returns the number of rounds to run. The ROUNDS variable overrides the measurement's default."""
+    text = os.environ.get("ROUNDS") or str(default)
+    if not text.isdigit() or int(text) < 1:
+        raise Failed(f"ROUNDS must be a positive number, not {text!r}")
+    return int(text)
+
+
+def compare(sides, sample, rounds, warm_up=False):
+    """Calls `sample(side)` once per side and round, and returns the `summarize`d results.
+
+    A side is a name or an object with a `name`. The order rotates, so that no side is always first. `warm_up` adds a
+    round that is not counted.
+    """
+    sides = list(sides)
+    if warm_up:
+        for side in sides:
+            sample(side)
+    samples = {side: [] for side in sides}
+    for _ in range(round_count(rounds)):
+        for side in sides:
+            samples[side].append(sample(side))
+        sides.append(sides.pop(0))
+    return summarize({getattr(side, "name", side): values for side, values in samples.items()})
+
+
+def summarize(samples):
+    """Converts {side: [{metric: value}]} to {metric: {side: spread}}. A peer's `ratio` is Orca's median over its own."""
+    results = {}
+    for side, rounds in samples.items():
+        for metric in rounds[0]:
+            results.setdefault(metric, {})[side] = spread([values[metric] for values in rounds])
+    for sides in results.values():
+        for side, result in sides.items():
+            if side != "orca" and result["median"]:
+                result["ratio"] = rounded(sides["orca"]["median"] / result["median"])
+    return results
 
 
 def ratios(ours, theirs):

@@ -1,9 +1,9 @@
 """Measures `compose up -d` and `compose down -v`."""
 
-from .measure import Failed, ratios, spread
+from .measure import Failed, compare
 
 SERVICES = 10
-PAIRS = 9
+ROUNDS = 5
 
 
 def compose_file(path):
@@ -19,16 +19,11 @@ def cycle(engine, file):
     up = engine.timed("compose", "-f", file, "up", "-d")
     if (running := len(engine.running() - others)) != SERVICES:
         raise Failed(f"only {running} of {SERVICES} {engine.name} containers are running")
-    return {"up": up.wall_ms, "down": engine.timed("compose", "-f", file, "down", "-v").wall_ms}
+    return {"up_ms": up.wall_ms, "down_ms": engine.timed("compose", "-f", file, "down", "-v").wall_ms}
 
 
-def measure(orca, docker, directory):
-    """Times both commands on each engine, in alternating pairs."""
+def measure(engines, directory):
+    """Times both commands on each engine."""
     file = compose_file(directory / "project.yml")
-    results = {"services": SERVICES, "pairs": PAIRS, "compose": docker.install_compose()}
-    # The first pair warms the caches.
-    pairs = [(cycle(orca, file), cycle(docker, file)) for _ in range(PAIRS + 1)][1:]
-    for command in ("up", "down"):
-        ours, theirs = ([times[command] for times in side] for side in zip(*pairs))
-        results[command] = {"orca_ms": spread(ours), "docker_ms": spread(theirs), **ratios(ours, theirs)}
-    return results
+    results = compare(engines, lambda engine: cycle(engine, file), ROUNDS, warm_up=True)
+    return {"services": SERVICES, **results, "target_up": 0.07, "target_down": 0.15}

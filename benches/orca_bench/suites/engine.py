@@ -6,11 +6,10 @@ import statistics
 import time
 from pathlib import Path
 
-from .. import engine_api, engines, plan, project, proxy, scaling, shim, streams
-from ..measure import MIB, bench_binary, pss_bytes, pss_mib, ratios, rounded, run_json, spread
+from .. import engine_api, health, plan, project, proxy, scaling, shim, streams
+from ..measure import MIB, bench_binary, compare, pss_bytes, pss_mib, rounded, run_json
 from .base import SingleHostSuite
 
-PAIRS = 20
 CONTAINERS = 50
 LOG_BYTES = 1 << 30
 # Seconds for a daemon to become idle after starting or importing an image.
@@ -36,33 +35,28 @@ class Suite(SingleHostSuite):
     def shim_cpu(self):
         return shim.measure(self.sandbox, self.orca_binary)
 
+    def time_command(self, *command):
+        return compare([self.orca, self.docker], lambda engine: engine.timed(*command)._asdict(), 15, warm_up=True)
+
     def run_rm(self):
-        """`run --rm busybox true` on each engine's default network, in alternating pairs."""
-        command = ["run", "--rm", "busybox", "true"]
-        pairs = [(self.orca.timed(*command), self.docker.timed(*command)) for _ in range(PAIRS + 1)]
-        # The first pair warms the caches.
-        ours, theirs = zip(*pairs[1:])
-        wall = [[cost.wall_ms for cost in costs] for costs in (ours, theirs)]
-        cpu = [[cost.cpu_ms for cost in costs] for costs in (ours, theirs)]
-        return {
-            "pairs": PAIRS,
-            "docker": engines.version(),
-            "orca_ms": spread(wall[0]),
-            "docker_ms": spread(wall[1]),
-            **ratios(*wall),
-            "target": 0.2,
-            "orca_cpu_ms": spread(cpu[0]),
-            "docker_cpu_ms": spread(cpu[1]),
-            "cpu_ratio_median": ratios(*cpu)["ratio_median"],
-        }
+        """`run --rm busybox true` on each engine's default network."""
+        return {**self.time_command("run", "--rm", "busybox", "true"), "target": 0.08}
+
+    def ps(self):
+        """`ps` without containers, which is the fixed cost of a command."""
+        return {**self.time_command("ps"), "target": 0.25}
+
+    def health_cpu(self):
+        """CPU time per health check."""
+        return {**compare([self.orca, self.docker], health.sample, 3), "target": 0.15}
 
     def engine_api(self):
         """The Docker CLI and plain HTTP against each engine's Engine API."""
-        return {"docker": engines.version(), **engine_api.measure(self.orca, self.docker)}
+        return engine_api.measure(self.orca, self.docker)
 
     def up_down(self):
         """`compose up -d` and `compose down -v` of ten services."""
-        return project.measure(self.orca, self.docker, self.sandbox.dir)
+        return project.measure([self.orca, self.docker], self.sandbox.dir)
 
     def parallel_50(self):
         """Time until 50 concurrent `run -d` commands have started their containers."""
@@ -139,6 +133,8 @@ MEASUREMENTS = [
     Suite.shim_cpu,
     Suite.idle_pss,
     Suite.run_rm,
+    Suite.ps,
+    Suite.health_cpu,
     Suite.engine_api,
     Suite.up_down,
     Suite.parallel_50,

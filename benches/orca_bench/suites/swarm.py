@@ -135,7 +135,7 @@ def compare(results, target, unit="s"):
     """Returns both results, the ratio of Orca's to Docker's, and the target for that ratio."""
     ours, theirs = results["orca"], results["docker"]
     metrics = {f"{name}_{unit}": rounded(metric) for name, metric in results.items()}
-    return {"docker": engines.version(), **metrics, "ratio": rounded(ours / theirs), "target": target}
+    return {**metrics, "ratio": rounded(ours / theirs), "target": target}
 
 
 def create(suite):
@@ -146,7 +146,7 @@ def create(suite):
         cluster.create("--replicas", str(REPLICAS), command=["sleep", "1000"], tasks=REPLICAS)
         return time.perf_counter() - begin
 
-    return compare(suite.each(measure), 0.2)
+    return compare(suite.each(measure), 0.09)
 
 
 def leader_loss(suite):
@@ -253,7 +253,7 @@ def commits(suite):
     best = max(results["docker"].values())
     metrics = {f"{name}_{clients}": rounded(rate) for name, rates in results.items() for clients, rate in rates.items()}
     times = {f"times_{clients}": rounded(rate / best) for clients, rate in results["orca"].items()}
-    return {"docker": engines.version(), **metrics, **times, "target_16": 10, "target_64": 20}
+    return {**metrics, **times, "target_16": 10, "target_64": 20}
 
 
 class UnixConnection(http.client.HTTPConnection):
