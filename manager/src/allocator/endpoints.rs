@@ -67,7 +67,7 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
 /// Returns whether the service has, or may need, a VIP or a published port.
 fn may_need_endpoint(service: &Service) -> bool {
     let Service { spec, endpoint, .. } = service;
-    let is_reachable = !spec.ports.is_empty() || !spec.network.attachments().is_empty();
+    let is_reachable = !spec.ports.is_empty() || spec.network.attachments().iter().any(|on| on.network != BRIDGE);
     is_reachable && spec.endpoint_mode != EndpointMode::Container || *endpoint != Endpoint::default()
 }
 
@@ -87,7 +87,13 @@ fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
     if service.spec.endpoint_mode != EndpointMode::Vip {
         return Vec::new();
     }
-    let networks = service.spec.network.attachments().iter().filter_map(|a| state.network_of(a));
+    let networks = service
+        .spec
+        .network
+        .attachments()
+        .iter()
+        .filter(|on| on.network != BRIDGE)
+        .filter_map(|on| state.network_of(on));
     let families = networks.flat_map(|network| [true, false].map(|is_ipv4| (network, is_ipv4)));
     families.filter_map(|(network, is_ipv4)| vip(network, is_ipv4, service, taken)).collect()
 }

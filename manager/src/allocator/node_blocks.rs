@@ -8,7 +8,7 @@ use model::{IpSubnet, Network, NetworkId, NodeId, Service, Task};
 
 use super::endpoints::fixed_addresses;
 use crate::dirty_set::DirtySet;
-use crate::state::{Command, State};
+use crate::state::{BRIDGE, Command, State};
 
 /// Prefix length of a node's IPv4 block: 16 addresses, so a default subnet fits 900 nodes.
 const BLOCK_PREFIX: u8 = 28;
@@ -106,6 +106,10 @@ fn release(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
 /// A lease gives access to the whole network. A worker therefore has one only while it runs a task on the network, has
 /// a pinned service there, or may attach containers to it. Managers are trusted and keep their leases.
 fn may_hold_lease(state: &State, network: &Network, node: NodeId) -> bool {
+    // Each node chooses the addresses on its own default bridge.
+    if network.spec.name == BRIDGE {
+        return false;
+    }
     let is_pinned = |service: &Service| {
         !service.removing
             && service.spec.placement.node == Some(node)

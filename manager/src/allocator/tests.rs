@@ -84,7 +84,7 @@ fn leases_grow_with_task_count() {
     let first = net(&world, NET).leases.clone();
     assert_eq!(first.keys().copied().collect::<Vec<_>>(), [node(1)]);
     assert_eq!(first[&node(1)].len(), 1);
-    assert_eq!(net(&world, "bridge").leases.len(), 3, "standalone containers may start on every node");
+    assert!(net(&world, "bridge").leases.is_empty(), "each node has its own default bridge");
     world.up(app(100)).unwrap();
     world.converge();
     let grown = net(&world, NET).leases[&node(1)].clone();

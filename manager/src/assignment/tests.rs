@@ -45,7 +45,7 @@ fn node_receives_only_what_its_tasks_need() {
     assert_eq!(result.configs.values().collect::<Vec<_>>(), [b"a"]);
     let mut networks: Vec<&str> = result.networks.values().map(|network| network.name.as_str()).collect();
     networks.sort_unstable();
-    assert_eq!(networks, ["bridge", "shop_a"]);
+    assert_eq!(networks, ["shop_a"]);
     assert!(result.networks.values().all(|network| !network.blocks.is_empty() && !network.subnets.is_empty()));
     assert_eq!(result.endpoints.keys().copied().collect::<Vec<_>>(), [world.service("a").id]);
     let idle = assignments(&world.state, node(3));
@@ -70,6 +70,7 @@ fn backends_on_the_default_bridge_are_sent_only_for_published_ports() {
         let network = NetworkMode::Networks(vec![on("bridge")]);
         world.up(stack([ServiceSpec { network, ports, ..service("web") }])).unwrap();
         world.converge();
+        assert!(world.service("web").endpoint.vips.is_empty());
         for number in [1, 2] {
             let endpoints = assignments(&world.state, node(number)).endpoints;
             assert_eq!(endpoints.values().map(|endpoint| endpoint.backends.len()).sum::<usize>(), expected);
