@@ -315,6 +315,11 @@ fn tag_replicator(node: &Node) -> TagReplicator {
     TagReplicator { store, sources, image_users: Arc::new(move || containers.image_users()) }
 }
 
+/// Returns the parts of the assignments that determine the node's network configuration.
+fn network_inputs(of: &Assignments) -> impl PartialEq {
+    (of.data_path_port, of.proxy_ports, &of.firewall, &of.networks, &of.endpoints, &of.peers, &of.peer_endpoints)
+}
+
 /// Emits `create` and `destroy` events for the networks that were added to or removed from the node's assignments.
 fn emit_network_events(events: &Events, before: &Assignments, now: &Assignments) {
     let emit = |action: &str, network: &model::NetworkAssignment| {
@@ -387,17 +392,7 @@ async fn reconcile_loop(
                 contents.send_replace(assigned.clone());
                 let before = networks.assignments();
                 emit_network_events(events, &before, &assigned);
-                let nodes = |of: &Assignments| {
-                    (
-                        of.data_path_port,
-                        of.proxy_ports,
-                        of.peers.clone(),
-                        of.firewall.clone(),
-                        of.peer_endpoints.clone(),
-                    )
-                };
-                let same = (&before.networks, &before.endpoints) == (&assigned.networks, &assigned.endpoints);
-                if !same || node != networks.node() || nodes(&before) != nodes(&assigned) {
+                if node != networks.node() || network_inputs(&before) != network_inputs(&assigned) {
                     db.save_networks(&assigned);
                     networks.set_assignments(node, assigned.clone());
                     if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {

@@ -18,6 +18,7 @@ use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{
     Acknowledge, AgentMessage, CanaryReport, ClusterView, DialRequest, Lease, ManagerMessage, TaskReport,
 };
+use api::tables::AssignmentReceiver;
 use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -144,6 +145,7 @@ impl Session {
         // Wait until the WireGuard endpoint from before the daemon restart is restored. If this node reported no
         // endpoint, other nodes would stop routing traffic to it.
         self.networks.wait_attempted(NETWORK_TIMEOUT).await;
+        let mut receiver = AssignmentReceiver::default();
         for session in 1.. {
             let managers = changes.borrow_and_update().clone();
             if managers.is_removed {
@@ -152,7 +154,7 @@ impl Session {
                 continue;
             }
             let ended = tokio::select! {
-                ended = self.connect_and_serve(session, &managers, &mut attempts) => ended,
+                ended = self.connect_and_serve(session, &managers, &mut attempts, &mut receiver) => ended,
                 () = wait_for_manager_change(&mut changes, &managers) => {
                     attempts = Backoff::default();
                     continue;
@@ -177,7 +179,13 @@ impl Session {
         self.assigned.send_replace(Some(ManagerUpdates::restored(node, kept.unwrap_or_default())));
     }
 
-    async fn connect_and_serve(&self, session: u64, managers: &ManagerEndpoints, attempts: &mut Backoff) -> Result<()> {
+    async fn connect_and_serve(
+        &self,
+        session: u64,
+        managers: &ManagerEndpoints,
+        attempts: &mut Backoff,
+        receiver: &mut AssignmentReceiver,
+    ) -> Result<()> {
         let failures = attempts.failures;
         let channel = managers.connect(failures, attempts.connect_timeout()).await?;
         let mut client = DispatcherClient::new(channel)
@@ -189,7 +197,7 @@ impl Session {
         let claims = self.containers.claims().await;
         let last_sent = NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
         let node = managers.node.unwrap_or(self.local_id);
-        send(&outgoing, protocol::hello(node, last_sent.clone())).await?;
+        send(&outgoing, protocol::hello(node, last_sent.clone(), receiver.start_session())).await?;
         let mut incoming = match client.session(ReceiverStream::new(messages)).await {
             Ok(incoming) => incoming.into_inner(),
             Err(status) => return Err(self.handle_rejection(status).await),
@@ -200,7 +208,7 @@ impl Session {
         tracing::info!(%node, "session with the manager opened");
         let call = |call: DialRequest| self.tunnel.open(managers.clone(), failures, call);
         tokio::select! {
-            done = self.receive((session, node), &mut incoming, &call) => done,
+            done = self.receive((session, node), &mut incoming, receiver, &call) => done,
             done = self.acknowledge(session, &outgoing) => done,
             done = self.report(&outgoing) => done,
             done = self.report_canaries(&outgoing) => done,
@@ -305,10 +313,9 @@ impl Session {
         &self,
         (session, node): (u64, NodeId),
         incoming: &mut tonic::Streaming<ManagerMessage>,
+        receiver: &mut AssignmentReceiver,
         call: &impl Fn(DialRequest),
     ) -> Result<()> {
-        // Diffs are relative to what this session has sent, so none can be applied before its first full set.
-        let mut known: Option<Assignments> = None;
         loop {
             let message = match incoming.message().await {
                 Ok(Some(ManagerMessage { message })) => message,
@@ -317,6 +324,10 @@ impl Session {
             };
             let message = match message {
                 Some(FromManager::Assignments(message)) => message,
+                Some(FromManager::Tables(tables)) => {
+                    receiver.stage(tables)?;
+                    continue;
+                }
                 Some(FromManager::Lease(Lease { heartbeat, duration })) => {
                     self.lease.renew(Duration::from_nanos(heartbeat.saturating_add(duration)));
                     continue;
@@ -331,18 +342,9 @@ impl Session {
                 self.status.send_modify(|status| status.view = Some(view));
             }
             let diff = message.diff.unwrap_or_default();
-            let diff = AssignmentsDiff::try_from(diff)?;
-            let mut next = match (message.full, known.take()) {
-                (true, _) => Assignments::default(),
-                (false, Some(known)) => known,
-                (false, None) => {
-                    return Err(Error::Session("the manager sent an assignments diff before the full set".into()));
-                }
-            };
-            next.apply(diff);
-            known = Some(next.clone());
+            let assignments = receiver.apply(node, AssignmentsDiff::try_from(diff)?, message.full)?;
             let message = MessageId { session, sequence: message.sequence };
-            self.assigned.send_replace(Some(ManagerUpdates { message, node, assignments: Arc::new(next) }));
+            self.assigned.send_replace(Some(ManagerUpdates { message, node, assignments }));
         }
     }
 

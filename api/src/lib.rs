@@ -5,6 +5,7 @@
 //! - [`client`]: connections to a daemon, and retries while the managers are unavailable
 //! - [`exec_fastpath`]: pipes that let exec I/O skip the daemon, written with [`blocking_io`]
 //! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
+//! - [`tables`]: the parts of the assignments that many nodes share, and their transfer as deltas
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
 //! - [`feature_level`]: feature levels, which record the log fields that each release supports
 //! - [`version`]: protocol version negotiation
@@ -28,6 +29,7 @@ pub mod rejected_setting;
 pub mod remote;
 pub mod removal;
 mod route_status;
+pub mod tables;
 pub mod tls;
 pub mod tunnel;
 pub mod version;

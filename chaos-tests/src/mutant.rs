@@ -33,6 +33,8 @@ pub enum Mutant {
     TakesStaleStatus,
     /// Assignment updates omit removed tasks.
     SendsNoRemovals,
+    /// The leader never rebuilds the tables that sessions share.
+    KeepsStaleTables,
     /// The agent does not remove the containers of removed tasks.
     KeepsContainers,
     /// The agent keeps running containers that a user has stopped.
@@ -138,7 +140,7 @@ impl Mutant {
     pub const ROLLOUT_ONLY: [Self; 2] = [Self::IgnoresFailures, Self::IgnoresParallelism];
 
     /// The mutants that the random simulation must detect.
-    pub const ALL: [Self; 45] = [
+    pub const ALL: [Self; 46] = [
         Self::KeepsTasks,
         Self::KeepsHistory,
         Self::LeaksNetworks,
@@ -147,6 +149,7 @@ impl Mutant {
         Self::NeverSchedules,
         Self::TakesStaleStatus,
         Self::SendsNoRemovals,
+        Self::KeepsStaleTables,
         Self::KeepsContainers,
         Self::IgnoresStop,
         Self::IgnoresHealth,

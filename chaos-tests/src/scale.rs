@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use manager::assignment::{AffectedNodes, AssignmentTracker, Changes};
+use manager::assignment::{AffectedNodes, AssignmentTracker, Changes, SharedTables};
 use manager::leader::plan::{WorkQueue, plan};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
 use model::{
@@ -85,6 +85,7 @@ struct Cluster {
     now: Timestamp,
     /// The assignments last sent to each node.
     trackers: BTreeMap<NodeId, AssignmentTracker>,
+    shared: SharedTables,
     /// The changes that have not been sent to each affected node yet.
     pending: BTreeMap<NodeId, Changes>,
     entries: u64,
@@ -99,6 +100,7 @@ impl Cluster {
             ids: IdSource::new(1 << 100),
             now: Timestamp(1_700_000_000_000_000_000),
             trackers: BTreeMap::new(),
+            shared: SharedTables::default(),
             pending: BTreeMap::new(),
             entries: 0,
             bytes: 0,
@@ -132,6 +134,7 @@ impl Cluster {
         let before = self.state.clone();
         apply(&mut self.state, &entry).map_err(|refusal| refusal.to_string())?;
         let affected = AffectedNodes::between(&before, &self.state);
+        self.shared.invalidate(&affected);
         let nodes_to_update: Vec<NodeId> = match affected.nodes() {
             Some(nodes) => nodes.iter().copied().collect(),
             None => self.trackers.keys().copied().collect(),
@@ -161,7 +164,7 @@ impl Cluster {
         let mut count = 0;
         for (node, due) in std::mem::take(&mut self.pending) {
             let Some(sent) = self.trackers.get_mut(&node) else { continue };
-            let diff = sent.update(&self.state, node, &due, |_| ());
+            let diff = sent.update(&self.state, &mut self.shared, node, &due, |_| ());
             let statuses: Vec<(TaskId, TaskStatus)> =
                 diff.upserts.tasks.values().filter_map(|task| Some((task.id, next_status(task, self.now)?))).collect();
             if !statuses.is_empty() {

@@ -4,6 +4,7 @@ mod affected_nodes;
 mod canary;
 mod drain_barrier;
 mod routes;
+mod shared;
 mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,13 +13,14 @@ use std::sync::Arc;
 
 use model::{
     AddressClaim, Assignments, AttachmentSpec, Backend, ConfigId, ContainerPhase, ContainerStatus, EndpointMode,
-    EndpointNetwork, IpSubnet, Network, NetworkAssignment, Node, NodeId, NodeState, PortSpec, PublishMode, SecretData,
-    SecretId, Service, ServiceEndpoint, ServiceId, StandaloneEndpoint, Task, TaskId, TaskState, WireGuardEndpoint,
+    EndpointNetwork, IpSubnet, Network, NetworkAssignment, NetworkId, Node, NodeId, NodeState, PortSpec, PublishMode,
+    SecretData, SecretId, Service, ServiceEndpoint, StandaloneEndpoint, Task, TaskId, TaskState, WireGuardEndpoint,
 };
 
 use crate::state::{BRIDGE, State};
 pub use affected_nodes::{AffectedNodes, Changes};
 pub use drain_barrier::{DrainBarrier, Event};
+pub use shared::SharedTables;
 pub use tracker::AssignmentTracker;
 
 /// The maximum total size in bytes of other nodes' standalone containers in one node's assignments. It is limited
@@ -28,27 +30,29 @@ const PEER_CONTAINERS_MAX_BYTES: usize = 2 << 20;
 /// Computes the complete assignments of `node`: the tasks to run and the objects that they need. [`AssignmentTracker`]
 /// computes the same incrementally.
 pub fn assignments(state: &State, node: NodeId) -> Assignments {
-    let networks = || state.networks.values().filter(move |network| network.leases.contains_key(&node));
-    let reachable = networks().flat_map(|network| state.services_on(&network.spec.name));
-    let reachable = reachable.chain(state.routed_services());
+    let mut tracker = AssignmentTracker::default();
+    tracker.update(state, &mut SharedTables::default(), node, &Changes::everything(), |_| ());
+    tracker.complete(node)
+}
+
+/// Computes the assignments of `node` without the content of the [`SharedTables`].
+fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> Assignments {
     let tasks = state.tasks_on(node).filter(|task| is_assigned_to(task, node));
     let tasks: BTreeMap<TaskId, Arc<Task>> = tasks.map(|task| (task.id, task.clone())).collect();
-    let own: BTreeSet<ServiceId> = tasks.values().map(|task| task.service).collect();
-    let known = state.publishing_services().chain(reachable).map(|service| service.id).chain(own.iter().copied());
     let (secrets, configs) = secrets_and_configs(state, &tasks);
-    let (peers, peer_endpoints) = peers_and_containers(state, node);
     Assignments {
         tasks,
         secrets,
         configs,
-        peers,
-        peer_endpoints,
+        networks: network_assignments(state, state.networks.values(), node),
+        endpoints: BTreeMap::new(),
+        peers: BTreeMap::new(),
+        peer_endpoints: peer_containers(state, shared, node),
         moves: state.moves.iter().filter(|it| it.involves(node)).map(|it| model::VolumeMove::clone(it)).collect(),
         data_path_port: data_path_port(state),
         hosts: routes::credentials(state, state.route_hosts()),
         proxy_ports: state.proxy_ports(),
         firewall: state.cluster.as_ref().map(|cluster| cluster.firewall.for_node(node)).unwrap_or_default(),
-        ..partial_assignments(state, node, networks(), &known.collect(), |service| own.contains(service))
     }
 }
 
@@ -59,20 +63,12 @@ fn is_assigned_to(task: &Task, node: NodeId) -> bool {
     task.node == Some(node) && (task.status.state != TaskState::Orphaned || is_history())
 }
 
-/// Computes the node's assignments for only these networks and services. `is_own` returns whether a service has tasks
-/// on the node.
-fn partial_assignments<'a>(
-    state: &'a State,
-    node: NodeId,
+fn network_assignments<'a>(
+    state: &State,
     networks: impl Iterator<Item = &'a Network>,
-    services: &BTreeSet<ServiceId>,
-    is_own: impl Fn(&ServiceId) -> bool,
-) -> Assignments {
-    let network = |network: &Network| Some((network.id, network_assignment(state, network, node)?));
-    let endpoint = |id: &ServiceId| Some((*id, endpoint_for_node(state, state.services.get(id)?, node, is_own(id))?));
-    let (networks, endpoints) =
-        (networks.filter_map(network).collect(), services.iter().filter_map(endpoint).collect());
-    Assignments { networks, endpoints, ..Assignments::default() }
+    node: NodeId,
+) -> BTreeMap<NetworkId, NetworkAssignment> {
+    networks.filter_map(|network| Some((network.id, network_assignment(state, network, node)?))).collect()
 }
 
 /// Returns the IDs of the secrets and configs that `tasks` use. The data behind an ID never changes.
@@ -93,7 +89,7 @@ fn secrets_and_configs(
     (secrets.collect(), configs.collect())
 }
 
-/// Returns the node's assignment for `network`, or `None` if the node has no lease in it.
+/// Returns the node's assignment for `network` without remote prefixes, or `None` if the node has no lease in it.
 fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<NetworkAssignment> {
     let blocks = network.leases.get(&node)?;
     // Other nodes' address reservations matter only inside this node's blocks. Granted reservations outside them are
@@ -113,23 +109,35 @@ fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<
         options: network.spec.options.clone(),
         gateways: network.spec.ipam.gateways.clone(),
         reserved: network.spec.ipam.reserved().collect(),
-        remote_prefixes: remote_ranges(state, network, node),
+        remote_prefixes: BTreeMap::new(),
         claims: network.claims.iter().filter(concerns_node).cloned().collect(),
     })
 }
 
-/// Returns the service's endpoint if `node` needs it. `is_own` is true if the service has tasks on the node.
-fn endpoint_for_node(state: &State, service: &Service, node: NodeId, is_own: bool) -> Option<ServiceEndpoint> {
-    // The default bridge has no service discovery or VIPs, although nodes have leases in it.
+/// The variants of a service's endpoint. All nodes with the same view share one copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum View {
+    /// Only the name and labels, which tasks need for templating even if no traffic is routed to the service.
+    Metadata,
+    Complete,
+    /// For a node that reaches no peer, and therefore prefers its own backends.
+    Isolated(NodeId),
+}
+
+/// Returns which endpoint of the service `node` needs, if any. `is_own` is true if the service has tasks on the node.
+fn endpoint_view(state: &State, service: &Service, node: NodeId, is_own: bool) -> Option<View> {
     let serves = |on: &AttachmentSpec| {
         on.network != BRIDGE && state.network_of(on).is_some_and(|network| network.leases.contains_key(&node))
     };
     let publishes = is_own && !service.endpoint.ports.is_empty() || routes::is_balanced_everywhere(service);
     if publishes || service.spec.network.attachments().iter().any(serves) {
-        return Some(endpoint(state, service, node));
+        return Some(if is_own && is_isolated(state, node) { View::Isolated(node) } else { View::Complete });
     }
-    // Tasks need the service's name and labels for templating, even if no traffic is routed to the service.
-    is_own.then(|| metadata_only_endpoint(service))
+    is_own.then_some(View::Metadata)
+}
+
+fn is_isolated(state: &State, node: NodeId) -> bool {
+    state.nodes.get(&node).is_some_and(|node| node.description.conditions.mesh_unreachable)
 }
 
 /// Returns the port that nodes listen on for mesh traffic, or `None` before `swarm init`.
@@ -138,27 +146,28 @@ fn data_path_port(state: &State) -> Option<u16> {
     cluster.map(|cluster| cluster.data_path_port)
 }
 
-/// Returns the other nodes' WireGuard endpoints, and their standalone containers on this node's networks.
-fn peers_and_containers(
-    state: &State,
-    node: NodeId,
-) -> (BTreeMap<NodeId, WireGuardEndpoint>, BTreeMap<NodeId, Vec<StandaloneEndpoint>>) {
-    match data_path_port(state) {
-        Some(_) => (peers(state, node), peer_containers(state, node)),
-        None => Default::default(),
-    }
+/// Returns the node's standalone containers as other nodes see them: none while the node is down.
+fn visible_containers(node: Option<&Node>) -> &[StandaloneEndpoint] {
+    node.filter(|node| node.state != NodeState::Down).map_or(&[], |node| &node.description.attached)
 }
 
 /// Returns other nodes' standalone containers on this node's networks. Skips nodes that are down, because the state of
 /// their containers is unknown. Also skips containers with an address that their node does not own.
-fn peer_containers(state: &State, node: NodeId) -> BTreeMap<NodeId, Vec<StandaloneEndpoint>> {
-    let others = state.nodes.values().filter(|other| other.id != node && other.state != NodeState::Down);
+fn peer_containers(
+    state: &State,
+    shared: &mut SharedTables,
+    node: NodeId,
+) -> BTreeMap<NodeId, Vec<StandaloneEndpoint>> {
+    if data_path_port(state).is_none() {
+        return BTreeMap::new();
+    }
+    let others = shared.nodes_with_containers(state).iter().filter(|other| **other != node);
     let is_valid = |other: &Node, attached: &StandaloneEndpoint| {
         let network = state.networks.get(&attached.network).filter(|network| network.leases.contains_key(&node));
         let network = network.filter(|network| network.spec.attachable && !network.spec.is_shared_link());
         network.is_some_and(|network| attached.addresses.iter().all(|at| is_address_owned_by(network, *at, other.id)))
     };
-    let others: Vec<&Node> = others.filter(|other| !other.description.attached.is_empty()).collect();
+    let others: Vec<&Node> = others.filter_map(|other| state.nodes.get(other)).collect();
     let share = PEER_CONTAINERS_MAX_BYTES / others.len().max(1);
     let attached = |other: &Node| -> Vec<StandaloneEndpoint> {
         let mut used = 0;
@@ -196,10 +205,9 @@ pub(crate) fn is_address_owned_by(network: &Network, address: IpAddr, node: Node
     }
 }
 
-/// Returns the WireGuard endpoints of all other nodes that have not left the cluster.
-fn peers(state: &State, node: NodeId) -> BTreeMap<NodeId, WireGuardEndpoint> {
-    let others = state.nodes.values().filter(|other| other.id != node && !other.key.is_empty());
-    others.filter_map(|other| Some((other.id, other.description.mesh?))).collect()
+/// Returns the WireGuard endpoint of a member. A node without a key has not joined yet, or has left.
+fn peer(node: &Node) -> Option<WireGuardEndpoint> {
+    node.description.mesh.filter(|_| !node.key.is_empty())
 }
 
 /// Returns whether the network is confined to each node: every node has a separate bridge or link, so Orca does not
@@ -208,29 +216,27 @@ fn is_per_node(network: &Network) -> bool {
     network.spec.name == BRIDGE || network.spec.is_shared_link()
 }
 
-/// Returns the address ranges of `network` that belong to other nodes, by node. A node's ranges are its leased blocks
-/// plus the static addresses of its containers, which can be anywhere in the subnet.
-fn remote_ranges(state: &State, network: &Network, node: NodeId) -> BTreeMap<NodeId, Vec<IpSubnet>> {
+/// Returns the address ranges of `network` by node. A node's ranges are its leased blocks plus the static addresses of
+/// its containers, which can be anywhere in the subnet.
+fn prefixes(state: &State, network: &Network) -> BTreeMap<NodeId, Vec<IpSubnet>> {
     if is_per_node(network) {
         return BTreeMap::new();
     }
-    let others = network.leases.iter().filter(|(other, _)| **other != node);
-    let mut remote_prefixes: BTreeMap<NodeId, Vec<IpSubnet>> =
-        others.map(|(other, blocks)| (*other, blocks.clone())).collect();
+    let mut prefixes = network.leases.clone();
     for task in state.static_ip_tasks() {
-        let Some(at) = task.node.filter(|at| *at != node) else { continue };
+        let Some(at) = task.node else { continue };
         let on = task.spec.network.attachments().iter().filter(|on| on.network == network.spec.name && !on.local);
         let is_inside = |address: &IpAddr| network.subnets.iter().any(|subnet| subnet.contains(*address));
         for address in on.flat_map(|on| on.ipv4_address.into_iter().chain(on.ipv6_address)).filter(is_inside) {
             let host_range = IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 });
-            let blocks = remote_prefixes.entry(at).or_default();
+            let blocks = prefixes.entry(at).or_default();
             blocks.extend(host_range.filter(|host_range| !blocks.contains(host_range)));
         }
     }
-    for &AddressClaim { node: at, address, .. } in granted(network).filter(|claim| claim.node != node) {
-        remote_prefixes.entry(at).or_default().extend(IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 }));
+    for &AddressClaim { node: at, address, .. } in granted(network) {
+        prefixes.entry(at).or_default().extend(IpSubnet::new(address, if address.is_ipv4() { 32 } else { 128 }));
     }
-    remote_prefixes
+    prefixes
 }
 
 /// Returns the static addresses on a network: those in service specs, and those granted to nodes. Granted addresses are
@@ -277,7 +283,10 @@ fn orphaned_addresses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
     attachments.flat_map(|attachment| attachment.addresses.iter().copied())
 }
 
-fn endpoint(state: &State, service: &Service, node: NodeId) -> ServiceEndpoint {
+fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
+    if view == View::Metadata {
+        return metadata_only_endpoint(service);
+    }
     let networks = service.spec.network.attachments().iter().filter_map(|attachment| {
         let found = state.network_of(attachment)?;
         let (network, internal, bypasses_host) = (found.id, found.spec.internal, found.spec.bypasses_host());
@@ -305,7 +314,7 @@ fn endpoint(state: &State, service: &Service, node: NodeId) -> ServiceEndpoint {
     let networks: Vec<EndpointNetwork> = networks.collect();
     // Traffic on macvlan and ipvlan networks does not pass through the mesh.
     if networks.is_empty() || networks.iter().any(|network| !network.bypasses_host) {
-        avoid_broken_mesh(state, node, &mut backends);
+        avoid_broken_mesh(state, view, &mut backends);
     }
     avoid_down_nodes(state, &mut backends);
     avoid(&mut backends, |backend| canary::is_switched_off(state, service, backend));
@@ -331,14 +340,13 @@ fn avoid_down_nodes(state: &State, backends: &mut [Backend]) {
     avoid(backends, is_waiting);
 }
 
-/// Stops `node` from routing through the mesh where either end reports that it reaches no peer. A false report only
+/// Stops a node from routing through the mesh where either end reports that it reaches no peer. A false report only
 /// affects traffic to and from the node that sent it.
-fn avoid_broken_mesh(state: &State, node: NodeId, backends: &mut [Backend]) {
-    let is_isolated = |id: NodeId| state.nodes.get(&id).is_some_and(|it| it.description.conditions.mesh_unreachable);
-    if is_isolated(node) {
+fn avoid_broken_mesh(state: &State, view: View, backends: &mut [Backend]) {
+    if let View::Isolated(node) = view {
         avoid(backends, |backend| backend.node != node);
     }
-    avoid(backends, |backend| backend.node != node && is_isolated(backend.node));
+    avoid(backends, |backend| view != View::Isolated(backend.node) && is_isolated(state, backend.node));
 }
 
 /// Stops routing to the backends that `is_avoided` selects, unless no other backend serves.
@@ -357,5 +365,7 @@ fn effective_port(service: &Service, port: &PortSpec) -> PortSpec {
     PortSpec { mode, ..port.clone() }
 }
 
+#[cfg(test)]
+pub(crate) mod test_agents;
 #[cfg(test)]
 mod tests;

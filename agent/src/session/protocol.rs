@@ -16,14 +16,16 @@ pub const QUEUE_CAPACITY: usize = 16;
 /// Timeout for the manager's response to the agent's hello.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the first message of a session.
-pub fn hello(node: NodeId, description: NodeDescription) -> ToManager {
+/// Returns the first message of a session. `table_digests` lists the tables that the manager need not send again.
+pub fn hello(node: NodeId, description: NodeDescription, table_digests: Vec<u8>) -> ToManager {
     ToManager::Hello(Hello {
         protocol: SESSION.lowest,
         highest_protocol: SESSION.highest,
         node: node.to_string(),
         description: Some(super::outgoing::description(description)),
         supports_tunnels: true,
+        supports_tables: true,
+        table_digests,
     })
 }
 

@@ -361,7 +361,9 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
     }
 }
 
-fn peer(types::Peer { node, mesh }: types::Peer) -> Result<(model::NodeId, model::WireGuardEndpoint), Error> {
+pub(super) fn peer(
+    types::Peer { node, mesh }: types::Peer,
+) -> Result<(model::NodeId, model::WireGuardEndpoint), Error> {
     Ok((parse_field("peer.node", node)?, required(mesh, "peer.mesh")?))
 }
 

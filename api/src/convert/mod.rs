@@ -30,6 +30,7 @@ mod schedule;
 mod secret;
 mod security;
 mod service;
+mod table;
 mod task;
 mod user;
 mod volume;

@@ -7,3 +7,4 @@ mod invalid;
 mod round_trip;
 mod samples;
 mod strategies;
+mod tables;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use manager::assignment::{AffectedNodes, DrainBarrier};
+use manager::assignment::{AffectedNodes, DrainBarrier, SharedTables};
 use manager::leader::plan::WorkQueue;
 use manager::liveness::{self, Down, Liveness};
 use manager::orchestrator::orphaned;
@@ -36,6 +36,7 @@ pub struct Manager {
     pub skew_secs: i64,
     pub liveness: Liveness,
     pub balancers: DrainBarrier,
+    pub tables: SharedTables,
     pub sessions: BTreeMap<usize, Session>,
     /// Nodes for which a task's stop is being held back until the load balancers have drained it.
     pub held: BTreeSet<usize>,
@@ -72,6 +73,7 @@ impl Manager {
             skew_secs: 0,
             liveness: Liveness::default(),
             balancers: DrainBarrier::default(),
+            tables: SharedTables::default(),
             sessions: BTreeMap::new(),
             held: BTreeSet::new(),
             work_queue: WorkQueue::default(),
@@ -198,6 +200,9 @@ impl World {
         self.schedule_plan(COALESCE);
         self.schedule_orphan_check(COALESCE);
         let affected = AffectedNodes::between(before, &self.manager.state);
+        if self.mutant != Some(Mutant::KeepsStaleTables) {
+            self.manager.tables.invalidate(&affected);
+        }
         self.manager.balancers.record_affected(&affected, self.manager.state.version);
         let nodes_to_update: Vec<usize> = match affected.nodes() {
             Some(nodes) => nodes.iter().filter_map(|node| self.indexes.get(node)).copied().collect(),

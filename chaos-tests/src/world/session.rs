@@ -24,7 +24,9 @@ pub struct Session {
     /// The time at which the session started.
     pub since: Duration,
     sequence: u64,
-    pub tracker: AssignmentTracker,
+    tracker: AssignmentTracker,
+    /// The complete assignments as last sent.
+    pub sent: Assignments,
     /// The changes that have not been sent to the node yet.
     pub pending: Changes,
     /// Whether any assigned task needs a lease.
@@ -67,6 +69,7 @@ impl World {
             since: now,
             sequence: 0,
             tracker: AssignmentTracker::default(),
+            sent: Assignments::default(),
             pending: Changes::everything(),
             needs_lease: false,
             dispatch_scheduled: false,
@@ -184,19 +187,22 @@ impl World {
         let delay = self.random.millis(1, slow);
         let (id, version) = (self.nodes[node].id, self.manager.state.version);
         let (now, waits_for_drain, mut again) = (self.queue.now(), self.mutant != Some(Mutant::SkipsDrain), None);
-        let Manager { state, balancers, held, sessions, .. } = &mut self.manager;
+        let Manager { state, tables, balancers, held, sessions, .. } = &mut self.manager;
         let Some(session) = sessions.get_mut(&node) else { return };
         let due = std::mem::take(&mut session.pending);
         let mutant = self.mutant;
-        let mut diff = session.tracker.update(state, id, &due, |next| {
-            if let Some(mutant) = mutant {
-                mutant.mutate_backends(state, next);
-            }
+        session.tracker.update(state, tables, id, &due, |next| {
             if waits_for_drain {
                 let mutated = mutant.and_then(|mutant| mutant.state_for_drain(state));
                 again = balancers.delay_shutdowns(mutated.as_ref().unwrap_or(state), next, now);
             }
         });
+        let mut next = session.tracker.complete(id);
+        if let Some(mutant) = mutant {
+            mutant.mutate_backends(state, &mut next);
+        }
+        let mut diff = session.sent.diff(&next);
+        session.sent = next;
         if let Some(at) = again {
             held.insert(node);
             if session.recheck_at.replace(at) != Some(at) {
@@ -205,7 +211,7 @@ impl World {
         }
         session.dispatch_scheduled = false;
         let full = session.sequence == 0;
-        session.needs_lease = session.tracker.current().tasks.values().any(|task| task.fencing_token.is_some());
+        session.needs_lease = session.sent.tasks.values().any(|task| task.fencing_token.is_some());
         session.last_arrival = session.last_arrival.max(now + delay);
         let (arrives, heartbeat) = (session.last_arrival, session.heartbeat.filter(|_| session.needs_lease));
         if full || !diff.is_empty() {

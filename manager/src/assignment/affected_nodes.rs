@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 
+use api::tables::TableId;
 use imbl::ordmap::DiffItem;
 use model::{
     AttachmentSpec, Backend, Endpoint, Network, NetworkId, Node, NodeId, NodeState, Service, ServiceId, ServiceSpec,
-    StandaloneEndpoint, Task, TaskId, TaskState,
+    Task, TaskId, TaskState,
 };
 
-use super::{is_per_node, orphaned_addresses, routes};
-use crate::state::State;
+use super::{is_per_node, orphaned_addresses, peer, routes, visible_containers};
+use crate::state::{BRIDGE, State};
 
 /// The maximum number of changed objects for an incremental update. With more changes, recomputing a node's full
 /// assignments is cheaper.
@@ -22,26 +23,34 @@ pub struct AffectedNodes {
     all_nodes: bool,
     nodes: BTreeSet<NodeId>,
     /// Changes that may apply to any of the affected nodes.
-    changes: Changes,
+    pub(super) changes: Changes,
     /// The changed tasks, sorted by node.
     tasks: Vec<(NodeId, TaskId)>,
+    /// The changed leases, sorted by node.
+    leases: Vec<(NodeId, NetworkId)>,
+    /// The nodes whose own tasks, leases, volume moves or node object changed.
+    direct: BTreeSet<NodeId>,
+    /// The networks whose lease holders are all affected.
+    networks: BTreeSet<NetworkId>,
+    /// The shared tables whose content may have changed.
+    pub(super) tables: BTreeSet<TableId>,
 }
 
-/// The parts of a node's assignments that may differ between two states.
+/// The parts of a node's assignments that may differ between two states, apart from the content of shared tables.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
     /// Whether all of the node's assignments must be recomputed.
     pub everything: bool,
     /// Changed tasks that are or were assigned to the node.
     pub tasks: BTreeSet<TaskId>,
-    /// Services whose spec, endpoint or backends changed.
+    /// Services whose endpoint the node may now need, no longer need, or need in another variant.
     pub services: BTreeSet<ServiceId>,
-    /// Networks whose spec or members changed.
+    /// Networks whose spec or static addresses changed, or in which the node's lease changed.
     pub networks: BTreeSet<NetworkId>,
     /// Hosts whose routes or credentials changed.
     pub hosts: BTreeSet<String>,
-    /// Whether any node's WireGuard endpoint or standalone containers changed.
-    pub nodes: bool,
+    /// Whether any node's standalone containers may have changed.
+    pub containers: bool,
 }
 
 impl Changes {
@@ -55,14 +64,14 @@ impl Changes {
         if self.everything {
             return;
         }
-        let Self { everything, tasks: _, services, networks, hosts, nodes } = &affected.changes;
-        let from = affected.tasks.partition_point(|(at, _)| *at < node);
-        self.tasks.extend(affected.tasks[from..].iter().take_while(|(at, _)| *at == node).map(|(_, task)| task));
+        let Self { everything, tasks: _, services, networks, hosts, containers } = &affected.changes;
+        self.tasks.extend(of_node(&affected.tasks, node));
+        self.networks.extend(of_node(&affected.leases, node));
         self.everything = *everything;
         self.services.extend(services);
         self.networks.extend(networks);
         self.hosts.extend(hosts.iter().cloned());
-        self.nodes |= nodes;
+        self.containers |= containers;
         self.collapse_if_large();
     }
 
@@ -93,80 +102,45 @@ impl AffectedNodes {
         for (old, new) in before.tasks.changes(&after.tasks) {
             affected.add_task(before, old, after, new);
         }
-        affected.tasks.sort_unstable();
-        affected.nodes.append(&mut affected.tasks.iter().map(|(node, _)| *node).collect());
-        for item in before.services.diff(&after.services) {
-            let (old, new): (Option<&Service>, Option<&Service>) = old_and_new(item);
-            affected.changes.services.extend(old.or(new).map(|service| service.id));
-            affected.add_routes(old, new);
-            let canary = |it: &Service| it.unfinished_canary().map(|canary| (canary.release, canary.phase));
-            if spec_and_endpoint(old) != spec_and_endpoint(new) || old.and_then(canary) != new.and_then(canary) {
-                let both = old.into_iter().chain(new);
-                affected
-                    .changes
-                    .add_static_address_networks(after, both.flat_map(|service| service.spec.network.attachments()));
-                old.into_iter().for_each(|service| affected.add_service(before, service));
-                new.into_iter().for_each(|service| affected.add_service(after, service));
-                // Nodes that run the service's tasks need its name and labels, even if no traffic is routed to it.
-                let tasks = new.into_iter().flat_map(|service| after.tasks_of(service.id));
-                affected.nodes.extend(tasks.filter_map(|task| task.node));
-            }
+        for (old, new) in before.services.diff(&after.services).map(old_and_new) {
+            affected.add_service(before, old, after, new);
         }
-        for item in before.networks.diff(&after.networks) {
-            let (old, new): (Option<&Network>, Option<&Network>) = old_and_new(item);
-            affected.changes.networks.extend(old.or(new).map(|network| network.id));
-            affected.add_lease_holders(old, new);
-            if old.map(|network| &network.spec) != new.map(|network| &network.spec) {
-                let name = old.or(new).map_or("", |network| &network.spec.name);
-                for service in after.services_on(name) {
-                    affected.changes.services.insert(service.id);
-                    affected.add_service(after, service);
-                }
-            }
+        for (old, new) in before.networks.diff(&after.networks).map(old_and_new) {
+            affected.add_network(after, old, new);
         }
-        for item in before.nodes.diff(&after.nodes) {
-            let (old, new): (Option<&Node>, Option<&Node>) = old_and_new(item);
-            affected.nodes.extend(old.or(new).map(|node| node.id));
-            // A node without a key has not joined yet, or has left.
-            let known = |node: &Node| {
-                let address = (node.address.clone(), node.manager.clone(), node.spec.role);
-                (!node.key.is_empty()).then_some((address, node.description.mesh))
-            };
-            let peer_changed = old.and_then(known) != new.and_then(known);
-            let (before, now) = (visible_containers(old), visible_containers(new));
-            affected.all_nodes |= peer_changed;
-            affected.changes.nodes |= peer_changed || before != now;
-            if before != now {
-                let networks = before.iter().chain(now).filter_map(|attached| after.networks.get(&attached.network));
-                affected.nodes.extend(networks.flat_map(|network| network.leases.keys()));
-            }
-            affected.add_mesh_condition(after, old, new);
-            // A task's hostname can contain that of its node.
-            let renamed = old.zip(new).filter(|(old, new)| old.description.hostname != new.description.hostname);
-            if renamed
-                .is_some_and(|(node, _)| after.tasks_on(node.id).any(|task| task.spec.container.hostname.is_some()))
-            {
-                (affected.all_nodes, affected.changes.everything) = (true, true);
-            }
-            // Orphaned tasks' addresses are distributed only while their node is down. Tasks that are tied to the node
-            // lose their traffic meanwhile.
-            let is_down = |node: Option<&Node>| node.is_some_and(|node| node.state == NodeState::Down);
-            let changed = old.or(new).filter(|_| is_down(old) != is_down(new));
-            let tasks = changed.into_iter().flat_map(|node| after.tasks_on(node.id));
-            let tasks = tasks.filter(|task| task.status.state == TaskState::Orphaned || task.is_tied_to_node());
-            for service in tasks.filter_map(|task| after.services.get(&task.service)) {
-                affected.changes.services.insert(service.id);
-                affected.add_service(after, service);
-            }
+        for (old, new) in before.nodes.diff(&after.nodes).map(old_and_new) {
+            affected.add_node(after, old, new);
         }
         // A move that has changed is last in the list.
         for changed in after.moves.iter().rev().take_while(|it| before.volume_move(it.id) != Some(it)) {
-            affected.nodes.extend([changed.source, changed.target]);
+            affected.direct.extend([changed.source, changed.target]);
             affected.changes.everything = true;
         }
         affected.add_credentials(before, after);
-        affected.changes.collapse_if_large();
+        affected.finish(after);
         affected
+    }
+
+    /// Derives the affected nodes from the collected changes. Each network is visited once, however many of its tasks
+    /// changed.
+    fn finish(&mut self, state: &State) {
+        self.tasks.sort_unstable();
+        self.leases.sort_unstable();
+        self.direct.append(&mut self.tasks.iter().map(|(node, _)| *node).collect());
+        self.direct.extend(self.leases.iter().map(|(node, _)| *node));
+        self.tables.extend(self.changes.services.iter().copied().map(TableId::Endpoint));
+        self.tables.extend(self.changes.networks.iter().copied().map(TableId::Prefixes));
+        self.changes.collapse_if_large();
+        if !self.all_nodes {
+            let networks = self.networks.iter().filter_map(|id| state.networks.get(id));
+            let holders = networks.flat_map(|network| network.leases.keys());
+            self.nodes = holders.chain(&self.direct).chain(&self.nodes).copied().collect();
+        }
+    }
+
+    /// Returns whether the change is about `node` itself, rather than only about data that it shares with other nodes.
+    pub fn is_direct(&self, node: NodeId) -> bool {
+        self.direct.contains(&node)
     }
 
     /// Returns whether `node` is affected.
@@ -177,6 +151,64 @@ impl AffectedNodes {
     /// Returns the affected nodes, or `None` if all nodes are affected.
     pub fn nodes(&self) -> Option<&BTreeSet<NodeId>> {
         (!self.all_nodes).then_some(&self.nodes)
+    }
+
+    fn add_service(&mut self, before: &State, old: Option<&Service>, after: &State, new: Option<&Service>) {
+        self.changes.services.extend(old.or(new).map(|service| service.id));
+        self.add_routes(old, new);
+        let canary = |it: &Service| it.unfinished_canary().map(|canary| (canary.release, canary.phase));
+        if spec_and_endpoint(old) != spec_and_endpoint(new) || old.and_then(canary) != new.and_then(canary) {
+            let attachments = old.into_iter().chain(new).flat_map(|service| service.spec.network.attachments());
+            self.changes.add_static_address_networks(after, attachments);
+            old.into_iter().for_each(|service| self.add_consumers(before, service));
+            new.into_iter().for_each(|service| self.add_consumers(after, service));
+            // Nodes that run the service's tasks need its name and labels, even if no traffic is routed to it.
+            let tasks = new.into_iter().flat_map(|service| after.tasks_of(service.id));
+            self.nodes.extend(tasks.filter_map(|task| task.node));
+        }
+    }
+
+    fn add_network(&mut self, state: &State, old: Option<&Network>, new: Option<&Network>) {
+        let Some(network) = new.or(old) else { return };
+        for (one, other) in [(old, new), (new, old)] {
+            let leases = one.into_iter().flat_map(|one| &one.leases);
+            let changed = leases.filter(|(node, blocks)| other.and_then(|it| it.leases.get(*node)) != Some(*blocks));
+            self.leases.extend(changed.map(|(node, _)| (*node, network.id)));
+        }
+        let [was, is] = [old, new].map(|network| network.map(|it| (&it.spec, &it.subnets, &it.claims)));
+        if was != is {
+            self.changes.networks.insert(network.id);
+        }
+        if was != is || !is_per_node(network) {
+            self.networks.insert(network.id);
+            self.tables.insert(TableId::Prefixes(network.id));
+            // A standalone container is visible only while its node owns its address.
+            self.changes.containers |= network.spec.attachable;
+        }
+        if old.map(|network| &network.spec) != new.map(|network| &network.spec) {
+            for service in state.services_on(&network.spec.name) {
+                self.changes.services.insert(service.id);
+                self.add_consumers(state, service);
+            }
+        }
+    }
+
+    fn add_node(&mut self, state: &State, old: Option<&Node>, new: Option<&Node>) {
+        let Some(node) = new.or(old) else { return };
+        self.direct.insert(node.id);
+        if old.and_then(peer) != new.and_then(peer) {
+            self.all_nodes = true;
+            self.tables.insert(TableId::of_peer(node.id));
+        }
+        // The cluster view lists the managers.
+        let manager = |node: &Node| Some((node.manager.clone()?, node.spec.role));
+        self.all_nodes |= old.and_then(manager) != new.and_then(manager);
+        let (before, now) = (visible_containers(old), visible_containers(new));
+        if before != now {
+            self.changes.containers = true;
+            self.networks.extend(before.iter().chain(now).map(|attached| attached.network));
+        }
+        self.add_backends_on(state, old, new);
     }
 
     /// Marks the hosts of a service whose routes changed.
@@ -213,18 +245,26 @@ impl AffectedNodes {
         self.changes.hosts.insert(host.to_owned());
     }
 
-    /// Marks the services with backends on a node that has lost or regained its connection to the mesh.
-    fn add_mesh_condition(&mut self, state: &State, old: Option<&Node>, new: Option<&Node>) {
-        let is_isolated = |node: Option<&Node>| node.is_some_and(|node| node.description.conditions.mesh_unreachable);
-        let Some(node) = old.or(new).filter(|_| is_isolated(old) != is_isolated(new)) else { return };
-        for service in state.tasks_on(node.id).filter_map(|task| state.services.get(&task.service)) {
+    /// Marks the services whose backends depend on a changed property of their node.
+    fn add_backends_on(&mut self, state: &State, old: Option<&Node>, new: Option<&Node>) {
+        let differs = |property: fn(&Node) -> bool| old.is_some_and(property) != new.is_some_and(property);
+        let mesh_changed = differs(|node| node.description.conditions.mesh_unreachable);
+        let down_changed = differs(|node| node.state == NodeState::Down);
+        let is_renamed = old.map(|node| &node.description.hostname) != new.map(|node| &node.description.hostname);
+        // A task's hostname can contain that of its node. Orphaned tasks' addresses are distributed only while their
+        // node is down, and tasks that are tied to the node lose their traffic meanwhile.
+        let tasks = old.or(new).into_iter().flat_map(|node| state.tasks_on(node.id)).filter(|task| {
+            mesh_changed
+                || is_renamed && task.spec.container.hostname.is_some()
+                || down_changed && (task.status.state == TaskState::Orphaned || task.is_tied_to_node())
+        });
+        for service in tasks.filter_map(|task| state.services.get(&task.service)) {
             self.changes.services.insert(service.id);
-            self.add_service(state, service);
+            self.add_backends(state, service);
         }
     }
 
     fn add_task<'a>(&mut self, before: &'a State, old: Option<&'a Task>, after: &'a State, new: Option<&'a Task>) {
-        let sides = [(before, old), (after, new)];
         let [was, is] = [old, new].map(|task| Some((task?.node?, task?.id)));
         self.tasks.extend(was.filter(|_| was != is).into_iter().chain(is));
         let both = old.into_iter().chain(new);
@@ -245,60 +285,49 @@ impl AffectedNodes {
         {
             return;
         }
-        for (state, task) in sides {
-            let service = task.and_then(|task| state.services.get(&task.service));
-            if let Some(service) = service.filter(|service| is_routable(service)) {
-                self.changes.services.insert(service.id);
-                self.add_service(state, service);
+        for task in old.into_iter().chain(new) {
+            if let Some(service) = after.services.get(&task.service) {
+                self.add_backends(after, service);
             }
-            for attachment in task.into_iter().flat_map(|task| task.spec.network.attachments()) {
-                self.add_network(state, &attachment.network);
-            }
+            self.add_lease_holders(after, task.spec.network.attachments());
         }
     }
 
-    /// Marks the nodes that have a lease in the network as affected. For a per-node network whose spec and subnets are
-    /// unchanged, marks only the nodes whose own lease changed.
-    fn add_lease_holders(&mut self, old: Option<&Network>, new: Option<&Network>) {
-        let same = |(old, new): &(&Network, &Network)| (&old.spec, &old.subnets) == (&new.spec, &new.subnets);
-        let per_node = old.zip(new).filter(same).filter(|(_, new)| is_per_node(new));
-        let holders = old.into_iter().chain(new).flat_map(|network| network.leases.keys());
-        let concerns =
-            |node: &&NodeId| per_node.is_none_or(|(old, new)| old.leases.get(*node) != new.leases.get(*node));
-        self.nodes.extend(holders.filter(concerns));
+    fn add_backends(&mut self, state: &State, service: &Service) {
+        if is_routable(service) && self.tables.insert(TableId::Endpoint(service.id)) {
+            self.add_consumers(state, service);
+        }
     }
 
     /// Marks the nodes that need this service's endpoint as affected. These are the nodes on its networks, plus all
     /// nodes if it has an ingress port or routes, or the nodes that run its tasks if it has only other ports.
-    fn add_service(&mut self, state: &State, service: &Service) {
+    fn add_consumers(&mut self, state: &State, service: &Service) {
         self.all_nodes |= routes::is_balanced_everywhere(service);
         if !self.all_nodes && !service.endpoint.ports.is_empty() {
             self.nodes.extend(state.tasks_of(service.id).filter_map(|task| task.node));
         }
-        for attachment in service.spec.network.attachments() {
-            self.add_network(state, &attachment.network);
-        }
+        self.add_lease_holders(state, service.spec.network.attachments());
     }
 
-    fn add_network(&mut self, state: &State, name: &str) {
-        if let Some(network) = state.network_named(name).filter(|_| !self.all_nodes) {
-            self.nodes.extend(network.leases.keys());
-        }
+    fn add_lease_holders(&mut self, state: &State, attachments: &[AttachmentSpec]) {
+        self.networks.extend(attachments.iter().filter_map(|on| state.network_named(&on.network)).map(|it| it.id));
     }
 }
 
-/// Returns whether the service has ports, routes or networks, so that nodes may need its backends.
+/// Returns the entries of `node` in a list that is sorted by node.
+fn of_node<T: Copy>(sorted: &[(NodeId, T)], node: NodeId) -> impl Iterator<Item = T> {
+    let from = sorted.partition_point(|(at, _)| *at < node);
+    sorted[from..].iter().take_while(move |(at, _)| *at == node).map(|(_, entry)| *entry)
+}
+
+/// Returns whether nodes may need the service's backends. The default bridge has no service discovery or VIPs.
 fn is_routable(service: &Service) -> bool {
-    !service.endpoint.ports.is_empty() || routes::is_routed(service) || !service.spec.network.attachments().is_empty()
+    let has_network = service.spec.network.attachments().iter().any(|on| on.network != BRIDGE);
+    has_network || !service.endpoint.ports.is_empty() || routes::is_routed(service)
 }
 
 fn has_static_address(on: &AttachmentSpec) -> bool {
     on.ipv4_address.is_some() || on.ipv6_address.is_some()
-}
-
-/// Returns the node's standalone containers as other nodes see them: none while the node is down.
-fn visible_containers(node: Option<&Node>) -> &[StandaloneEndpoint] {
-    node.filter(|node| node.state != NodeState::Down).map_or(&[], |node| &node.description.attached)
 }
 
 fn spec_and_endpoint(service: Option<&Service>) -> Option<(&ServiceSpec, &Endpoint)> {

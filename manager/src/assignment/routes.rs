@@ -44,7 +44,7 @@ mod tests {
     use model::{EndpointMode, Health, SecretData, ServiceSpec, Stack};
 
     use super::*;
-    use crate::assignment::{AffectedNodes, AssignmentTracker, Changes, assignments};
+    use crate::assignment::{AffectedNodes, AssignmentTracker, Changes, SharedTables, assignments};
     use crate::test_fixture::{TestCluster, node, secret, service, stack};
 
     /// Builds a cluster in which node 1 runs a Compose container with a route, and node 2 runs nothing.
@@ -62,14 +62,16 @@ mod tests {
     /// Returns the assignments of node 2 after `change`, and checks that an incremental update delivers them.
     fn after(world: &mut TestCluster, change: impl FnOnce(&mut TestCluster)) -> model::Assignments {
         let (before, mut tracker, mut due) = (world.state.clone(), AssignmentTracker::default(), Changes::default());
-        tracker.update(&before, node(2), &Changes::everything(), |_| ());
+        let mut shared = SharedTables::default();
+        tracker.update(&before, &mut shared, node(2), &Changes::everything(), |_| ());
         change(world);
         let affected = AffectedNodes::between(&before, &world.state);
         due.merge(&affected, node(2));
         assert!(affected.contains(node(2)) && !due.everything);
-        tracker.update(&world.state, node(2), &due, |_| ());
-        assert!(tracker.current().diff(&assignments(&world.state, node(2))).is_empty());
-        tracker.current().clone()
+        shared.invalidate(&affected);
+        tracker.update(&world.state, &mut shared, node(2), &due, |_| ());
+        assert!(tracker.complete(node(2)).diff(&assignments(&world.state, node(2))).is_empty());
+        tracker.complete(node(2))
     }
 
     #[test]

@@ -4,11 +4,12 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::tables::{PEER_SHARDS, Table, TableId};
 use model::{Assignments, AssignmentsDiff, NodeId, ServiceId, Task, TaskId};
 
 use super::{
-    Changes, assignments, is_assigned_to, partial_assignments, peers_and_containers, routes, secret_and_config_ids,
-    secrets_and_configs,
+    Changes, SharedTables, View, endpoint_view, is_assigned_to, network_assignments, own_assignments, peer_containers,
+    routes, secret_and_config_ids, secrets_and_configs,
 };
 use crate::state::State;
 
@@ -17,96 +18,127 @@ type Tasks = BTreeMap<TaskId, Arc<Task>>;
 /// The assignments last sent to one node.
 #[derive(Debug, Clone, Default)]
 pub struct AssignmentTracker {
-    current: Assignments,
+    own: Assignments,
+    /// The services whose endpoints the node needs.
+    views: BTreeMap<ServiceId, View>,
+    tables: Vec<Arc<Table>>,
     /// Tasks whose update was withheld. They must be checked again even if they do not change.
     withheld: BTreeSet<TaskId>,
 }
 
 impl AssignmentTracker {
-    /// Returns the node's complete assignments as last sent.
-    pub fn current(&self) -> &Assignments {
-        &self.current
+    /// Returns the node's assignments without the content of its tables.
+    pub fn own(&self) -> &Assignments {
+        &self.own
     }
 
-    /// Updates the tracker to the node's [`assignments`] in `state` and returns the diff to send.
+    /// Returns the node's tables, sorted by ID.
+    pub fn tables(&self) -> &[Arc<Table>] {
+        &self.tables
+    }
+
+    /// Returns the complete assignments of `node`. This copies the content of all its tables.
+    pub fn complete(&self, node: NodeId) -> Assignments {
+        let mut assigned = self.own.clone();
+        self.tables.iter().for_each(|table| table.content().clone().add_to(&mut assigned, node));
+        assigned
+    }
+
+    /// Updates the tracker to the node's assignments in `state`, and returns the changes to [`own`](Self::own).
     ///
     /// `due` must cover all changes since the previous call. The `hold` callback may edit the new assignments to
     /// withhold task updates. Withheld tasks are passed to `hold` again on the next call.
     pub fn update(
         &mut self,
         state: &State,
+        shared: &mut SharedTables,
         node: NodeId,
         due: &Changes,
         hold: impl FnOnce(&mut Assignments),
     ) -> AssignmentsDiff {
-        let (before, mut next) = if due.everything {
-            (None, assignments(state, node))
+        let (before, mut next, services) = if due.everything {
+            let next = own_assignments(state, shared, node);
+            let mut services = affected_services(state, &Assignments::default(), &next);
+            services.extend(state.publishing_services().chain(state.routed_services()).map(|service| service.id));
+            self.views.clear();
+            (None, next, services)
         } else {
-            let (before, next) = self.changed_parts(state, node, due);
-            (Some(before), next)
+            let (before, next) = self.changed_parts(state, shared, node, due);
+            let mut services = affected_services(state, &before, &next);
+            services.extend(&due.services);
+            (Some(before), next, services)
         };
         hold(&mut next);
         let held = next.tasks.iter().filter(|(id, task)| state.tasks.get(id) != Some(task));
         self.withheld = held.map(|(id, _)| *id).collect();
-        let diff = before.as_ref().unwrap_or(&self.current).diff(&next);
-        self.current.apply(diff.clone());
+        let diff = before.as_ref().unwrap_or(&self.own).diff(&next);
+        self.own.apply(diff.clone());
+        self.update_views(state, node, services);
+        self.update_tables(state, shared);
         diff
     }
 
     /// Returns the parts of the assignments that may have changed: as last sent, and as they are now.
-    fn changed_parts(&self, state: &State, node: NodeId, due: &Changes) -> (Assignments, Assignments) {
-        let sent = &self.current;
-        let (mut old_tasks, mut new_tasks, mut services) =
-            (Tasks::new(), Tasks::new(), self.dirty_services(state, node, due));
+    fn changed_parts(
+        &self,
+        state: &State,
+        shared: &mut SharedTables,
+        node: NodeId,
+        due: &Changes,
+    ) -> (Assignments, Assignments) {
+        let sent = &self.own;
+        let (mut before, mut next) = (Assignments::default(), Assignments::default());
         for id in due.tasks.union(&self.withheld) {
             let (was, is) = (sent.tasks.get(id), state.tasks.get(id).filter(|task| is_assigned_to(task, node)));
-            // An added or removed task may be its service's first or last on this node.
-            services.extend(was.xor(is).map(|task| task.service));
-            old_tasks.extend(was.map(|task| (*id, task.clone())));
-            new_tasks.extend(is.map(|task| (*id, task.clone())));
+            before.tasks.extend(was.map(|task| (*id, task.clone())));
+            next.tasks.extend(is.map(|task| (*id, task.clone())));
         }
-        // Scan the node's other tasks only if the changed tasks do not determine the result.
-        let all = || sent.tasks.iter().filter(|(id, _)| !old_tasks.contains_key(id)).chain(&new_tasks);
-        let own = LazyCell::new(|| all().map(|(_, task)| task.service).collect::<BTreeSet<_>>());
-        let is_own =
-            |service: &ServiceId| new_tasks.values().any(|task| task.service == *service) || own.contains(service);
-        let networks = due.networks.iter().filter_map(|id| state.networks.get(id));
-        let mut next = partial_assignments(state, node, networks, &services, is_own);
+        before.networks = pick(&sent.networks, &due.networks);
+        next.networks = network_assignments(state, due.networks.iter().filter_map(|id| state.networks.get(id)), node);
+        before.hosts = pick(&sent.hosts, &due.hosts);
         next.hosts = routes::credentials(state, due.hosts.iter().map(String::as_str));
-        let mut before = Assignments {
-            networks: pick(&sent.networks, &due.networks),
-            endpoints: pick(&sent.endpoints, &services),
-            hosts: pick(&sent.hosts, &due.hosts),
-            ..Assignments::default()
-        };
-        if secret_and_config_ids(&old_tasks) != secret_and_config_ids(&new_tasks) {
+        if secret_and_config_ids(&before.tasks) != secret_and_config_ids(&next.tasks) {
+            let all = sent.tasks.iter().filter(|(id, _)| !before.tasks.contains_key(id)).chain(&next.tasks);
+            let all: Tasks = all.map(|(id, task)| (*id, task.clone())).collect();
             (before.secrets, before.configs) = (sent.secrets.clone(), sent.configs.clone());
-            (next.secrets, next.configs) =
-                secrets_and_configs(state, &all().map(|(id, task)| (*id, task.clone())).collect());
+            (next.secrets, next.configs) = secrets_and_configs(state, &all);
         }
-        drop(own);
-        (before.tasks, next.tasks) = (old_tasks, new_tasks);
-        if due.nodes || !due.networks.is_empty() {
-            (before.peers, before.peer_endpoints) = (sent.peers.clone(), sent.peer_endpoints.clone());
-            (next.peers, next.peer_endpoints) = peers_and_containers(state, node);
+        if due.containers || !due.networks.is_empty() {
+            before.peer_endpoints = sent.peer_endpoints.clone();
+            next.peer_endpoints = peer_containers(state, shared, node);
         }
         (before, next)
     }
 
-    /// Returns the services to recompute: the changed ones, plus all services on networks that the node has joined or
-    /// left.
-    fn dirty_services(&self, state: &State, node: NodeId, due: &Changes) -> BTreeSet<ServiceId> {
-        let mut services = due.services.clone();
-        for id in &due.networks {
-            let sent = self.current.networks.get(id).map(|network| &network.name);
-            let serves = state.networks.get(id).filter(|network| network.leases.contains_key(&node));
-            let now = serves.map(|network| &network.spec.name);
-            if let Some(name) = sent.xor(now) {
-                services.extend(state.services_on(name).map(|service| service.id));
-            }
+    fn update_views(&mut self, state: &State, node: NodeId, services: BTreeSet<ServiceId>) {
+        let own = LazyCell::new(|| self.own.tasks.values().map(|task| task.service).collect::<BTreeSet<_>>());
+        for id in services {
+            match state.services.get(&id).and_then(|service| endpoint_view(state, service, node, own.contains(&id))) {
+                Some(view) => self.views.insert(id, view),
+                None => self.views.remove(&id),
+            };
         }
-        services
     }
+
+    fn update_tables(&mut self, state: &State, shared: &mut SharedTables) {
+        let peers = (0..PEER_SHARDS).filter(|_| self.own.data_path_port.is_some()).map(TableId::Peers);
+        let prefixes = self.own.networks.keys().copied().map(TableId::Prefixes);
+        let endpoints = self.views.iter().map(|(service, view)| (TableId::Endpoint(*service), *view));
+        let needed = peers.chain(prefixes).map(|id| (id, View::Complete)).chain(endpoints);
+        self.tables.clear();
+        self.tables.extend(needed.filter_map(|(id, view)| shared.get(state, id, view)));
+    }
+}
+
+/// Returns the services of the tasks and networks that were added or removed.
+fn affected_services(state: &State, before: &Assignments, next: &Assignments) -> BTreeSet<ServiceId> {
+    let mut services = BTreeSet::new();
+    for (one, other) in [(before, next), (next, before)] {
+        services.extend(one.tasks.values().filter(|task| !other.tasks.contains_key(&task.id)).map(|task| task.service));
+        let networks = one.networks.values().filter(|network| !other.networks.contains_key(&network.id));
+        services.extend(networks.flat_map(|network| state.services_on(&network.name)).map(|service| service.id));
+    }
+    services
 }
 
 fn pick<K: Ord + Clone, V: Clone>(all: &BTreeMap<K, V>, keys: &BTreeSet<K>) -> BTreeMap<K, V> {

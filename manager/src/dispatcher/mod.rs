@@ -7,10 +7,12 @@
 //! - `acks`: tracks the acknowledgements that task shutdowns wait for
 //! - `canary`: stores the request counts of canary releases
 //! - `inbound`: validates and throttles messages from an agent
+//! - `outbound`: encodes assignments in the form that an agent supports
 
 mod acks;
 mod canary;
 mod inbound;
+mod outbound;
 mod session;
 mod sessions;
 mod status_batcher;

@@ -21,6 +21,8 @@ use tonic::{Status, Streaming};
 
 use super::DispatcherState;
 use super::inbound::Inbound;
+use super::outbound::Encoder;
+use super::sessions::ChangeSignal;
 use crate::assignment::{AssignmentTracker, Event};
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
@@ -88,12 +90,13 @@ pub async fn open(
 }
 
 /// The agent's capabilities, from the session handshake.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct AgentCapabilities {
     /// The negotiated protocol version.
     protocol: u32,
     /// Whether the agent opens reverse tunnels on request.
     supports_tunnels: bool,
+    encoder: Encoder,
 }
 
 /// The parsed contents of an agent's hello message.
@@ -108,7 +111,8 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let Some(AgentMessage { message: Some(FromAgent::Hello(hello)) }) = message else {
         return Err(Status::invalid_argument("protocol error: the first message of a session must be a hello message"));
     };
-    let Hello { protocol, highest_protocol, node, description, supports_tunnels } = hello;
+    let Hello { protocol, highest_protocol, node, description, supports_tunnels, supports_tables, table_digests } =
+        hello;
     let supported = Versions::advertised(protocol, highest_protocol);
     let protocol = SESSION
         .negotiate("this manager", ("the agent", supported))
@@ -119,7 +123,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     Ok(ParsedHello {
         node,
         description: description.try_into()?,
-        agent: AgentCapabilities { protocol, supports_tunnels },
+        agent: AgentCapabilities { protocol, supports_tunnels, encoder: Encoder::new(supports_tables, &table_digests) },
     })
 }
 
@@ -170,7 +174,7 @@ async fn wait_for_term_end(shared: &DispatcherState, term: u64) {
 async fn send(
     shared: &DispatcherState,
     (node, agent, level): (NodeId, AgentCapabilities, Option<u32>),
-    (session, change_rx, mut heartbeat_channel): (u64, &mut watch::Receiver<()>, watch::Receiver<u64>),
+    (session, change_rx, mut heartbeat_channel): (u64, &mut ChangeSignal, watch::Receiver<u64>),
     outgoing: &mpsc::Sender<Result<ManagerMessage, Status>>,
     record_event: &(impl Fn(Event) + Sync),
 ) -> Option<Status> {
@@ -184,16 +188,23 @@ async fn send(
     let message = |message| Ok(ManagerMessage { message: Some(message) });
     outgoing.send(message(ToAgent::SessionAccepted(welcome))).await.ok()?;
     let _presence = shared.node_proxy.register(node, agent.supports_tunnels.then(|| outgoing.clone()));
-    let mut tracker = AssignmentTracker::default();
+    let (mut tracker, mut encoder) = (AssignmentTracker::default(), agent.encoder);
+    let mut needs_lease = shared.store.snapshot().tasks_on(node).any(|task| task.fencing_token.is_some());
     let mut last_view = None;
     let (mut sequence, mut answered) = (0, 0);
     loop {
-        // Reserve the queue slot first, so that the diff is computed from the newest state.
-        let permit = outgoing.reserve().await.ok()?;
-        change_rx.mark_unchanged();
+        // Wait for room in the queue first, so that the diff is computed from the newest state.
+        drop(outgoing.reserve().await.ok()?);
+        // A lease must not expire behind other sessions.
+        let turn = if needs_lease { None } else { shared.sessions.turn().await };
         progress.mark_unchanged();
         let start = Instant::now();
-        let (state, due) = shared.sessions.take_changes(&shared.store, &shared.acks, (node, session));
+        let mut recheck_at = None;
+        let updated =
+            shared.sessions.take_changes(&shared.store, &shared.acks, (node, session), |state, tables, due| {
+                tracker.update(state, tables, node, due, |next| recheck_at = shared.acks.delay_shutdowns(state, next))
+            });
+        let Some((state, own)) = updated else { return Some(superseded()) };
         if let Some(end) = termination_reason(&state, node, heartbeat_timeout) {
             return Some(end);
         }
@@ -204,36 +215,43 @@ async fn send(
         }
         let view = cluster_view(&state, node);
         let view_changed = view != last_view;
-        let mut recheck_at = None;
-        let diff = tracker.update(&state, node, &due, |next| recheck_at = shared.acks.delay_shutdowns(&state, next));
-        if sequence == 0 || view_changed || !diff.is_empty() {
+        let (mut tables, diff) = encoder.encode(&tracker, node, own);
+        let first_tables = tables.next();
+        // Decide on the lease before anything waits, and send it after the assignments from the same state version.
+        // Otherwise the lease could keep a task running that has moved to another node.
+        needs_lease = tracker.own().tasks.values().any(|task| task.fencing_token.is_some());
+        let heartbeat = *heartbeat_channel.borrow_and_update();
+        let grants_lease = needs_lease && heartbeat != answered && may_have_lease(shared, &state, node);
+        // Thousands of waiting sessions would each keep another version of the state in memory.
+        let version = state.version;
+        drop((state, turn));
+        if sequence == 0 || view_changed || first_tables.is_some() || !diff.is_empty() {
+            for updates in first_tables.into_iter().chain(tables) {
+                outgoing.send(message(ToAgent::Tables(updates))).await.ok()?;
+            }
+            let permit = outgoing.reserve().await.ok()?;
             sequence += 1;
-            record_event(Event::Sent { sequence, version: state.version });
+            record_event(Event::Sent { sequence, version });
             let full = sequence == 1;
             permit.send(message(ToAgent::Assignments(WireAssignments {
                 sequence,
-                version: state.version,
+                version,
                 full,
                 diff: Some(diff.into()),
                 cluster: view.clone().filter(|_| view_changed),
             })));
             last_view = view;
         } else {
-            drop(permit);
-            record_event(Event::Unchanged { version: state.version });
+            record_event(Event::Unchanged { version });
         }
-        // Send the lease only after the assignments from the same state version. Otherwise the lease could keep a task
-        // running that has moved to another node.
-        let needs_lease = tracker.current().tasks.values().any(|task| task.fencing_token.is_some());
-        let heartbeat = *heartbeat_channel.borrow_and_update();
-        if needs_lease && heartbeat != answered && may_have_lease(shared, &state, node) {
+        if grants_lease {
             answered = heartbeat;
             let duration = u64::try_from(heartbeat_timeout.as_nanos()).unwrap_or(u64::MAX);
             outgoing.send(message(ToAgent::Lease(Lease { heartbeat, duration }))).await.ok()?;
         }
         tokio::select! {
             // The channel closes when a newer session replaces this one, which may be noticed here first.
-            changed = change_rx.changed() => if changed.is_err() {
+            due = change_rx.due(start) => if due.is_none() {
                 return Some(superseded());
             },
             // This cannot fail, because the sender lives as long as the session.
@@ -241,7 +259,9 @@ async fn send(
             _ = progress.changed(), if recheck_at.is_some() => {}
             () = tokio::time::sleep_until(recheck_at.unwrap_or(start)), if recheck_at.is_some() => {}
         }
-        tokio::time::sleep_until(start + COALESCE_INTERVAL).await;
+        if start.elapsed() < COALESCE_INTERVAL {
+            tokio::time::sleep_until(start + COALESCE_INTERVAL).await;
+        }
     }
 }
 

@@ -15,6 +15,7 @@ mod counters;
 mod join;
 mod node_api;
 mod session;
+mod tables;
 mod tasks;
 
 use std::net::SocketAddr;

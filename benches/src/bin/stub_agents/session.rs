@@ -21,6 +21,7 @@ use crate::BoxError;
 use crate::counters::SharedCounters;
 use crate::join::{Member, parse_addresses};
 use crate::node_api::NodeApi;
+use crate::tables::TableDigests;
 use crate::tasks::Tasks;
 
 /// The time between two states of a task. Three steps take about as long as the start of a real container.
@@ -31,6 +32,7 @@ type Queue = mpsc::Sender<AgentMessage>;
 struct Stub {
     member: Member,
     tasks: Arc<Mutex<Tasks>>,
+    tables: TableDigests,
     backoff: Backoff,
     tunnel: ReverseTunnel,
     counters: SharedCounters,
@@ -44,7 +46,10 @@ pub async fn start(member: Member, counters: SharedCounters) {
     let (_, services) = watch::channel(Some(Routes::new(NodeApi(tasks.clone()))));
     let (starting, started) = oneshot::channel();
     let (backoff, tunnel) = (Backoff::default(), ReverseTunnel::new(services));
-    tokio::spawn(Stub { member, tasks, backoff, tunnel, counters, starting: Some(starting) }.run());
+    tokio::spawn(
+        Stub { member, tasks, tables: TableDigests::default(), backoff, tunnel, counters, starting: Some(starting) }
+            .run(),
+    );
     let _ = started.await;
 }
 
@@ -64,7 +69,8 @@ impl Stub {
     async fn connect_and_serve(&mut self) -> Result<(), BoxError> {
         let channel = self.member.managers.connect(self.backoff.failures, self.backoff.connect_timeout()).await?;
         let (queue, messages) = mpsc::channel(protocol::QUEUE_CAPACITY);
-        send(&queue, protocol::hello(self.member.node, self.member.description.clone())).await?;
+        send(&queue, protocol::hello(self.member.node, self.member.description.clone(), self.tables.start_session()))
+            .await?;
         let mut client = api::client::dispatcher_client(channel);
         let mut incoming = client.session(ReceiverStream::new(messages)).await?.into_inner();
         let period = protocol::await_handshake(&mut incoming).await?;
@@ -102,6 +108,10 @@ impl Stub {
                     send(queue, ToManager::Acknowledge(Acknowledge { sequence })).await?;
                 }
                 Some(FromManager::DialRequest(call)) => self.tunnel.open(managers.clone(), self.backoff.failures, call),
+                Some(FromManager::Tables(tables)) => {
+                    self.counters.lock().bytes += tables.encoded_len();
+                    self.tables.stage(tables)?;
+                }
                 Some(FromManager::Lease(_)) => {}
                 Some(FromManager::SessionAccepted(_)) | None => {
                     return Err("unexpected message from the manager".into());
@@ -119,6 +129,7 @@ impl Stub {
         if let Some(view) = assignments.cluster.filter(|view| !view.managers.is_empty()) {
             self.member.managers.addresses = parse_addresses(&view.managers)?;
         }
+        self.tables.apply(assignments.full);
         self.tasks.lock().assign(assignments.diff.unwrap_or_default(), assignments.full)
     }
 }

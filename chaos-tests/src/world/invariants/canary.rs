@@ -18,7 +18,7 @@ impl Invariant for Canary {
             }
             Observation::Dispatched(node) => {
                 let Some(session) = world.manager.sessions.get(node) else { return Ok(()) };
-                session.tracker.current().endpoints.values().try_for_each(|endpoint| check_endpoint(world, endpoint))
+                session.sent.endpoints.values().try_for_each(|endpoint| check_endpoint(world, endpoint))
             }
             _ => Ok(()),
         }

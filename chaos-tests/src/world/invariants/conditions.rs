@@ -19,7 +19,7 @@ impl Invariant for Conditions {
                 .try_for_each(|(task, node)| check_placement(base_state, task, node)),
             Observation::Dispatched(node) => {
                 let Some(session) = world.manager.sessions.get(node) else { return Ok(()) };
-                let mut endpoints = session.tracker.current().endpoints.values();
+                let mut endpoints = session.sent.endpoints.values();
                 endpoints.try_for_each(|endpoint| check_backends(world.state(), world.nodes[*node].id, endpoint))
             }
             _ => Ok(()),

@@ -4,13 +4,11 @@
 //! - after every step, each node's incremental assignments match its full assignments
 //! - the cluster converges at the end
 
-use std::collections::BTreeMap;
-
-use model::{AttachmentSpec, NetworkMode, NodeId, NodeState, ServiceSpec, Stack, TaskState};
+use model::{AttachmentSpec, NetworkMode, NodeState, ServiceSpec, Stack, TaskState};
 use proptest::prelude::*;
 
-use crate::assignment::{AffectedNodes, AssignmentTracker, Changes, assignments};
-use crate::state::{Command, IdSource, IntentAction, Recreate, State};
+use crate::assignment::test_agents::TestAgents;
+use crate::state::{Command, IdSource, IntentAction, Recreate};
 use crate::test_fixture::{
     NET, STACK, TestCluster, description, network, node, on, port, replicas, secret, secret_file, service, stack,
 };
@@ -156,19 +154,6 @@ fn walk(world: &mut TestCluster, old: &mut TestCluster, step: Step) {
     }
 }
 
-fn sync_assignments(before: &State, after: &State, nodes: &mut BTreeMap<NodeId, AssignmentTracker>) {
-    let affected = AffectedNodes::between(before, after);
-    for (node, tracker) in nodes {
-        if affected.contains(*node) {
-            let mut due = Changes::default();
-            due.merge(&affected, *node);
-            tracker.update(after, *node, &due, |_| ());
-        }
-        let unknown = tracker.current().diff(&assignments(after, *node));
-        assert!(unknown.is_empty(), "node {node} is missing assignment changes: {unknown:?}");
-    }
-}
-
 proptest! {
     #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
@@ -176,12 +161,11 @@ proptest! {
     fn random_commands_keep_invariants_and_converge(steps in proptest::collection::vec(step(), 1..40)) {
         let mut world = TestCluster::new(2);
         let mut old = world.clone();
-        let mut nodes: BTreeMap<NodeId, AssignmentTracker> = (1..=2).map(|id| (node(id), AssignmentTracker::default())).collect();
-        sync_assignments(&State::default(), &world.state, &mut nodes);
+        let mut agents = TestAgents::new((1..=2).map(node));
+        agents.sync(&world.state);
         for step in steps {
-            let before = world.state.clone();
             walk(&mut world, &mut old, step);
-            sync_assignments(&before, &world.state, &mut nodes);
+            agents.sync(&world.state);
         }
         for id in 1..=2 {
             world.apply([Command::RegisterNode { node: node(id), description: description() }]);
