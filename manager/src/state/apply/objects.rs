@@ -150,8 +150,12 @@ impl Draft<'_> {
         blocks: &[IpSubnet],
         expected_version: u64,
     ) -> Result<(), ApplyError> {
-        let mut network = self.network_at_version(id, expected_version)?;
-        self.check_blocks(&network, node, blocks)?;
+        let not_found = || ApplyError::NotFound { kind: "network", name: id.to_string() };
+        let network = self.state.networks.get(&id).ok_or_else(not_found)?;
+        check_version("network", id, network.meta, expected_version, self.version)?;
+        self.check_blocks(network, node, blocks)?;
+        // Take the network instead of copying it, because one entry can set hundreds of its leases.
+        let mut network = self.state.networks.remove(&id).ok_or_else(not_found)?;
         if blocks.is_empty() {
             network.leases.remove(&node);
             // A granted claim is a route to the node, so it must be removed with the node's address blocks.
