@@ -56,3 +56,78 @@ fn content(state: &State, id: TableId, view: View) -> Option<Content> {
         TableId::Endpoint(service) => Content::Endpoint(Box::new(endpoint(state, state.services.get(&service)?, view))),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use model::{
+        Availability, MeshKey, NodeDescription, NodeRole, RootCa, ServiceMode, ServiceSpec, WireGuardEndpoint,
+    };
+
+    use super::*;
+    use crate::assignment::test_agents::TestAgents;
+    use crate::state::Command;
+    use crate::test_fixture::{TestCluster, description, node, service, stack};
+
+    const NODES: u8 = 100;
+    const AGENTS: usize = 2;
+
+    fn register(number: u8, edit: fn(&mut NodeDescription)) -> Command {
+        let (key, address) = (MeshKey::new([number; 32]), [192, 0, 2, number].into());
+        let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None });
+        let mut description = NodeDescription { mesh, ..description() };
+        edit(&mut description);
+        Command::RegisterNode { node: node(number.into()), description }
+    }
+
+    fn join(world: &mut TestCluster, number: u8) {
+        let (address, role, availability) = (format!("192.0.2.{number}"), NodeRole::Worker, Availability::Active);
+        let admit = Command::AdmitNode { node: node(number.into()), key: vec![number], role, address, availability };
+        world.apply([admit, register(number, |_| ())]);
+    }
+
+    /// Builds a swarm with a global service on an overlay network.
+    fn swarm() -> (TestCluster, TestAgents) {
+        let mut world = TestCluster::new(0);
+        let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
+        world.state.cluster_mut().identity =
+            Some(RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None });
+        (1..=NODES).for_each(|number| join(&mut world, number));
+        world.up(stack([ServiceSpec { mode: ServiceMode::Global, ..service("web") }])).unwrap();
+        world.converge();
+        let mut agents = TestAgents::new((1..).map(node).take(AGENTS));
+        assert!(agents.sync(&world.state) > AGENTS * 20_000);
+        (world, agents)
+    }
+
+    #[test]
+    fn sessions_hold_no_copy_of_peers_prefixes_or_endpoints() {
+        let (_, agents) = swarm();
+        let [first, second] = [0, 1].map(|at| &agents.sessions[at].1);
+        assert!(first.tables().iter().map(Arc::as_ptr).eq(second.tables().iter().map(Arc::as_ptr)));
+        assert!(first.own().peers.is_empty() && first.own().endpoints.is_empty());
+        assert!(first.own().networks.values().all(|network| network.remote_prefixes.is_empty()));
+    }
+
+    #[test]
+    fn join_sends_only_new_rows_and_failover_only_digests() {
+        let (mut world, mut agents) = swarm();
+        join(&mut world, NODES + 1);
+        world.converge();
+        assert!(agents.sync(&world.state) < AGENTS * 600);
+        agents.fail_over();
+        assert!(agents.sync(&world.state) < AGENTS * 1000);
+    }
+
+    #[test]
+    fn tables_follow_node_descriptions() {
+        let (mut world, mut agents) = swarm();
+        let edits: [fn(&mut NodeDescription); 3] =
+            [|it| it.conditions.mesh_unreachable = true, |it| it.mesh = None, |_| ()];
+        for edit in edits {
+            for number in [1, NODES] {
+                world.apply([register(number, edit)]);
+                assert!(agents.sync(&world.state) > 0);
+            }
+        }
+    }
+}
