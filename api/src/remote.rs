@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint as Target, Uri};
 use crate::Error;
 use crate::client::{CONNECTION_WINDOW, FRAME_MAX, STREAM_WINDOW};
 use crate::identity::MANAGER_NAME;
-use crate::tls::{ALPN_H2, ALPN_VOLUME, Identity, explain};
+use crate::tls::{ALPN_H2, ALPN_RAFT, ALPN_VOLUME, Identity, explain};
 
 pub use rustls::ClientConfig;
 
@@ -57,15 +57,18 @@ pub async fn connect_manager(
     connect_as(&address.to_string(), MANAGER_NAME, vec![address], config, timeout).await
 }
 
-/// Returns a channel to the manager at `address` that connects on first use and reconnects after failures, each time
-/// with the latest `config`.
-pub fn lazy_manager(address: SocketAddr, config: watch::Receiver<Option<Arc<ClientConfig>>>) -> Channel {
+/// Returns a channel for Raft messages to the manager at `address`. It connects on first use and reconnects after
+/// failures, each time with the latest `config`.
+pub fn raft_channel(address: SocketAddr, config: watch::Receiver<Option<Arc<ClientConfig>>>) -> Channel {
     let connector = tower::service_fn(move |_: Uri| {
         let config = config.borrow().clone();
         async move {
             let config = config.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
+            let mut config = Arc::unwrap_or_clone(config);
+            // Older releases choose plain HTTP/2.
+            config.alpn_protocols = vec![ALPN_RAFT.to_vec(), ALPN_H2.to_vec()];
             let server = ServerName::try_from(MANAGER_NAME).map_err(io::Error::other)?;
-            let stream = dial(&[address], &config, &server, MANAGER_TIMEOUT).await?;
+            let stream = dial(&[address], &Arc::new(config), &server, MANAGER_TIMEOUT).await?;
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
@@ -169,7 +172,7 @@ async fn dial(
         stream.set_nodelay(true)?;
         let mut stream = TlsConnector::from(config.clone()).connect(server.clone(), stream).await?;
         // A server that does not speak HTTP/2 would wait for a request while this client waits for its first byte.
-        if stream.get_ref().1.alpn_protocol() != Some(ALPN_H2) {
+        if !matches!(stream.get_ref().1.alpn_protocol(), Some(ALPN_H2 | ALPN_RAFT)) {
             let reason =
                 "the server is not an Orca daemon: start one on that host with `orca daemon -H tcp://… --tlsverify`";
             return Err(io::Error::other(reason));

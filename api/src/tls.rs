@@ -21,6 +21,9 @@ use crate::Error;
 
 /// The ALPN identifier of HTTP/2, which gRPC uses.
 pub(crate) const ALPN_H2: &[u8] = b"h2";
+/// The ALPN name of HTTP/2 connections that carry only Raft messages. It lets a server recognize them by their
+/// ClientHello (ADR 76).
+pub(crate) const ALPN_RAFT: &[u8] = b"orca-raft/1";
 /// The ALPN identifier of the protocol that copies volumes between nodes (ADR 61).
 pub(crate) const ALPN_VOLUME: &[u8] = b"orca-volume/1";
 
@@ -202,7 +205,7 @@ impl Identity {
         let (chain, key) = self.chain_and_key()?;
         let config = builder.with_client_cert_verifier(verifier).with_single_cert(chain, key);
         let mut config = config.map_err(|error| identity_error("certificate")(error.to_string()))?;
-        config.alpn_protocols = vec![ALPN_H2.to_vec(), ALPN_VOLUME.to_vec()];
+        config.alpn_protocols = vec![ALPN_RAFT.to_vec(), ALPN_H2.to_vec(), ALPN_VOLUME.to_vec()];
         Ok(config)
     }
 }

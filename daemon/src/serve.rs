@@ -46,7 +46,7 @@ pub fn run(config: Config) -> Result<()> {
     // Set the umask to 022 instead of inheriting it. With a umask of 0, any user could connect to a socket between its
     // bind(2) and chmod(2). With 077, non-root users in a container could not access its root directory.
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(worker_threads()).enable_all().build();
     let runtime = runtime.map_err(failed("run"))?;
     let data_dir = config.data_dir.clone();
     damage::check(&data_dir)?;
@@ -54,6 +54,12 @@ pub fn run(config: Config) -> Result<()> {
         None => Ok(()),
         Some(PendingUpgrade { next, program }) => Err(upgrade::trampoline::exec(&next, &program)),
     }
+}
+
+/// Returns the number of runtime threads: a quarter of the CPUs, from 2 to 16. Each thread costs idle memory, and Raft,
+/// TLS handshakes and planning have their own threads.
+fn worker_threads() -> usize {
+    (std::thread::available_parallelism().map_or(0, usize::from) / 4).clamp(2, 16)
 }
 
 /// Serves until shutdown. After an upgrade request, returns the binary to switch to.

@@ -35,6 +35,13 @@ impl Socket {
         &self.slot
     }
 
+    /// Registers the stream and the timer of its deadline with the current Tokio runtime.
+    pub(super) fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        self.stream = TcpStream::from_std(self.stream.as_fd().try_clone_to_owned()?.into())?;
+        self.closed = Some(Box::pin(self.slot.clone().closed()));
+        Ok(())
+    }
+
     /// Returns the address that the peer connected to.
     pub fn local_addr(&self) -> io::Result<std::net::SocketAddr> {
         self.stream.local_addr()

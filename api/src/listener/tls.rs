@@ -23,7 +23,7 @@ use super::fair_queue::FairQueue;
 use super::socket::Socket;
 use super::stage::Stage;
 use super::throttle::Throttle;
-use crate::tls::{ALPN_H2, ALPN_VOLUME};
+use crate::tls::{ALPN_H2, ALPN_RAFT, ALPN_VOLUME};
 
 /// The address and certificate of a TLS client.
 #[derive(Debug, Clone)]
@@ -69,14 +69,16 @@ pub fn accept(
 
 /// Runs the TLS handshakes of one service.
 pub struct Handshakes {
-    /// Key exchange and signing run one at a time, so a flood of ClientHellos occupies at most one thread.
+    /// Key exchange and signing run one at a time, so a flood of ClientHellos occupies one thread per queue.
     signing: FairQueue,
+    /// A second queue for Raft, because an election needs new connections just when all workers reconnect.
+    raft_signing: FairQueue,
     failures: Throttle,
 }
 
 impl Default for Handshakes {
     fn default() -> Self {
-        Self { signing: FairQueue::new(1), failures: Throttle::default() }
+        Self { signing: FairQueue::new(1), raft_signing: FairQueue::new(1), failures: Throttle::default() }
     }
 }
 
@@ -87,7 +89,9 @@ impl Handshakes {
         let handshake = async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
             slot.enter(Stage::Queued);
-            let permit = self.signing.acquire(slot.peer().ip()).await;
+            let is_raft = hello.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == ALPN_RAFT));
+            let queue = if is_raft { &self.raft_signing } else { &self.signing };
+            let permit = queue.acquire(slot.peer().ip()).await;
             slot.enter(Stage::Handshake);
             // `into_stream` computes the server's first handshake messages, and awaiting its result sends them. Run it
             // on a blocking thread. On a runtime thread it would slow down the accept loop, and a flood would then wait
@@ -116,7 +120,20 @@ pub struct Client {
 impl Client {
     /// Returns whether the client negotiated HTTP/2 through ALPN, as all gRPC clients do.
     pub fn speaks_grpc(&self) -> bool {
-        self.stream.get_ref().1.alpn_protocol() == Some(ALPN_H2)
+        self.stream.get_ref().1.alpn_protocol() == Some(ALPN_H2) || self.speaks_raft()
+    }
+
+    /// Returns whether the client announced that it sends only Raft messages. Any client can claim this.
+    pub fn speaks_raft(&self) -> bool {
+        self.stream.get_ref().1.alpn_protocol() == Some(ALPN_RAFT)
+    }
+
+    /// Makes the connection independent of the Tokio runtime that accepted it, by registering it with the current one.
+    ///
+    /// # Errors
+    /// Fails if the process has no free file descriptor.
+    pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        self.stream.get_mut().0.move_to_current_runtime()
     }
 
     /// Returns the certificate chain that the client presented, starting with its own certificate.

@@ -343,7 +343,7 @@ impl ClusterNode {
         let config = Arc::new(membership.identity(key).server(ClientAuth::Optional)?);
         let (config, configs) = watch::channel(config);
         let router = Router::manager_only(self.gate.subscribe(), self.locked.subscribe());
-        let clients = api::listener::accept("cluster port", vec![listener], configs, port::classify);
+        let clients = port::accept(listener, configs, router.clone()).map_err(failed("serve the cluster port"))?;
         tracing::info!(address = %membership.listen, "listening for cluster nodes");
         let task = tokio::spawn(port::serve(clients, router, self.images.clone(), self.volumes.clone()));
         running.listener = Some(Listener { config, task });

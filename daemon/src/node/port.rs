@@ -1,15 +1,21 @@
 //! The cluster port: classifies clients by their certificate and serves each class with its own HTTP/2 limits (ADR 48).
+//!
+//! A dedicated thread accepts connections and serves those of Raft, so that a busy daemon still receives heartbeats and
+//! votes in time. It passes all other connections to the daemon's runtime (ADR 76).
 
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 
 use agent::images::PeerImageServer;
 use agent::volume_mover::VolumeMover;
 use api::listener::{Caller, Client, Stage};
+use api::tls::ServerConfig;
 use model::NodeRole;
-use tokio::sync::mpsc;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
@@ -29,7 +35,7 @@ const WORKER_WINDOW: u32 = 2 * api::tunnel::WINDOW;
 
 /// Returns the admission stage of a client after its TLS handshake. A certificate without a node ID is treated as
 /// anonymous.
-pub fn classify(caller: &Caller) -> Stage {
+fn classify(caller: &Caller) -> Stage {
     match caller.certificate.as_ref().and_then(api::identity::peer) {
         None => Stage::Anonymous,
         Some(peer) if peer.role == NodeRole::Manager => Stage::Trusted,
@@ -37,9 +43,51 @@ pub fn classify(caller: &Caller) -> Stage {
     }
 }
 
+/// Starts the thread that accepts connections and serves Raft. Returns all other clients, for [`serve`]. The thread
+/// exits when the receiver is dropped.
+pub fn accept(
+    listener: TcpListener,
+    configs: watch::Receiver<Arc<ServerConfig>>,
+    router: Router,
+) -> io::Result<mpsc::UnboundedReceiver<Client>> {
+    let listener = listener.into_std()?;
+    let (to_daemon, others) = mpsc::unbounded_channel();
+    std::thread::Builder::new().name("cluster-port".into()).spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().thread_name("cluster-port").enable_all().build();
+        let serving = serve_raft(listener, configs, router, to_daemon);
+        if let Err(error) = runtime.and_then(|runtime| runtime.block_on(serving)) {
+            tracing::error!(%error, "the cluster port server failed");
+        }
+    })?;
+    Ok(others)
+}
+
+async fn serve_raft(
+    listener: std::net::TcpListener,
+    configs: watch::Receiver<Arc<ServerConfig>>,
+    router: Router,
+    to_daemon: mpsc::UnboundedSender<Client>,
+) -> io::Result<()> {
+    let clients = api::listener::accept("cluster port", vec![TcpListener::from_std(listener)?], configs, classify);
+    let peers = ReceiverStream::new(clients).filter_map(|client| {
+        if client.speaks_raft() && client.slot().stage() == Some(Stage::Trusted) {
+            return Some(Ok::<_, Infallible>(client));
+        }
+        // Sending fails only if the port is closing.
+        let _ = to_daemon.send(client);
+        None
+    });
+    let layer = layer_fn(move |_: Routes| router.clone());
+    let serving = server().layer(layer).add_routes(Routes::default()).serve_with_incoming(peers);
+    tokio::select! {
+        served = serving => served.map_err(io::Error::other),
+        () = to_daemon.closed() => Ok(()),
+    }
+}
+
 /// Serves `clients` until the future is dropped.
 pub async fn serve(
-    mut clients: mpsc::Receiver<Client>,
+    mut clients: mpsc::UnboundedReceiver<Client>,
     router: Router,
     images: Arc<PeerImageServer>,
     volumes: Arc<VolumeMover>,
@@ -52,7 +100,11 @@ pub async fn serve(
     };
     let ((to_anonymous, anonymous), (to_workers, workers), (to_managers, managers)) = (channel(), channel(), channel());
     let sort = async move {
-        while let Some(client) = clients.recv().await {
+        while let Some(mut client) = clients.recv().await {
+            // The accept loop already logs a lack of file descriptors.
+            if client.move_to_current_runtime().is_err() {
+                continue;
+            }
             // Sending fails only if a server has exited, which also completes this future.
             match client.slot().stage() {
                 None => {}

@@ -117,7 +117,7 @@ impl Peer {
     fn client(&mut self) -> Option<RaftClient<Channel>> {
         let address = self.address_book.address(self.target)?;
         if self.client.as_ref().is_none_or(|(at, _)| *at != address) {
-            let client = RaftClient::new(api::remote::lazy_manager(address, self.peers.tls()));
+            let client = RaftClient::new(api::remote::raft_channel(address, self.peers.tls()));
             let client = client.max_decoding_message_size(MESSAGE_MAX).max_encoding_message_size(MESSAGE_MAX);
             (self.client, self.appends) = (Some((address, client)), AppendStream::Closed);
         }
