@@ -21,11 +21,18 @@ pub const MAX_CONCURRENT: usize = 2;
 
 /// Computes the effects of a change on the current state without applying it.
 pub async fn plan(api: ControlApi, request: PlanRequest) -> Result<PlanResponse, Status> {
+    simulate(api, |api| compute(api, request)).await
+}
+
+/// Runs a dry run on a blocking thread, because a large one takes seconds and must not delay the agents' heartbeats.
+pub async fn simulate(
+    api: ControlApi,
+    work: impl FnOnce(&ControlApi) -> Result<PlanResponse, Status> + Send + 'static,
+) -> Result<PlanResponse, Status> {
     let permit = api.plan_slots.clone().acquire_owned().await;
-    // A large plan takes seconds, and must not delay the heartbeats of Raft and of the agents.
     let task = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        compute(&api, request)
+        work(&api)
     });
     task.await.unwrap_or_else(|_| Err(Status::unavailable("this manager has stopped")))
 }

@@ -87,7 +87,10 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
         let apply = ApplyStack { expected_version: Some(state.version), ..declared.clone() };
         let mut command = Command::ApplyStack(Box::new(apply));
         api.admit(&state, std::slice::from_mut(&mut command))?;
-        let now = plan::dry_run_reply(&state, &stack, command.clone())?;
+        let now = {
+            let (state, stack, command) = (state.clone(), stack.clone(), command.clone());
+            plan::simulate(api.clone(), move |_| plan::dry_run_reply(&state, &stack, command)).await?
+        };
         let drift = describe_drift(&state, &saved, &now);
         if !drift.is_empty() {
             let drift = drift.join("; ");

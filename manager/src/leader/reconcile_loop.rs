@@ -73,7 +73,7 @@ async fn catch_up(store: &Store, backoff: &mut Backoff) {
 async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instant) -> Result<Next, Error> {
     let now = now();
     queue.set_clock(now, loop_start.elapsed());
-    let PlanOutcome { plan, refused } = queue.plan(&store.snapshot(), now, &mut id_source()?);
+    let PlanOutcome { plan, refused } = compute_plan(store, queue, now).await?;
     store.proposals().record_plan(now);
     if let Some(refusal) = refused {
         tracing::error!(%refusal, "the state machine rejected a reconciler's commands");
@@ -83,6 +83,15 @@ async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instan
         store.propose(plan.commands).await?;
     }
     Ok(if queue.mark_committed() { Next::Continue } else { Next::Wait(plan.wake_at) })
+}
+
+/// Plans on a blocking thread, because a large plan would delay the sessions and the other leader loops.
+async fn compute_plan(store: &Store, queue: &mut WorkQueue, now: Timestamp) -> Result<PlanOutcome, Error> {
+    let (state, mut ids, mut moved) = (store.snapshot(), id_source()?, std::mem::take(queue));
+    let planned = tokio::task::spawn_blocking(move || (moved.plan(&state, now, &mut ids), moved)).await;
+    let (outcome, moved) = planned.map_err(|error| Error::Stopped { reason: format!("failed to plan: {error}") })?;
+    *queue = moved;
+    Ok(outcome)
 }
 
 async fn sleep_until(at: Option<Timestamp>) {
