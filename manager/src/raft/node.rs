@@ -125,7 +125,6 @@ impl Raft {
     pub async fn start(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
-            .max_blocking_threads(2)
             .thread_name("raft")
             .enable_all()
             .build()
@@ -360,6 +359,12 @@ impl Raft {
         self.log.disk_full()
     }
 
+    /// Returns the index of the last entry that was deleted from the log.
+    #[cfg(test)]
+    pub fn purged(&self) -> u64 {
+        self.raft.metrics().borrow_watched().purged.map_or(0, |id| id.index)
+    }
+
     /// Triggers a snapshot, waits for it and returns its last log index.
     #[cfg(test)]
     pub async fn snapshot_now(&self) -> Option<u64> {
@@ -441,14 +446,16 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
     }
     let address_book = Arc::new(AddressBook::new(peers.level()));
     let network = Network { id, peers, address_book: address_book.clone() };
-    let raft = match start_openraft(network, &log, StateMachine::new(replica, snapshots.clone()), joins.is_some()).await
-    {
+    let machine = StateMachine::new(replica, snapshots.clone());
+    let checkpoints = machine.checkpoints();
+    let raft = match start_openraft(network, &log, machine, joins.is_some()).await {
         Ok(raft) => raft,
         Err(error) => {
             log.close().await;
             return Err(error);
         }
     };
+    tokio::spawn(compact_by_size(raft.clone(), checkpoints));
     let (sender, mut leadership) = watch::channel(Leadership::Follower { leader: None });
     tokio::spawn(leadership::watch_leadership(raft.clone(), address_book.clone(), log.disk_full(), sender));
     if is_sole_voter(&raft) {
@@ -457,6 +464,20 @@ async fn start_node(config: RaftConfig, replica: Box<dyn Replica>) -> Result<Sta
         waited.map_err(|_| Error::NotReady { seconds: START_TIMEOUT.as_secs() })?;
     }
     Ok((raft, log, snapshots, address_book, key, leadership))
+}
+
+/// Bounds the log in bytes, because openraft only counts entries. At each checkpoint, the state machine may write a
+/// snapshot. The entries since the previous checkpoint are kept for followers that are slightly behind.
+async fn compact_by_size(raft: OpenRaft, mut checkpoints: watch::Receiver<u64>) {
+    let mut previous = 0;
+    while checkpoints.changed().await.is_ok() {
+        let keep_after = std::mem::replace(&mut previous, *checkpoints.borrow_and_update());
+        let snapshot = raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index);
+        let trigger = raft.trigger();
+        if trigger.purge_log(keep_after.min(snapshot)).await.is_err() || trigger.snapshot().await.is_err() {
+            return;
+        }
+    }
 }
 
 pub(super) fn create_dir(dir: &Path) -> Result<(), Error> {

@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prost::Message;
 
 use super::encryption::{ClusterCipher, RecordAad};
@@ -29,6 +30,8 @@ const MAX_RECORD_SIZE: usize = CHUNK_SIZE + 4096;
 pub struct SnapshotStore {
     path: PathBuf,
     cipher: Arc<ClusterCipher>,
+    /// Held while a snapshot is written, because writers share their temporary files.
+    writing: Mutex<()>,
 }
 
 /// An open snapshot file. It stays readable after a newer snapshot replaces it.
@@ -46,7 +49,22 @@ impl SnapshotStore {
         let partial = path.with_extension("partial");
         match fs::remove_file(&partial) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", &partial, error)),
-            _ => Ok(Self { path, cipher }),
+            _ => Ok(Self { path, cipher, writing: Mutex::default() }),
+        }
+    }
+
+    /// Writes `state` unless the stored snapshot is at least as new, and returns the stored snapshot. A follower can
+    /// receive the leader's snapshot while it still encodes an older one of its own.
+    pub fn write_if_newer(
+        &self,
+        last: Option<LogId>,
+        membership: &StoredMembership,
+        state: &[u8],
+    ) -> Result<SnapshotFile, Error> {
+        let _writing = self.writing.lock();
+        match self.current() {
+            Ok(Some((current, file))) if current.last_log_id >= last => Ok(file),
+            _ => self.write(last, membership, state),
         }
     }
 
@@ -70,6 +88,7 @@ impl SnapshotStore {
     /// Writes a snapshot received from another manager. The file is unlinked, so it disappears when its last reader
     /// closes it.
     pub fn receive(&self, meta: &SnapshotMeta, state: &[u8]) -> Result<SnapshotFile, Error> {
+        let _writing = self.writing.lock();
         let path = self.path.with_extension("received");
         let opened = self
             .write_to(&path, meta.last_log_id, &meta.last_membership, state)
@@ -253,6 +272,15 @@ mod tests {
         store(dir.path(), 1).write(at(2), &StoredMembership::default(), b"new").unwrap();
         assert_eq!(old.read().unwrap(), b"old");
         assert_eq!(read(dir.path(), 1).unwrap(), b"new");
+    }
+
+    #[test]
+    fn older_snapshot_does_not_replace_a_newer_one() {
+        let dir = tempfile::tempdir().unwrap();
+        for (index, expected) in [(2, 2), (1, 2), (3, 3)] {
+            store(dir.path(), 1).write_if_newer(at(index.into()), &StoredMembership::default(), &[index]).unwrap();
+            assert_eq!(read(dir.path(), 1).unwrap(), [expected]);
+        }
     }
 
     #[test]

@@ -10,6 +10,8 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::runtime::run_blocking;
 use super::snapshot::{SnapshotFile, SnapshotStore};
@@ -25,10 +27,15 @@ const FULL_DISK_RETRY: Duration = Duration::from_secs(5);
 const EXPANSION_FACTOR: usize = 4;
 /// Snapshots of a state up to this size, in bytes, are cheap and are never postponed.
 const SMALL_STATE_BYTES: usize = 256 << 10;
+/// Bytes of entries that are applied in a row on Raft's own thread. The entry that exceeds the limit is applied on
+/// another thread, so that heartbeats continue. Small writes avoid that thread switch.
+const INLINE_BYTES: usize = 16 << 10;
+/// Bytes of entries between two checkpoints. See [`StateMachine::checkpoints`].
+pub const CHECKPOINT_BYTES: usize = 16 << 20;
 
 /// Adapts a [`Replica`] to openraft's state machine interface.
 pub struct StateMachine {
-    replica: Box<dyn Replica>,
+    replica: Arc<Mutex<Box<dyn Replica>>>,
     applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: Arc<SnapshotStore>,
@@ -36,17 +43,35 @@ pub struct StateMachine {
     snapshot_bytes: Arc<AtomicUsize>,
     /// Total size in bytes of the entries applied since the last snapshot.
     logged_bytes: usize,
+    checkpoint: watch::Sender<u64>,
+    bytes_since_checkpoint: usize,
 }
 
 impl StateMachine {
     pub fn new(replica: Box<dyn Replica>, snapshots: Arc<SnapshotStore>) -> Self {
         Self {
-            replica,
+            replica: Arc::new(Mutex::new(replica)),
             applied: None,
             membership: StoredMembership::default(),
             snapshots,
             snapshot_bytes: Arc::default(),
             logged_bytes: 0,
+            checkpoint: watch::Sender::new(0),
+            bytes_since_checkpoint: 0,
+        }
+    }
+
+    /// Returns a watch that receives the applied log index after every [`CHECKPOINT_BYTES`] of entries.
+    pub fn checkpoints(&self) -> watch::Receiver<u64> {
+        self.checkpoint.subscribe()
+    }
+
+    fn count_applied(&mut self, index: u64, bytes: usize) {
+        self.logged_bytes = self.logged_bytes.saturating_add(bytes);
+        self.bytes_since_checkpoint += bytes;
+        if self.bytes_since_checkpoint >= CHECKPOINT_BYTES {
+            self.bytes_since_checkpoint = 0;
+            self.checkpoint.send_replace(index);
         }
     }
 }
@@ -64,7 +89,7 @@ impl SnapshotBuilder {
         let (state, applied, membership) = (self.state.clone(), self.applied, self.membership.clone());
         let snapshots = self.snapshots.clone();
         // Encoding and fsync are slow for a large state and must not delay applying entries.
-        let written = run_blocking(move || snapshots.write(applied, &membership, &state())).await;
+        let written = run_blocking(move || snapshots.write_if_newer(applied, &membership, &state())).await;
         written.map_err(|error| Error::Stopped { reason: format!("failed to write a raft snapshot: {error}") })?
     }
 }
@@ -102,14 +127,23 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
     {
+        let mut inline_bytes = 0;
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
             let index = entry.log_id.index;
             let reply = match entry.payload {
                 Payload::Blank => Reply::Internal,
                 Payload::Normal(proposal) => {
-                    self.logged_bytes = self.logged_bytes.saturating_add(proposal.0.len());
-                    let applied = self.replica.apply(index, &proposal.0);
+                    let (replica, bytes) = (self.replica.clone(), proposal.0.len());
+                    let apply = move || replica.lock().apply(index, &proposal.0);
+                    inline_bytes += bytes;
+                    let applied = if inline_bytes <= INLINE_BYTES {
+                        apply()
+                    } else {
+                        inline_bytes = 0;
+                        run_blocking(apply).await.map_err(|error| io::Error::other(error.to_string()))?
+                    };
+                    self.count_applied(index, bytes);
                     // Never skip an entry that cannot be decoded. Stop this manager instead.
                     applied.map_err(|reason| io::Error::other(Error::UnknownEntry { index, reason }))?
                 }
@@ -133,7 +167,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (frozen, size) = (self.replica.freeze(), self.snapshot_bytes.clone());
+        let (frozen, size) = (self.replica.lock().freeze(), self.snapshot_bytes.clone());
         let measured = move || {
             let state = frozen();
             size.store(state.len(), Ordering::Relaxed);
@@ -149,14 +183,16 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
-        let state = snapshot.read().map_err(io::Error::other)?;
-        let index = meta.last_log_id.map_or(0, |id| id.index);
-        self.replica.restore(&state).map_err(|reason| io::Error::other(Error::UnknownEntry { index, reason }))?;
-        let current = self.snapshots.current().map_err(io::Error::other)?;
-        if current.is_none_or(|(current, _)| current.last_log_id < meta.last_log_id) {
-            self.snapshots.write(meta.last_log_id, &meta.last_membership, &state).map_err(io::Error::other)?;
-        }
-        (self.snapshot_bytes, self.logged_bytes) = (Arc::new(state.len().into()), 0);
+        let (replica, snapshots) = (self.replica.clone(), self.snapshots.clone());
+        let (last, membership) = (meta.last_log_id, meta.last_membership.clone());
+        let install = move || {
+            let state = snapshot.read()?;
+            let index = last.map_or(0, |id| id.index);
+            replica.lock().restore(&state).map_err(|reason| Error::UnknownEntry { index, reason })?;
+            snapshots.write_if_newer(last, &membership, &state).map(|_| state.len())
+        };
+        let installed = run_blocking(install).await.map_err(|error| io::Error::other(error.to_string()))?;
+        (self.snapshot_bytes, self.logged_bytes) = (Arc::new(installed.map_err(io::Error::other)?.into()), 0);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         Ok(())

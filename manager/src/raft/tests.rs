@@ -392,3 +392,74 @@ async fn commit_notifications_merge_into_next_append_under_load() {
         super::rpc_timeout::coalesce_commits(requests).map(|request| request.entries.len()).take(6).collect::<Vec<_>>();
     assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(10), sent).await.unwrap(), [1, 0, 9, 8, 7, 0]);
 }
+
+/// A state machine without state that calls a function for each entry.
+struct CallbackReplica<F>(F);
+
+impl<F: Fn() + Send + Sync + 'static> Replica for CallbackReplica<F> {
+    fn apply(&mut self, _: u64, _: &[u8]) -> Result<Reply, CodecError> {
+        self.0();
+        Ok(Reply::Internal)
+    }
+
+    fn freeze(&self) -> Arc<dyn Fn() -> Vec<u8> + Send + Sync> {
+        Arc::new(Vec::new)
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), CodecError> {
+        Ok(())
+    }
+}
+
+async fn start_with_callback(dir: &std::path::Path, on_apply: impl Fn() + Send + Sync + 'static) -> Raft {
+    let (node, peers) = (model::NodeId::from_random(1), PeerConfig::standalone());
+    let config = RaftConfig { dir: dir.to_owned(), node, peers, joins: None, unlock: None };
+    Raft::start(config, Box::new(CallbackReplica(on_apply))).await.unwrap()
+}
+
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let poll = async {
+        while !condition() {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(120), poll).await.expect(what);
+}
+
+#[tokio::test]
+async fn raft_keeps_running_while_a_large_entry_is_applied() {
+    let dir = tempfile::tempdir().unwrap();
+    let (entered, mut applying) = tokio::sync::mpsc::unbounded_channel();
+    let (resume, paused) = std::sync::mpsc::channel::<()>();
+    let paused = Mutex::new(paused);
+    let pause = move || {
+        entered.send(()).unwrap();
+        paused.lock().unwrap().recv().unwrap_err();
+    };
+    let raft = start_with_callback(dir.path(), pause).await;
+    let before = raft.view().last;
+    let small = async {
+        applying.recv().await;
+        raft.propose(vec![0]).await
+    };
+    let observe = async {
+        wait_until("Raft appends the second entry", || raft.view().last == before + 2).await;
+        drop(resume);
+    };
+    let (large, small, ()) = tokio::join!(raft.propose(vec![0; 1 << 20]), small, observe);
+    large.and(small).unwrap();
+    raft.shutdown().await;
+}
+
+#[tokio::test]
+async fn log_of_few_large_entries_is_compacted() {
+    let dir = tempfile::tempdir().unwrap();
+    let raft = start_with_callback(dir.path(), || ()).await;
+    let first = raft.view().last + 1;
+    raft.propose(vec![0; state_machine::CHECKPOINT_BYTES]).await.unwrap();
+    wait_until("a snapshot is written", || raft.view().snapshot == first).await;
+    assert_eq!(raft.purged(), 0);
+    raft.propose(vec![0; state_machine::CHECKPOINT_BYTES]).await.unwrap();
+    wait_until("the first entry is deleted", || raft.purged() == first).await;
+    raft.shutdown().await;
+}
