@@ -336,11 +336,17 @@ impl State {
     }
 
     /// Saves memory by making `task` share an equal spec with an existing task of its service. Only the service's first
-    /// and last tasks in the index are compared, because the newest tasks are at one of those ends.
+    /// and last tasks and those in nearby slots are compared, because updates proceed from slot to slot.
     fn share_spec(&self, task: &mut Task) {
+        /// Enough to look past the history of one slot.
+        const NEIGHBORS: usize = 12;
         let Some(ids) = self.index.tasks_by_service.get(&task.service) else { return };
         let ends = ids.get_min().into_iter().chain(ids.get_max());
-        if let Some(same) = ends.filter_map(|(_, id)| self.task(*id)).find(|other| other.spec == task.spec) {
+        let key = (task.slot_key(), task.id);
+        let nearby = ids.range(..key).rev().take(NEIGHBORS).chain(ids.range(key..).take(NEIGHBORS));
+        if let Some(same) =
+            ends.chain(nearby).filter_map(|(_, id)| self.task(*id)).find(|other| other.spec == task.spec)
+        {
             task.spec = same.spec.clone();
         }
     }

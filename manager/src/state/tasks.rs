@@ -87,10 +87,31 @@ impl std::ops::Index<&TaskId> for Tasks {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
     use model::ServiceSpec;
 
     use crate::state::codec;
     use crate::test_fixture::{TestCluster, replicas, service, stack};
+
+    #[test]
+    fn updated_tasks_share_their_spec_between_old_tasks() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([ServiceSpec { mode: replicas(20), ..service("web") }])).unwrap();
+        world.reconcile();
+        let old = model::Task::clone(world.state.tasks.values().next().unwrap());
+        for slot in 5..10 {
+            let mut task = model::Task { id: model::TaskId::from_random(slot as u128), slot, ..old.clone() };
+            Arc::make_mut(&mut task.spec).has_own_endpoint ^= true;
+            world.state.put_task(task);
+        }
+        let encoded = codec::encode_state(&world.state);
+        assert_eq!(encoded, prost::Message::encode_to_vec(&api::log::State::from(world.state.clone())));
+        for state in [&world.state, &codec::decode_state(&encoded).unwrap()] {
+            assert_eq!(BTreeSet::from_iter(state.tasks.values().map(|task| Arc::as_ptr(&task.spec))).len(), 2);
+        }
+    }
 
     #[test]
     fn tasks_are_stored_in_creation_order_and_encoded_in_id_order() {

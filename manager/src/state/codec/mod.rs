@@ -12,12 +12,15 @@ use api::feature_level::{self, ENTRY, LEVEL, STATE};
 use api::log as wire;
 use model::Timestamp;
 use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 use super::{Command, Entry, State};
 pub use import_id::import_id;
 
 /// The format version that this Orca release writes.
 pub const FORMAT: u32 = 1;
+/// The field number of `tasks` in [`wire::State`].
+const TASKS_FIELD: u32 = 6;
 
 /// An error decoding an entry or state: the bytes are invalid, or use a format or field that this version does not
 /// support.
@@ -128,9 +131,25 @@ pub fn check_state(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
     check(level, STATE, bytes, bytes.len())
 }
 
-/// Encodes a state.
+/// Encodes a state. Tasks are converted one at a time, because each has its own copy of the spec in the wire format.
 pub fn encode_state(state: &State) -> Vec<u8> {
-    wire::State::from(state.clone()).encode_to_vec()
+    use std::mem::take;
+    let mut rest = wire::State::from(State { tasks: Default::default(), ..state.clone() });
+    // The digest depends on the order of the fields.
+    let before_tasks = wire::State {
+        format: take(&mut rest.format),
+        version: take(&mut rest.version),
+        cluster: take(&mut rest.cluster),
+        nodes: take(&mut rest.nodes),
+        services: take(&mut rest.services),
+        ..wire::State::default()
+    };
+    let mut bytes = before_tasks.encode_to_vec();
+    for task in state.tasks.in_order() {
+        prost::encoding::message::encode(TASKS_FIELD, &api::types::Task::from(task.clone()), &mut bytes);
+    }
+    bytes.extend(rest.encode_to_vec());
+    bytes
 }
 
 /// Returns the SHA-256 digest of the state. Managers that have applied the same entries have the same digest.
@@ -151,7 +170,26 @@ pub fn digest_of(encoded: &[u8]) -> [u8; 32] {
 /// # Errors
 /// Fails if the bytes are malformed or use an unsupported format or field.
 pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
-    let state = wire::State::decode(bytes)?;
-    check(LEVEL, STATE, bytes, state.encoded_len())?;
-    state.try_into()
+    let (mut rest, mut tasks, mut unread) = (Vec::new(), Vec::new(), bytes);
+    while !unread.is_empty() {
+        let start = unread;
+        let (number, wire_type) = decode_key(&mut unread)?;
+        skip_field(wire_type, number, &mut unread, DecodeContext::default())?;
+        let field = &start[..start.len() - unread.len()];
+        if number == TASKS_FIELD { tasks.push(field) } else { rest.extend_from_slice(field) }
+    }
+    let mut state = State::try_from(decode_fields(&rest)?)?;
+    for field in tasks {
+        for task in decode_fields(field)?.tasks {
+            state.put_task(task.try_into()?);
+        }
+    }
+    Ok(state)
+}
+
+/// Decodes some of the fields of a state.
+fn decode_fields(bytes: &[u8]) -> Result<wire::State, CodecError> {
+    let fields = wire::State::decode(bytes)?;
+    check(LEVEL, STATE, bytes, fields.encoded_len())?;
+    Ok(fields)
 }
