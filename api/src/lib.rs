@@ -25,6 +25,7 @@ pub mod feature_level;
 pub mod identity;
 pub mod listener;
 mod network_requests;
+pub mod overload;
 pub mod rejected_setting;
 pub mod remote;
 pub mod removal;

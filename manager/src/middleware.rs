@@ -49,6 +49,9 @@ const ON_BEHALF_HEADER: HeaderName = HeaderName::from_static("orca-on-behalf-of"
 const NO_CERTIFICATE: &str = "-";
 /// The error message for nodes that call a demoted manager.
 const DEMOTED: &str = "this node is no longer a manager: try another manager";
+/// The error message for a request whose first attempt had no response, and whose retries were refused.
+const OVERLOADED_AFTER_FAILURE: &str =
+    "the request was interrupted and the managers are overloaded; check whether the change was applied before retrying";
 
 /// How long a request waits for a leader to be elected.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,6 +67,10 @@ pub struct Actor(pub String);
 /// An idempotency key that identifies a request across retries and leader changes.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestId(pub u64);
+
+/// The size of a unary request's body in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RequestBytes(pub usize);
 
 /// Wraps a manager's gRPC services with authentication, authorization and forwarding to the leader.
 #[derive(Clone)]
@@ -276,7 +283,8 @@ impl AuthProxyLayer {
         if parts.uri.path() == authz::IMPORT {
             crate::import::check_encoded(&body).map_err(|error| Status::invalid_argument(error.to_string()))?;
         }
-        let deadline = Instant::now() + LEADER_TIMEOUT;
+        parts.extensions.insert(RequestBytes(body.len()));
+        let (deadline, mut is_retry) = (Instant::now() + LEADER_TIMEOUT, false);
         loop {
             let request = Request::from_parts(parts.clone(), Body::new(Full::new(body.clone())));
             let store = &self.shared.store;
@@ -290,15 +298,27 @@ impl AuthProxyLayer {
             };
             let failure = tokio::select! {
                 reply = self.call_leader(leader.as_deref(), request, origin) => match reply {
+                    // The earlier attempt may still commit. A retry by the client would have a new request ID.
+                    Ok(reply) if is_retry && api::overload::is_refused(&reply) => {
+                        if Instant::now() > deadline {
+                            return Err(Status::unavailable(OVERLOADED_AFTER_FAILURE));
+                        }
+                        None
+                    }
                     Ok(reply) => return Ok(reply),
-                    Err(failure) => failure,
+                    Err(failure) => Some(failure),
                 },
-                _ = leadership.wait_for(leader_changed) => LeaderUnavailable::new(leader.as_deref(), "the leader changed".into()),
+                _ = leadership.wait_for(leader_changed) => {
+                    Some(LeaderUnavailable::new(leader.as_deref(), "the leader changed".into()))
+                }
             };
-            self.clear_leader_channel();
-            if Instant::now() > deadline {
-                return Err(failure.into_status());
+            if let Some(failure) = failure {
+                self.clear_leader_channel();
+                if Instant::now() > deadline {
+                    return Err(failure.into_status());
+                }
             }
+            is_retry = true;
             let _ = tokio::time::timeout(RETRY_DELAY, leadership.wait_for(leader_changed)).await;
         }
     }

@@ -78,10 +78,12 @@ impl RetryWindow {
     }
 }
 
-/// Returns whether a retry may succeed. That is the case if there is no leader, if the response ended without a status
-/// (`Unknown` in tonic), or if the connection broke (the status then has a source error).
+/// Returns whether a retry may succeed. That is the case if there is no leader or it is overloaded, if the response
+/// ended without a status (`Unknown` in tonic), or if the connection broke (the status then has a source error).
 pub fn is_transient(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::Unknown) || std::error::Error::source(status).is_some()
+    matches!(status.code(), Code::Unavailable | Code::Unknown)
+        || crate::overload::is_refusal(status)
+        || std::error::Error::source(status).is_some()
 }
 
 #[cfg(test)]

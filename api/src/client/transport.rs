@@ -14,10 +14,16 @@ use tonic::transport::Channel;
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
 
+use super::retry::RETRY_TIMEOUT;
+use crate::overload;
+
+/// The path prefix of the control API. None of its requests is a stream, so all can be buffered.
+const CONTROL: &str = "/orca.control.v1.Control/";
+
 /// The path that a client's calls take to the daemon.
 #[derive(Debug, Clone)]
 pub enum Transport {
-    /// An HTTP/2 connection.
+    /// An HTTP/2 connection. Changes that overloaded managers refuse are retried for [`RETRY_TIMEOUT`].
     Channel(Channel),
     /// A service in this process. As over HTTP/2, dropping a call or its response aborts its request stream.
     InProcess(BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>),
@@ -43,6 +49,11 @@ impl Service<Request<Body>> for Transport {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let service = match self {
+            Self::Channel(channel) if request.uri().path().starts_with(CONTROL) => {
+                // The original holds the capacity that `poll_ready` reserved.
+                let ready = std::mem::replace(channel, channel.clone());
+                return overload::call_with_retries(ready, request, RETRY_TIMEOUT).boxed();
+            }
             Self::Channel(channel) => return channel.call(request).boxed(),
             Self::InProcess(service) => service.clone(),
         };

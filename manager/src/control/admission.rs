@@ -19,17 +19,23 @@ impl ControlApi {
     }
 
     /// Proposes `commands` as one change. No other user's change is applied between the check of a deployer's change
-    /// and its application.
+    /// and its application. Fails with [`api::overload::refusal`] if too many changes are in progress.
     pub(super) async fn propose_all(&self, mut commands: Vec<Command>) -> Result<Applied, Status> {
+        let budget = if self.scope.is_some() { &self.deployer_writes } else { &self.admin_writes };
+        let reservation = budget.reserve(self.request_bytes);
+        if reservation.is_none() && !self.is_already_applied() {
+            self.store.proposals().record_overload();
+            return Err(api::overload::refusal());
+        }
         let api = self.clone();
-        // Raft applies a proposal even if its client disconnects, so the lock must outlive the request.
+        // Raft applies a proposal even if its client disconnects, so the guards must outlive the request.
         let lock = self.admission_lock.clone();
         let guards = match self.scope {
             Some(_) => (None, Some(lock.write_owned().await)),
             None => (Some(lock.read_owned().await), None),
         };
         let proposal = tokio::spawn(async move {
-            let _guards = guards;
+            let _guards = (guards, reservation);
             if api.scope.is_some() {
                 // Only a leader has applied all earlier changes.
                 if !api.store.is_leader() {
@@ -51,12 +57,15 @@ mod tests {
     use api::control::control_client::ControlClient;
     use api::control::plan_request::Change;
     use api::control::{ApplyStackRequest, MoveVolumeRequest, PlanRequest, RollbackStackRequest, UpdateNodeRequest};
+    use futures::FutureExt;
     use model::{Mount, MountSource, NetworkMode, STACK_LABEL, Stack, StackMember, VolumeSpec};
     use tonic::{Code, Request};
 
+    use super::{Command, ControlApi};
+    use crate::control::write_budget::MAX_WRITES;
     use crate::deployer::Scope;
     use crate::raft::PeerConfig;
-    use crate::test_fixture::{node, rolling};
+    use crate::test_fixture::{node, rolling, secret};
     use crate::{Manager, ManagerConfig};
 
     /// Returns the request with which the deployer of `stack` declares `volume` as its own.
@@ -84,6 +93,34 @@ mod tests {
             acme: None,
         };
         Manager::start(config).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn overload_refuses_only_the_excess_changes_of_users() {
+        let dir = tempfile::tempdir().unwrap();
+        let manager = start(&dir).await;
+        let store = manager.store();
+        let control = ControlApi::new(store.clone(), Default::default(), None, Default::default());
+        let create = |number: usize| {
+            let spec = model::SecretSpec { stack: None, ..secret(&format!("key{number}"), "tiger") };
+            Box::pin(control.propose(Command::CreateSecret { spec, ids: crate::store::id_source().unwrap() }))
+        };
+        let stall = control.admission_lock.write().await;
+        let mut admitted = Vec::from_iter((0..MAX_WRITES).map(create));
+        assert!(admitted.iter_mut().all(|write| write.now_or_never().is_none()));
+
+        let refusal = create(MAX_WRITES).now_or_never().unwrap().unwrap_err();
+        assert!(api::overload::is_refusal(&refusal) && api::client::retry::is_transient(&refusal), "{refusal}");
+        assert!(model::exposition(&manager.metrics()).contains("orca_overload_refusals_total 1\n"));
+        store.propose(vec![Command::ReportStatuses { node: node(1), reports: Vec::new() }]).await.unwrap();
+        let deployer = control.for_request(&claim("shop", "data"));
+        assert!(deployer.propose_all(Vec::new()).now_or_never().is_none(), "deployers have their own budget");
+
+        drop(stall);
+        futures::future::try_join_all(admitted).await.unwrap();
+        assert_eq!(store.snapshot().secrets.len(), MAX_WRITES);
+        create(MAX_WRITES).await.unwrap();
+        manager.shutdown().await;
     }
 
     /// Each request is valid alone, and the state machine would accept them all.

@@ -25,6 +25,7 @@ mod unlock_key;
 mod users;
 mod volumes;
 mod watch;
+mod write_budget;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,7 +69,7 @@ use crate::deployer::Scope;
 use crate::error::Error;
 use crate::import::PendingImports;
 use crate::leader::NodeMonitor;
-use crate::middleware::{Actor, RequestId};
+use crate::middleware::{Actor, RequestBytes, RequestId};
 use crate::state::certificates::CertificateChange;
 use crate::state::{Command, IntentAction, State};
 use crate::store::{RequestMeta, Store, id_source};
@@ -77,6 +78,7 @@ pub use crate::grpc_status::to_status;
 pub(crate) use nodes::check_demotion;
 pub use nodes::{token, validate_cluster_spec};
 use watch::WatchTarget;
+use write_budget::WriteBudget;
 
 /// The gRPC service that implements the control API.
 #[derive(Clone)]
@@ -84,6 +86,10 @@ pub struct ControlApi {
     store: Arc<Store>,
     nodes: Arc<NodeMonitor>,
     request_meta: RequestMeta,
+    request_bytes: usize,
+    admin_writes: WriteBudget,
+    /// A separate budget, so that deployers cannot get an admin's changes refused.
+    deployer_writes: WriteBudget,
     /// The caller's stacks, if the caller is a deployer.
     scope: Option<Scope>,
     /// Held during each proposal: exclusively for a deployer, and shared for an admin.
@@ -105,8 +111,22 @@ impl ControlApi {
         imports: Arc<PendingImports>,
     ) -> Self {
         let (request_meta, scope, admission_lock, settings_lock) = Default::default();
+        let (request_bytes, admin_writes, deployer_writes) = Default::default();
         let plan_slots = Arc::new(Semaphore::new(plan::MAX_CONCURRENT));
-        Self { store, nodes, request_meta, scope, admission_lock, settings_lock, plan_slots, signers, imports }
+        Self {
+            store,
+            nodes,
+            request_meta,
+            request_bytes,
+            admin_writes,
+            deployer_writes,
+            scope,
+            admission_lock,
+            settings_lock,
+            plan_slots,
+            signers,
+            imports,
+        }
     }
 
     /// Returns a copy of the service that attributes its proposals to the actor and request ID of the given gRPC
@@ -114,8 +134,9 @@ impl ControlApi {
     fn for_request<T>(&self, request_id: &Request<T>) -> Self {
         let scope = request_id.extensions().get::<Scope>().cloned();
         let actor = request_id.extensions().get::<Actor>().map(|Actor(actor)| actor.clone()).unwrap_or_default();
+        let request_bytes = request_id.extensions().get::<RequestBytes>().map_or(0, |RequestBytes(bytes)| *bytes);
         let request_id = request_id.extensions().get::<RequestId>().map_or(0, |RequestId(number)| *number);
-        Self { request_meta: RequestMeta { actor, request_id }, scope, ..self.clone() }
+        Self { request_meta: RequestMeta { actor, request_id }, request_bytes, scope, ..self.clone() }
     }
 
     async fn propose(&self, command: Command) -> Result<crate::raft::Applied, Status> {

@@ -90,6 +90,43 @@ async fn retry_after_lost_response_is_applied_once() {
     manager.shutdown().await;
 }
 
+/// A leader that responds with these errors, in order.
+#[derive(Clone)]
+struct FailingLeader(Arc<Mutex<Vec<Status>>>);
+
+impl NamedService for FailingLeader {
+    const NAME: &'static str = FlakyLeader::NAME;
+}
+
+impl Service<Request<Body>> for FailingLeader {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = ResponseFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Request<Body>) -> ResponseFuture {
+        Box::pin(std::future::ready(Ok(self.0.lock().remove(0).into_http())))
+    }
+}
+
+#[tokio::test]
+async fn client_sees_a_refusal_only_if_no_earlier_attempt_can_commit() {
+    use api::overload::{is_refusal, refusal};
+    let dir = tempfile::tempdir().unwrap();
+    let manager = start(dir.path()).await;
+    let errors = vec![refusal(), Status::unavailable("no response"), refusal(), Status::already_exists("key")];
+    let (leader, store) = (Routes::new(FailingLeader(Arc::new(Mutex::new(errors)))), manager.store().clone());
+    let node_proxy = Arc::new(NodeProxy::new(store.clone()));
+    let mut control =
+        ControlClient::new(AuthProxyLayer::new(leader, store, node_proxy, PeerConfig::standalone().tls()));
+    assert!(is_refusal(&control.create_secret(CreateSecretRequest::default()).await.unwrap_err()));
+    assert!(!is_refusal(&control.create_secret(CreateSecretRequest::default()).await.unwrap_err()));
+    manager.shutdown().await;
+}
+
 #[tokio::test]
 async fn concurrent_settings_updates_are_all_applied() {
     let dir = tempfile::tempdir().unwrap();

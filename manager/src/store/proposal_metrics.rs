@@ -13,6 +13,7 @@ pub struct ProposalMetrics {
     applied: AtomicU64,
     refused: AtomicU64,
     failed: AtomicU64,
+    overloaded: AtomicU64,
     /// Total duration of applied and rejected proposals, in microseconds.
     total_micros: AtomicU64,
     /// The time when this manager last ran the planner as the leader, or 0 if it never has.
@@ -33,12 +34,17 @@ impl ProposalMetrics {
         }
     }
 
+    /// Records that a user's change was not proposed because of overload.
+    pub fn record_overload(&self) {
+        self.overloaded.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Records that the leader computed a plan at `now`.
     pub fn record_plan(&self, now: Timestamp) {
         self.planned_at.store(now.0, Ordering::Relaxed);
     }
 
-    pub(crate) fn metrics(&self) -> [Metric; 3] {
+    pub(crate) fn metrics(&self) -> [Metric; 4] {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let planned = Metric::gauge(
             "orca_last_plan_time_seconds",
@@ -51,6 +57,11 @@ impl ProposalMetrics {
                 .with_labeled_values("result", results.map(|(result, counter)| (result.to_owned(), read(counter)))),
             Metric::counter("orca_proposal_seconds_total", "Total duration of applied and refused proposals.")
                 .with_value(Duration::from_micros(read(&self.total_micros)).as_secs_f64()),
+            Metric::counter(
+                "orca_overload_refusals_total",
+                "Changes that this manager did not propose because it was overloaded.",
+            )
+            .with_value(read(&self.overloaded) as f64),
             planned.with_value(planned_at.since(Timestamp::NEVER).as_secs_f64()),
         ]
     }
