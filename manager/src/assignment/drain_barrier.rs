@@ -3,11 +3,11 @@
 //! A replacement task starts serving in the same state version in which the old task stops serving, and nodes apply a
 //! version atomically. A load balancer that has dropped the old task has therefore added the new one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Assignments, ContainerPhase, NodeId, NodeState, Service, Task, TaskId, TaskState};
+use model::{Assignments, ContainerPhase, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 
 use super::{AffectedNodes, routes};
 use crate::state::State;
@@ -24,6 +24,13 @@ const UNACKNOWLEDGED_MAX: usize = 1024;
 pub struct DrainBarrier {
     nodes: BTreeMap<NodeId, NodeAcks>,
     shutdowns: BTreeMap<TaskId, PendingShutdown>,
+    /// The number of shutdowns above which those of deleted tasks are dropped.
+    prune_above: usize,
+    /// For the shutdowns of one service and version: a node that they wait for, or `None` if all nodes have drained.
+    /// The other nodes are not checked again until that node has caught up.
+    blockers: BTreeMap<(ServiceId, u64), Option<NodeId>>,
+    /// The nodes whose progress a caller waits for.
+    awaited: BTreeSet<NodeId>,
     /// The latest state version for which the affected nodes are known.
     diffed_version: u64,
     /// The latest state version that affected every node.
@@ -115,9 +122,22 @@ impl DrainBarrier {
         }
     }
 
-    /// Returns whether `node` has applied every change up to `version` that affects it.
-    pub fn has_applied(&mut self, node: NodeId, version: u64) -> bool {
-        let NodeAcks { applied_version, affected_version, .. } = *self.nodes.entry(node).or_default();
+    /// Returns whether a caller has waited for `node` since the last call. The progress of other nodes ends no wait.
+    pub fn take_awaited(&mut self, node: NodeId) -> bool {
+        self.awaited.remove(&node)
+    }
+
+    /// Returns whether `node` has applied every change up to `version` that affects it. If not, marks it as awaited.
+    pub fn poll_applied(&mut self, node: NodeId, version: u64) -> bool {
+        let has_applied = self.has_applied(node, version);
+        if !has_applied {
+            self.awaited.insert(node);
+        }
+        has_applied
+    }
+
+    fn has_applied(&self, node: NodeId, version: u64) -> bool {
+        let Some(&NodeAcks { applied_version, affected_version, .. }) = self.nodes.get(&node) else { return false };
         applied_version >= version
             || applied_version > 0
                 && self.diffed_version >= version
@@ -127,17 +147,39 @@ impl DrainBarrier {
     /// Returns whether the shutdown must wait for a node that may still route to the service's task. Marks nodes that
     /// missed the deadline.
     fn must_wait(&mut self, state: &State, service: &Service, end: PendingShutdown, now: Duration) -> bool {
-        let mut awaited = false;
-        let is_ready = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.state == NodeState::Ready);
-        for node in balancing_nodes(state, service).filter(is_ready) {
-            let has = self.has_applied(node, end.version);
-            let known = self.nodes.entry(node).or_default();
-            if !has && !known.missed_deadline {
-                known.missed_deadline = end.deadline <= now;
-                awaited |= !known.missed_deadline;
+        let key = (service.id, end.version);
+        let blocks = |node: &NodeId| self.is_blocking(state, *node, end.version);
+        let blocker = match self.blockers.get(&key).copied() {
+            Some(None) => None,
+            _ if end.deadline <= now => {
+                for node in Vec::from_iter(balancing_nodes(state, service).filter(blocks)) {
+                    self.nodes.entry(node).or_default().missed_deadline = true;
+                }
+                None
             }
+            Some(Some(node)) if blocks(&node) => Some(node),
+            // Sessions are woken in ID order, so the highest ID tends to acknowledge last.
+            _ => balancing_nodes(state, service).filter(blocks).max(),
+        };
+        self.blockers.insert(key, blocker);
+        self.awaited.extend(blocker);
+        blocker.is_some()
+    }
+
+    fn is_blocking(&self, state: &State, node: NodeId, version: u64) -> bool {
+        !self.has_applied(node, version)
+            && self.nodes.get(&node).is_none_or(|known| !known.missed_deadline)
+            && state.nodes.get(&node).is_some_and(|node| node.state == NodeState::Ready)
+    }
+
+    /// Drops the shutdowns of deleted tasks whenever the table has doubled, which takes constant time per shutdown.
+    fn prune(&mut self, state: &State) {
+        if self.shutdowns.len() > self.prune_above {
+            // The caller's state may be older than a task.
+            self.shutdowns.retain(|task, end| end.version > state.version || state.tasks.contains_key(task));
+            self.blockers.clear();
+            self.prune_above = 2 * self.shutdowns.len();
         }
-        awaited
     }
 
     /// Hides pending shutdowns from a node while load balancers may still route to the tasks. It does so by resetting
@@ -145,7 +187,7 @@ impl DrainBarrier {
     ///
     /// Returns when to check again if no acknowledgement arrives first, or `None` if no shutdown was delayed.
     pub fn delay_shutdowns(&mut self, state: &State, assigned: &mut Assignments, now: Duration) -> Option<Duration> {
-        self.shutdowns.retain(|task, _| state.tasks.contains_key(task));
+        self.prune(state);
         let ending =
             assigned.tasks.values_mut().filter(|task| task.desired > TaskState::Running && may_be_backend(state, task));
         let mut recheck_at: Option<Duration> = None;
@@ -231,6 +273,23 @@ mod tests {
         assert_eq!(poll_shutdown(&world, &mut balancers, 10), (true, None));
         balancers.step(node(2), 2, Event::Started);
         assert_eq!(poll_shutdown(&world, &mut balancers, 10), (true, None), "a released shutdown is not withdrawn");
+    }
+
+    #[test]
+    fn waking_only_for_awaited_nodes_matches_a_full_check() {
+        for (order, expected_wakeups) in [([1, 2, 3], 1), ([2, 3, 1], 2), ([3, 1, 2], 2), ([3, 2, 1], 3)] {
+            let (world, mut balancers) = stopping_task();
+            let (mut result, mut wakeups) = (poll_shutdown(&world, &mut balancers, 0), 0);
+            for id in order {
+                acknowledge(&world, &mut balancers, id, 1);
+                let mut uncached = DrainBarrier { blockers: BTreeMap::new(), ..balancers.clone() };
+                if balancers.take_awaited(node(id)) {
+                    (result, wakeups) = (poll_shutdown(&world, &mut balancers, 0), wakeups + 1);
+                }
+                assert_eq!(result, poll_shutdown(&world, &mut uncached, 0), "{order:?}");
+            }
+            assert_eq!((result.0, wakeups), (true, expected_wakeups), "{order:?}");
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::store::Store;
 pub struct AckTracker {
     start: Instant,
     term: Mutex<(u64, DrainBarrier)>,
-    /// Signaled when a node's acknowledged version may have advanced.
+    /// Signaled when an awaited node may have caught up.
     changes: watch::Sender<()>,
 }
 
@@ -31,13 +31,18 @@ impl AckTracker {
         let mut known = self.term.lock();
         if known.0 != term {
             *known = (term, DrainBarrier::default());
+            // Waiters must mark their nodes as awaited again.
+            self.changes.send_replace(());
         }
     }
 
     /// Records an event from a node's session.
     pub fn record(&self, node: NodeId, session: u64, event: Event) {
-        let advanced = self.term.lock().1.step(node, session, event);
-        if advanced {
+        let may_end_wait = {
+            let barrier = &mut self.term.lock().1;
+            barrier.step(node, session, event) && barrier.take_awaited(node)
+        };
+        if may_end_wait {
             self.changes.send_replace(());
         }
     }
@@ -48,7 +53,7 @@ impl AckTracker {
         self.changes.send_replace(());
     }
 
-    /// Returns a receiver that is notified when a node's acknowledged version may have advanced.
+    /// Returns a receiver that is notified when an awaited node may have caught up.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
@@ -58,7 +63,7 @@ impl AckTracker {
         let mut changes = self.watch();
         let is_applied = |state: &State| {
             let mut nodes = state.nodes.values().filter(|node| node.state != NodeState::Down);
-            nodes.all(|node| self.term.lock().1.has_applied(node.id, version))
+            nodes.all(|node| self.term.lock().1.poll_applied(node.id, version))
         };
         while !is_applied(&store.snapshot()) && changes.changed().await.is_ok() {}
     }
