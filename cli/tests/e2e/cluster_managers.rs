@@ -111,6 +111,53 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     assert!(has_label(cluster.host(old_leader), "day19") && has_label(cluster.host(old_leader), "today"));
 }
 
+/// Creates configs while a very large request uses up the leader's write budget, until one is refused. Returns the
+/// names of the acknowledged configs and of the refused one.
+async fn write_until_refused(host: &Host) -> (Vec<String>, String) {
+    use api::control::{CreateConfigRequest, RemoveStackRequest};
+    let channel = api::client::connect(&api::client::Endpoint::parse(&host.socket()).unwrap()).await.unwrap();
+    let mut plain = api::control::control_client::ControlClient::new(channel.clone());
+    let mut retrying = api::client::control_client(channel, api::client::CallPolicy::default());
+    let config = |name: &str| CreateConfigRequest {
+        spec: Some(api::types::ConfigSpec { name: name.into(), data: vec![1], ..Default::default() }),
+    };
+    let (mut acknowledged, mut names) = (Vec::new(), (0..).map(|number| format!("config{number}")));
+    for _ in 0..20 {
+        let mut client = plain.clone();
+        let request = RemoveStackRequest { stack: "missing".into(), services: vec!["x".repeat(1 << 10); 8 << 10] };
+        let large = tokio::spawn(async move { client.remove_stack(request).await });
+        for name in names.by_ref().take_while(|_| !large.is_finished()) {
+            match plain.create_config(config(&name)).await {
+                Ok(_) => acknowledged.push(name),
+                Err(status) if api::overload::is_refusal(&status) => {
+                    retrying.create_config(config("retried")).await.unwrap();
+                    acknowledged.push("retried".into());
+                    return (acknowledged, name);
+                }
+                Err(status) => assert!(api::client::retry::is_transient(&status), "{status}"),
+            }
+        }
+    }
+    panic!("no write was refused");
+}
+
+#[test]
+fn overload_refusal_passes_through_a_follower_and_loses_no_write() {
+    let mut cluster = start(3);
+    cluster.form(3, 0);
+    cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 2) == 3);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (acknowledged, refused) = runtime.block_on(write_until_refused(cluster.host(2)));
+    cluster
+        .wait_for("all managers have the same state", || cluster.host(2).orca(&["swarm", "verify"]).status.success());
+    cluster.kill_daemon(1);
+    let list = ["config", "ls", "--format", "{{.Name}}"];
+    cluster.wait_for("a new leader is elected", || cluster.host(2).orca(&list).status.success());
+    let stored = cluster.host(2).ok(&list);
+    let is_stored = |name: &String| stored.lines().any(|line| line == name);
+    assert!(acknowledged.iter().all(is_stored) && !is_stored(&refused), "{acknowledged:?}, {refused}: {stored}");
+}
+
 #[test]
 fn returning_manager_follows_leader_promoted_in_its_absence() {
     let mut cluster = start(4);

@@ -145,3 +145,48 @@ fn serve_images(client: Client, images: Arc<PeerImageServer>) {
         async move { images.handle(&caller, request).await }
     }));
 }
+
+#[cfg(test)]
+mod tests {
+    use api::identity::NodeKey;
+    use api::swarm::RaftMessage;
+    use api::swarm::raft_client::RaftClient;
+    use api::tls::{ClientAuth, Identity};
+    use manager::ca;
+    use model::{ClusterId, NodeId};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_raft_connections_of_managers_bypass_the_daemons_runtime() {
+        let (cluster, node, now) = (ClusterId::from_random(1), NodeId::from_random(1), manager::store::now());
+        let (root, key) = (ca::new_identity(cluster, now).unwrap(), NodeKey::generate().unwrap());
+        let identity = |role| {
+            let request = ca::Request { node, role, cluster, public_key: &key.public, validity: ca::EXPIRY_MIN };
+            Identity {
+                ca: root.trust_bundle(),
+                cert: ca::issue(&root, request, now).unwrap().chain,
+                key: key.pem.clone(),
+            }
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let config = Arc::new(identity(NodeRole::Manager).server(ClientAuth::Optional).unwrap());
+        let router = Router::manager_only(watch::channel(None).1, watch::channel(false).1);
+        let mut others = accept(listener, watch::channel(config).1, router).unwrap();
+        for (role, expected) in [(NodeRole::Manager, "port"), (NodeRole::Worker, "daemon")] {
+            let tls = watch::channel(Some(Arc::new(identity(role).client().unwrap()))).1;
+            let mut raft = RaftClient::new(api::remote::raft_channel(address, tls));
+            // Connecting can time out on a busy machine.
+            let routed = async {
+                while raft.vote(RaftMessage::default()).await.unwrap_err().message() != api::client::NOT_A_MANAGER {}
+            };
+            let served_by = tokio::select! {
+                () = routed => "port",
+                Some(_) = others.recv() => "daemon",
+                () = tokio::time::sleep(std::time::Duration::from_secs(120)) => "timeout",
+            };
+            assert_eq!(served_by, expected, "{role}");
+        }
+    }
+}

@@ -103,7 +103,9 @@ mod tests {
         let control = ControlApi::new(store.clone(), Default::default(), None, Default::default());
         let create = |number: usize| {
             let spec = model::SecretSpec { stack: None, ..secret(&format!("key{number}"), "tiger") };
-            Box::pin(control.propose(Command::CreateSecret { spec, ids: crate::store::id_source().unwrap() }))
+            Box::pin(
+                control.propose(Command::CreateSecret { spec: spec.into(), ids: crate::store::id_source().unwrap() }),
+            )
         };
         let stall = control.admission_lock.write().await;
         let mut admitted = Vec::from_iter((0..MAX_WRITES).map(create));
