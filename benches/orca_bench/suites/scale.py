@@ -180,9 +180,11 @@ class Run:
         begin = time.perf_counter()
         result = run_json([bench_binary(cluster.orca, "overload"), leader.run_dir / "orca.sock", str(writes)])
         fields = {"writes": writes, "s": since(begin), "leader_peak_mib": leader.peak_mib()}
+        fields["refusals_counted"] = leader.metrics().get("orca_overload_refusals_total", 0)
         cluster.kill(leader)
         acknowledged = set(result["acknowledged"])
         stored = set(cluster.leader().run("config", "ls", "--format", "{{.Name}}").split())
+        fields["stored_unacknowledged"] = sum(name.startswith("overload-") for name in stored - acknowledged)
         return fields | result | {"acknowledged": len(acknowledged), "lost": len(acknowledged - stored)}
 
 

@@ -1,5 +1,6 @@
 //! Overloads a manager with writes. `overload SOCKET REQUESTS` sends that many requests to create a config, all at
 //! once. It prints JSON with the names of the acknowledged configs, and the number of errors by gRPC status code.
+//! Refusals of an overloaded leader count as `Overloaded`, and are not retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +37,12 @@ async fn main() -> Result<(), BoxError> {
         match result {
             Ok(name) => acknowledged.push(name),
             Err(status) => {
-                *errors.entry(format!("{:?}", status.code())).or_default() += 1;
+                let kind = if api::overload::is_refusal(&status) {
+                    "Overloaded".into()
+                } else {
+                    format!("{:?}", status.code())
+                };
+                *errors.entry(kind).or_default() += 1;
                 not_retryable += usize::from(!is_transient(&status));
             }
         }
