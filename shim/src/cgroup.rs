@@ -33,16 +33,24 @@ pub enum CgroupMode {
 }
 
 /// A container's cgroup directories in all hierarchies.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Cgroup {
     mode: CgroupMode,
     dirs: Vec<Directory>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Directory {
     hierarchy: Hierarchy,
     path: PathBuf,
+}
+
+impl Directory {
+    /// Returns the file to which a process with one thread writes `0` to join this cgroup.
+    fn join_file(&self) -> PathBuf {
+        // Moving a single thread avoids a global lock, but cgroup v2 moves only processes.
+        self.path.join(if self.hierarchy.is_v2() { "cgroup.procs" } else { "tasks" })
+    }
 }
 
 /// The part of `config.json` that [`Cgroup::apply_extra_settings`] reads. Other fields are ignored.
@@ -157,9 +165,9 @@ impl Cgroup {
         self.dirs.iter().find(matches).map(|dir| dir.path.as_path())
     }
 
-    /// Returns the `cgroup.procs` files that a process must write to in order to join this cgroup.
-    pub fn procs_files(&self) -> impl Iterator<Item = PathBuf> {
-        self.dirs.iter().filter(|dir| dir.path.is_dir()).map(|dir| dir.path.join("cgroup.procs"))
+    /// Returns the files to which a process with one thread writes `0` to join this cgroup.
+    pub fn join_files(&self) -> impl Iterator<Item = PathBuf> {
+        self.dirs.iter().filter(|dir| dir.path.is_dir()).map(Directory::join_file)
     }
 
     /// Returns the PIDs of all processes in the cgroup, except the calling process.

@@ -1,5 +1,6 @@
 //! The shim's lifecycle: reads the bundle, detaches from the daemon, creates the container and supervises it.
 
+use std::cell::OnceCell;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
@@ -199,6 +200,7 @@ fn prepare_runtime(
         rootfs: view.root(bundle.path()),
         group_add: spec.group_add.clone(),
         implicit_term: spec.implicit_term,
+        parsed: OnceCell::new(),
     };
     let runtime: Box<dyn Runtime> = if let Some(program) = &spec.runtime {
         config["process"]["cwd"] = json!(external::check_process(&rootfs, view.cwd(), view.additional_gids())?);
@@ -209,7 +211,7 @@ fn prepare_runtime(
         let setup = RootfsSetup::take(&mut config, view, &rootfs, spec)?;
         let first = InitProcess::take(&mut config, setup, systemd_cgroups)
             .map_err(|error| ShimError::Json { path: source, source: error })?;
-        Box::new(Embedded::new(spec, dir.clone(), state_dir.to_owned(), first, template))
+        Box::new(Embedded::new(spec, dir.clone(), state_dir.to_owned(), cgroup.clone(), first, template))
     };
     std::fs::create_dir_all(state_dir).map_err(ShimError::io("create", state_dir))?;
     // The environment may hold secrets.

@@ -40,8 +40,7 @@ impl Cgroup {
                 Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => continue,
                 created => created.map_err(ShimError::io("create cgroup", &dir.path))?,
             }
-            // Moving a single thread avoids a global lock, but cgroup v2 moves only processes.
-            let path = dir.path.join(if dir.hierarchy.is_v2() { "cgroup.procs" } else { "tasks" });
+            let path = dir.join_file();
             files.push(File::options().write(true).open(&path).map_err(ShimError::io("open", &path))?);
         }
         Ok(files)

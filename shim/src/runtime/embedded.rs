@@ -18,7 +18,7 @@ use oci_spec::runtime::{Hook, LinuxIdMapping, LinuxNamespaceType, Spec};
 use super::descriptors::ShimDescriptors;
 use super::exec::ExecLauncher;
 use super::init_process::{InitExecutor, InitProcess};
-use super::process::{ExecPlan, ExecTemplate};
+use super::process::{ExecPlan, ExecTemplate, Isolation};
 use super::seccomp::Filter;
 use super::{Launched, ProcessIo, Runtime};
 use crate::cgroup::Cgroup;
@@ -35,7 +35,7 @@ pub struct Embedded {
     /// The directory that contains the adjusted `config.json` for libcontainer.
     config_dir: PathBuf,
     state_dir: PathBuf,
-    cgroup: PathBuf,
+    cgroup: Cgroup,
     /// Consumed when the container is created.
     init_process: Option<InitProcess>,
     template: ExecTemplate,
@@ -56,6 +56,7 @@ impl Embedded {
         spec: &ShimSpec,
         config_dir: PathBuf,
         state_dir: PathBuf,
+        cgroup: Cgroup,
         init_process: InitProcess,
         template: ExecTemplate,
     ) -> Self {
@@ -63,7 +64,7 @@ impl Embedded {
             id: spec.container_id.clone(),
             config_dir,
             state_dir,
-            cgroup: spec.cgroup.clone(),
+            cgroup,
             init_process: Some(init_process),
             template,
             seccomp_cache: spec.seccomp_cache.clone(),
@@ -185,14 +186,14 @@ impl Runtime for Embedded {
 
     fn exec(&mut self, request: &ExecRequest, io: ProcessIo) -> Result<Launched> {
         let init_pid = self.init_pid()?;
-        let ExecPlan { spec, process, .. } = self.template.plan(init_pid, request)?;
-        io.chown(host_uid(&spec, process.user().uid()))?;
+        let ExecPlan { isolation, process, .. } = self.template.plan(init_pid, request)?;
+        io.chown(host_uid(isolation, process.user().uid()))?;
         let wants_terminal = matches!(io, ProcessIo::Terminal);
         let (error_pipe, write) = error_pipe::channel()?;
         let join = ExecLauncher {
             init_pid,
-            namespaces: namespace_flags(&spec),
-            procs_files: Cgroup::from_path(&self.cgroup)?.procs_files().collect(),
+            namespaces: namespace_flags(isolation),
+            join_files: self.cgroup.join_files().collect(),
             process: &process,
             seccomp: self.filter.as_deref(),
             terminal_size: request.terminal_size,
@@ -230,8 +231,8 @@ fn run_hooks_best_effort(hooks: Vec<Hook>, state: &State) {
 }
 
 /// Maps the container UID `uid` to the host UID.
-fn host_uid(spec: &Spec, uid: u32) -> Option<u32> {
-    let ranges = spec.linux().as_ref().and_then(|linux| linux.uid_mappings().as_ref());
+fn host_uid(isolation: &Isolation, uid: u32) -> Option<u32> {
+    let ranges = isolation.uid_mappings.as_ref();
     let range = |range: &LinuxIdMapping| IdRange {
         container: range.container_id(),
         host: range.host_id(),
@@ -241,9 +242,8 @@ fn host_uid(spec: &Spec, uid: u32) -> Option<u32> {
     IdMap { uids: ranges.iter().map(range).collect(), gids: Vec::new() }.uid(uid)
 }
 
-fn namespace_flags(spec: &Spec) -> CloneFlags {
-    let listed = spec.linux().as_ref().and_then(|linux| linux.namespaces().as_ref());
-    listed.into_iter().flatten().map(|namespace| clone_flag(namespace.typ())).collect()
+fn namespace_flags(isolation: &Isolation) -> CloneFlags {
+    isolation.namespaces.iter().flatten().map(|namespace| clone_flag(namespace.typ())).collect()
 }
 
 fn clone_flag(kind: LinuxNamespaceType) -> CloneFlags {

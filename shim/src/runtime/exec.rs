@@ -32,8 +32,8 @@ pub struct ExecLauncher<'a> {
     pub init_pid: i32,
     /// The namespaces listed in the container's configuration.
     pub namespaces: CloneFlags,
-    /// The `cgroup.procs` files of the cgroups to join.
-    pub procs_files: Vec<PathBuf>,
+    /// The files through which the process joins the container's cgroups.
+    pub join_files: Vec<PathBuf>,
     /// The command, user and other process settings.
     pub process: &'a Process,
     /// The container's seccomp filter.
@@ -104,7 +104,7 @@ impl ExecLauncher<'_> {
     }
 
     fn prepare(&self, pidfd: &OwnedFd, io: ChildIo) -> Result<(), LaunchError> {
-        for file in &self.procs_files {
+        for file in &self.join_files {
             // Writing "0" moves the calling process (cgroups(7)).
             let entered = std::fs::write(file, "0").or_else(|error| match error.raw_os_error() {
                 // The container has created child cgroups, as systemd does, so its top cgroup cannot hold processes.

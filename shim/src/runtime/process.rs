@@ -1,10 +1,12 @@
 //! Builds the OCI process specification for an exec.
 
+use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
 use model::shim::ExecRequest;
 use model::user::ExecUser;
-use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilitiesBuilder, Process, Spec};
+use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilitiesBuilder, LinuxIdMapping, LinuxNamespace, Process};
+use serde::Deserialize;
 
 use crate::error::{Result, ShimError};
 use crate::rootfs::Rootfs;
@@ -21,12 +23,28 @@ pub struct ExecTemplate {
     pub group_add: Vec<u32>,
     /// Whether the `TERM` in `config` belongs to the terminal of the init process.
     pub implicit_term: bool,
+    /// The contents of `config`. The first exec reads them, so other containers do not spend memory on them.
+    pub parsed: OnceCell<ExecConfig>,
+}
+
+/// The parts of `config.json` that an exec needs. They do not change while the container runs.
+#[derive(Deserialize)]
+pub struct ExecConfig {
+    process: Process,
+    linux: Isolation,
+}
+
+/// The namespaces of a container, and the user IDs in its user namespace.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Isolation {
+    pub namespaces: Option<Vec<LinuxNamespace>>,
+    pub uid_mappings: Option<Vec<LinuxIdMapping>>,
 }
 
 /// A process to start in a running container.
-pub struct ExecPlan {
-    /// The container's configuration.
-    pub spec: Spec,
+pub struct ExecPlan<'a> {
+    pub isolation: &'a Isolation,
     /// The container's root file system, including its mounts.
     pub root: Rootfs,
     /// The container's process specification, with the request's overrides applied.
@@ -38,14 +56,21 @@ impl ExecTemplate {
     ///
     /// # Errors
     /// Fails if a user or a capability is unknown, or the container has exited.
-    pub fn plan(&self, init: i32, request: &ExecRequest) -> Result<ExecPlan> {
-        let spec = Spec::load(&self.config).map_err(|error| ShimError::Runtime {
-            action: "exec in",
-            message: format!("{}: {error}", self.config.display()),
-        })?;
+    pub fn plan(&self, init: i32, request: &ExecRequest) -> Result<ExecPlan<'_>> {
+        let config = self.load()?;
         let root = Rootfs::open(Path::new(&format!("/proc/{init}/root")))?;
-        let process = exec_process(&spec, request, &root, self)?;
-        Ok(ExecPlan { spec, root, process })
+        let process = exec_process(config.process.clone(), request, &root, self)?;
+        Ok(ExecPlan { isolation: &config.linux, root, process })
+    }
+
+    fn load(&self) -> Result<&ExecConfig> {
+        if let Some(config) = self.parsed.get() {
+            return Ok(config);
+        }
+        let bytes = std::fs::read(&self.config).map_err(ShimError::io("read", &self.config))?;
+        let config =
+            serde_json::from_slice(&bytes).map_err(|source| ShimError::Json { path: self.config.clone(), source })?;
+        Ok(self.parsed.get_or_init(|| config))
     }
 
     /// Resolves the user `name`. As in Docker, the files of the root file system decide, even if mounts cover them. The
@@ -71,9 +96,12 @@ impl ExecTemplate {
     }
 }
 
-fn exec_process(spec: &Spec, request: &ExecRequest, root: &Rootfs, template: &ExecTemplate) -> Result<Process> {
-    let none = || ShimError::Runtime { action: "exec in", message: "config.json has no process".to_owned() };
-    let mut process = spec.process().clone().ok_or_else(none)?;
+fn exec_process(
+    mut process: Process,
+    request: &ExecRequest,
+    root: &Rootfs,
+    template: &ExecTemplate,
+) -> Result<Process> {
     let mut env = template.environment(process.env().clone().unwrap_or_default(), request);
     let user = process.user_mut();
     let mut gids = user.additional_gids().clone().unwrap_or_default();
@@ -143,4 +171,26 @@ fn all_capabilities() -> Capabilities {
         .filter(|(number, _)| own & (1 << number) != 0)
         .filter_map(|(_, name)| capability(&format!("CAP_{name}")))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn configuration_is_read_once_and_execs_do_not_affect_each_other() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let process = json!({"cwd": "/", "user": {"uid": 0, "gid": 0}, "env": ["HOME=/home"]});
+        std::fs::write(&file, json!({"process": process, "linux": {}}).to_string()).unwrap();
+        let template = ExecTemplate { config: file.path().into(), ..ExecTemplate::default() };
+        let environment = |env: &[&str]| {
+            let request = serde_json::from_value(json!({"args": ["true"], "env": env})).unwrap();
+            template.plan(std::process::id().cast_signed(), &request).unwrap().process.env().clone().unwrap()
+        };
+        assert_eq!(environment(&["A=1"]), ["HOME=/home", "A=1"]);
+        drop(file);
+        assert_eq!(environment(&[]), ["HOME=/home"]);
+    }
 }
