@@ -13,6 +13,7 @@ mod stats;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -224,6 +225,10 @@ impl Cgroup {
 fn collect_processes(dir: &Path, pids: &mut BTreeSet<i32>) {
     if let Ok(text) = fs::read_to_string(dir.join("cgroup.procs")) {
         pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
+    }
+    // A directory has two links, and one more for each subdirectory. Listing a cgroup's many files costs much more.
+    if fs::metadata(dir).is_ok_and(|metadata| metadata.nlink() == 2) {
+        return;
     }
     for child in children(dir) {
         collect_processes(&child, pids);

@@ -13,7 +13,7 @@ use libcontainer::hooks::run_hooks;
 use libcontainer::syscall::syscall::SyscallType;
 use model::shim::{ExecRequest, IdMap, IdRange, ShimSpec};
 use nix::sched::CloneFlags;
-use oci_spec::runtime::{Hook, LinuxIdMapping, LinuxNamespaceType, Spec};
+use oci_spec::runtime::{Hook, LinuxIdMapping, LinuxNamespaceType};
 
 use super::descriptors::ShimDescriptors;
 use super::exec::ExecLauncher;
@@ -43,8 +43,9 @@ pub struct Embedded {
     /// Set when the container is created.
     filter: Option<Rc<Filter>>,
     container: Option<Container>,
-    /// The OCI `poststart` hooks, which the shim runs instead of libcontainer.
+    /// The OCI hooks that the shim runs instead of libcontainer.
     poststart: Vec<Hook>,
+    poststop: Vec<Hook>,
 }
 
 impl Embedded {
@@ -71,6 +72,7 @@ impl Embedded {
             filter: None,
             container: None,
             poststart: Vec::new(),
+            poststop: Vec::new(),
         }
     }
 
@@ -82,18 +84,17 @@ impl Embedded {
     /// Runs the `poststop` hooks of a container that has exited. A failing hook has no effect on the result.
     fn run_poststop(&mut self) {
         let Some(mut container) = self.container.take() else { return };
-        let Ok(spec) = Spec::load(self.config_dir.join("config.json")) else { return };
         container.set_status(ContainerStatus::Stopped);
-        let hooks = spec.hooks().as_ref().and_then(|hooks| hooks.poststop().clone());
-        run_hooks_best_effort(hooks.unwrap_or_default(), &container.state);
+        run_hooks_best_effort(std::mem::take(&mut self.poststop), &container.state);
     }
 
-    /// Moves the `poststart` hooks from libcontainer's saved configuration into `self`, so that the shim runs them.
+    /// Takes the `poststart` and `poststop` hooks from libcontainer's saved configuration, so that the shim runs them.
     /// libcontainer would skip the remaining hooks after one fails.
-    fn take_poststart(&mut self, container: &Container) -> std::result::Result<(), LibcontainerError> {
+    fn take_hooks(&mut self, container: &Container) -> std::result::Result<(), LibcontainerError> {
         let mut config = YoukiConfig::load(&container.root)?;
         if let Some(hooks) = &mut config.hooks {
             self.poststart = hooks.poststart().clone().unwrap_or_default();
+            self.poststop = hooks.poststop().clone().unwrap_or_default();
             hooks.set_poststart(None);
         }
         if !self.poststart.is_empty() {
@@ -139,7 +140,7 @@ impl Embedded {
             .with_detach(true)
             .build()
             .map_err(to_error)?;
-        self.take_poststart(&container).map_err(to_error)?;
+        self.take_hooks(&container).map_err(to_error)?;
         self.container = Some(container);
         Ok(console)
     }

@@ -62,9 +62,6 @@ impl Supervisor {
         self.phase = Phase::Exited;
         self.error_pipe = None;
         self.input = None;
-        if self.cgroup.processes().is_empty() {
-            return;
-        }
         // Other processes can outlive init if they are execs or the container has no private PID namespace. Kill them.
         if let Err(error) = self.cgroup.kill(|| {}) {
             // Unreaped execs still count as cgroup members. They are reaped in the next iteration.
