@@ -164,7 +164,6 @@ impl Supervisor {
         if self.exec_mut(id).is_some_and(|exec| exec.error_pipe.is_some()) {
             return;
         }
-        self.buffer.resize(READ_CHUNK, 0);
         let mut buffer = std::mem::take(&mut self.buffer);
         if let Some(exec) = self.exec_mut(id) {
             let (source, kind) = match stream {

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use model::shim::frame::Kind;
 use model::shim::{StdinMode, TerminalSize};
+use rustix::buffer::spare_capacity;
 use rustix::fs::{Mode, OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::pipe::{PipeFlags, fcntl_setpipe_size, pipe_with};
 
@@ -201,10 +202,13 @@ pub enum ReadOutcome {
     Eof,
 }
 
-/// Reads once from `fd` without blocking. Grows the pipe if it was full.
-pub fn read(fd: impl AsFd, buffer: &mut [u8]) -> ReadOutcome {
+/// Reads once from `fd` without blocking, and replaces the contents of `buffer`. Grows the pipe if it was full.
+pub fn read(fd: impl AsFd, buffer: &mut Vec<u8>) -> ReadOutcome {
+    // Zeroing the buffer would touch all its pages, although most reads are short.
+    buffer.clear();
+    buffer.reserve_exact(READ_CHUNK);
     loop {
-        match rustix::io::read(fd.as_fd(), &mut *buffer) {
+        match rustix::io::read(fd.as_fd(), spare_capacity(buffer)) {
             Ok(0) => return ReadOutcome::Eof,
             Ok(count) => {
                 if count == DEFAULT_PIPE_SIZE {
@@ -224,7 +228,6 @@ pub fn read(fd: impl AsFd, buffer: &mut [u8]) -> ReadOutcome {
 impl Supervisor {
     /// Reads one chunk of the container's output, logs it and sends it to attached clients.
     pub(super) fn pump(&mut self, stream: Stream) {
-        self.buffer.resize(READ_CHUNK, 0);
         let source = match stream {
             Stream::Stdout => &self.output.stdout,
             Stream::Stderr => &self.output.stderr,
