@@ -50,6 +50,9 @@ impl Executor {
 
     /// Releases a container's references to shared mounts after a run, and unmounts those that are no longer used.
     pub async fn release_mounts(&self, id: ContainerId) {
+        if !self.volumes.mounts().has_holder(&id.to_string()) {
+            return;
+        }
         let volumes = self.volumes.clone();
         let release = move || {
             volumes.mounts().release(&id.to_string());

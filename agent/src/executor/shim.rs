@@ -126,10 +126,6 @@ impl Executor {
     /// Spawns a shim, which creates the container and then waits for a start request.
     async fn create(&self, id: ContainerId) -> Result<Child, StartFailure> {
         let bundle = self.paths.bundle(id);
-        let state = self.paths.shim_state(id);
-        if let Some(parent) = state.parent() {
-            tokio::fs::create_dir_all(parent).await.map_err(Error::io("create", parent))?;
-        }
         let mut child =
             Command::from(self.programs.shim(&bundle)).spawn().map_err(Error::io("run the shim in", &bundle))?;
         let failure = match read_report(id, &mut child).await {

@@ -72,6 +72,11 @@ impl RefCountedMounts {
         self.holders.lock().entry(point.to_path_buf()).or_default().insert(holder.to_owned());
     }
 
+    /// Returns whether `holder` uses any mount. Never waits for a file system.
+    pub fn has_holder(&self, holder: &str) -> bool {
+        self.holders.lock().values().any(|users| users.contains(holder))
+    }
+
     /// Releases all mounts of `holder`, and unmounts those that have no other holder.
     pub fn release(&self, holder: &str) {
         let of_holder = |(point, users): (&PathBuf, &BTreeSet<String>)| users.contains(holder).then(|| point.clone());
