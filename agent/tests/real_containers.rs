@@ -453,6 +453,15 @@ async fn health(agent: &Agent) {
     containers.start(created.id).await.unwrap();
     wait_until("healthy", || containers.get(created.id).unwrap().status.health == model::Health::Healthy).await;
     assert_eq!(containers.get(created.id).unwrap().health_log[0].output, "probed\n");
+    let mut changes = containers.subscribe();
+    for _ in 0..8 {
+        let last_probe = || containers.get(created.id).unwrap().health_log.last().unwrap().start;
+        let before = last_probe();
+        wait_until("another probe", || last_probe() != before).await;
+    }
+    // The notifications of the start and of the first result may arrive late.
+    let notified = std::iter::from_fn(|| changes.try_recv().ok()).filter(|change| change.id == created.id).count();
+    assert!(notified < 8, "probes that changed nothing caused {notified} notifications");
     containers.remove(created.id, true, true).await.unwrap();
 }
 

@@ -28,6 +28,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(3600);
 impl ContainerManagerInner {
     /// Applies an event to a container's state machine and spawns the resulting actions.
     pub fn dispatch(self: &Arc<Self>, id: ContainerId, event: Event) {
+        let is_periodic = matches!(event, Event::Tick | Event::Probed(_));
         let outcome = {
             let mut state = self.state.lock();
             let Some(entry) = state.entries.get_mut(&id) else { return };
@@ -53,7 +54,13 @@ impl ContainerManagerInner {
             }
             outcome
         };
-        self.notify_changed(id, outcome.removed);
+        let only_probes = outcome.actions.iter().all(|action| matches!(action, Action::Probe(_)));
+        if is_periodic && only_probes && outcome.save.is_none() {
+            // Only the deadline has changed. Watchers scan all containers, which is too much work for every probe.
+            self.wake.notify_one();
+        } else {
+            self.notify_changed(id, outcome.removed);
+        }
         for action in outcome.actions {
             self.spawn(self.clone().perform(id, action));
         }
