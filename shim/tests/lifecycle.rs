@@ -155,6 +155,22 @@ fn killed_container_exits_with_128_plus_signal() {
 }
 
 #[test]
+fn process_in_a_nested_cgroup_is_killed_at_exit() {
+    let mut sandbox = Sandbox::new(&["sleep", "1000"]);
+    sandbox.start();
+    let cgroup = sandbox.container_cgroups().into_iter().find(|dir| dir.join("pids.max").exists()).unwrap();
+    let nested = cgroup.join("outer/inner");
+    fs::create_dir_all(&nested).unwrap();
+    // This process is outside the container's PID namespace, so the kernel does not kill it together with init.
+    let mut process = std::process::Command::new("sleep").arg("100").spawn().unwrap();
+    fs::write(nested.join("cgroup.procs"), process.id().to_string()).unwrap();
+    assert_eq!(sandbox.connect().request(&Request::Kill { signal: 9, all: false }), Reply::Ok);
+    assert!(!process.wait().unwrap().success());
+    sandbox.wait();
+    assert!(!cgroup.exists());
+}
+
+#[test]
 fn oom_kill_is_recorded() {
     let mut sandbox = Sandbox::new(&["dd", "if=/dev/zero", "of=/dev/null", "bs=200M", "count=1"]);
     sandbox.config["linux"]["resources"]["memory"] = json!({"limit": 16 << 20});
