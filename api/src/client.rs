@@ -1,6 +1,7 @@
 //! Connections to a daemon.
 
 mod connection;
+mod lists;
 pub mod retry;
 mod transport;
 
@@ -29,6 +30,7 @@ use crate::network::networks_client::NetworksClient;
 use crate::node::node_client::NodeClient;
 
 pub use connection::Connection;
+pub use lists::{TaskList, decode_tasks};
 pub use transport::Transport;
 
 /// The maximum size in bytes of a message that clients and servers decode. It is larger than tonic's default of 4 MiB,

@@ -10,6 +10,8 @@ use crate::dispatcher::TunnelData;
 /// The metadata key that selects the node to serve a proxied call. It holds the node id in a request and the node's
 /// hostname in a response.
 pub const NODE_HEADER: &str = "orca-node";
+/// Maximum number of concurrent tunnels from a manager to all nodes. Each tunnel buffers at most a few MiB.
+pub const MAX_TUNNELS: usize = 256;
 
 /// The length of a tunnel ticket in bytes.
 pub const TICKET_LEN: usize = 16;

@@ -4,7 +4,7 @@
 //! The dry-run connection, not this module, prevents changes: the connection rejects every mutating RPC.
 
 use api::control::plan_request::Change;
-use api::control::{ApplyStackRequest, GetClusterRequest, PlanRequest};
+use api::control::{ApplyStackRequest, PlanRequest};
 
 use crate::error::Result;
 use crate::plan::{DryRunStep, Plan};
@@ -26,6 +26,6 @@ pub async fn plan(session: &Session, request: ApplyStackRequest, save: bool) -> 
     version_skew::warn_for_stack(session, &request).await?;
     let request = PlanRequest { change: Some(Change::ApplyStack(request)), save };
     let reply = session.control().plan(request).await?.into_inner();
-    let nodes = session.control().get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let nodes = session.control().cluster_with_all_nodes().await?.nodes;
     Ok(Plan { name, reply, nodes })
 }

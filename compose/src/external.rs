@@ -1,6 +1,6 @@
 //! Checks that the objects exist which a project uses but does not create.
 
-use api::control::{ListConfigsRequest, ListNetworksRequest, ListSecretsRequest};
+use api::control::{ListConfigsRequest, ListSecretsRequest};
 use api::node::InspectContainerRequest;
 use compose_spec::{Project, ResourceKind};
 use model::{ServiceSpec, Stack};
@@ -27,8 +27,7 @@ async fn missing_networks(session: &Session, project: &Project, stack: &Stack) -
     if stack.external_networks.is_empty() {
         return Ok(Vec::new());
     }
-    let existing = session.control().list_networks(ListNetworksRequest::default()).await?.into_inner().networks;
-    let existing: Vec<String> = existing.into_iter().filter_map(|network| Some(network.spec?.name)).collect();
+    let existing: Vec<String> = session.control().networks().await?.into_iter().map(|it| it.spec.name).collect();
     let describe = |name: &String| {
         let hint = "create it with `orca network create`";
         if let Some(service) = project.services().find(|service| service.text("network_mode") == Some(name.as_str())) {

@@ -1,6 +1,5 @@
 //! Prepares a stack to run on the node that the client is connected to.
 
-use api::control::GetClusterRequest;
 use api::node::{GetNodeRequest, PreflightRequest};
 use compose_spec::Project;
 use model::{Node, NodeId, ServiceSpec, Stack};
@@ -34,7 +33,7 @@ pub async fn check_owns_project(session: &Session, project: &str, view: &Project
     if owner == id(session).await? {
         return Ok(());
     }
-    for node in session.control().get_cluster(GetClusterRequest {}).await?.into_inner().nodes {
+    for node in session.control().cluster_with_nodes(vec![owner.to_string()]).await?.nodes {
         let node = Node::try_from(node)?;
         if node.id == owner {
             return Err(Error::OtherNode { project: project.to_owned(), node: node.description.hostname });

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use api::control::ListNetworksRequest;
 use api::network::{CreateRequest, ListRequest, Network, RemoveRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
@@ -179,10 +178,9 @@ pub async fn discard(session: &Session, names: Vec<String>) {
 
 /// Returns the names of the cluster's networks by subnet.
 async fn cluster_subnets(session: &Session) -> Result<BTreeMap<String, String>> {
-    let networks = session.control().list_networks(ListNetworksRequest::default()).await?.into_inner().networks;
+    let networks = session.control().networks().await?;
     let mut subnets = BTreeMap::new();
     for network in networks {
-        let network = model::Network::try_from(network)?;
         // No node routes the subnet of the managers' `bridge`, because each has its own network of that name.
         let routed = network.subnets.iter().filter(|_| network.spec.name != "bridge");
         subnets.extend(routed.map(|subnet| (subnet.to_string(), network.spec.name.clone())));

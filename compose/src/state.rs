@@ -9,7 +9,7 @@ use api::control::control_client::ControlClient;
 use api::control::{StackState, WatchStackRequest};
 use api::node::Container;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use model::{DependencyCondition, Service, SlotKey, Task, TaskId};
+use model::{DependencyCondition, Service, ServiceId, SlotKey, Task, TaskId};
 use tonic::{Status, Streaming};
 
 use crate::containers;
@@ -20,6 +20,7 @@ use crate::session::Session;
 #[derive(Debug, Clone, Default)]
 pub struct ProjectState {
     pub services: Vec<Service>,
+    /// The tasks, in the order of their services and then by slot.
     pub tasks: Vec<Task>,
     /// The number of networks that the project still has.
     pub networks: usize,
@@ -31,21 +32,44 @@ pub struct ProjectState {
     pub version: u64,
 }
 
-impl TryFrom<StackState> for ProjectState {
-    type Error = Error;
+/// Assembles snapshots from the messages of one `WatchStack` stream.
+#[derive(Default)]
+struct Assembler {
+    /// The latest state, without its tasks.
+    state: ProjectState,
+    tasks: BTreeMap<TaskId, Task>,
+}
 
-    fn try_from(state: StackState) -> Result<Self> {
-        let services: Result<Vec<Service>, api::Error> = state.services.into_iter().map(Service::try_from).collect();
-        let tasks: Result<Vec<Task>, api::Error> = state.tasks.into_iter().map(Task::try_from).collect();
-        let waiting = state.waiting.into_iter().filter_map(|(id, why)| Some((id.parse().ok()?, why)));
-        Ok(Self {
-            services: services?,
-            tasks: tasks?,
-            networks: state.networks.len(),
-            waiting: waiting.collect(),
-            blocked: state.blocked.iter().filter_map(|id| id.parse().ok()).collect(),
-            version: state.version,
-        })
+impl Assembler {
+    /// Applies a message, and returns the new snapshot unless the update continues in the next message.
+    fn apply(&mut self, message: StackState) -> Result<Option<ProjectState>> {
+        // An older manager always sends the whole state.
+        if message.delta.is_none() {
+            *self = Self::default();
+        }
+        let (state, delta) = (&mut self.state, message.delta.unwrap_or_default());
+        if !delta.same_services {
+            state.services = message.services.into_iter().map(Service::try_from).collect::<Result<_, api::Error>>()?;
+        }
+        let changed = api::client::decode_tasks(message.tasks)?;
+        let parse = |id: &String| id.parse::<TaskId>().ok();
+        for id in delta.removed_tasks.iter().filter_map(parse).chain(changed.iter().map(|task| task.id)) {
+            self.tasks.remove(&id);
+            state.waiting.remove(&id);
+            state.blocked.remove(&id);
+        }
+        self.tasks.extend(changed.into_iter().map(|task| (task.id, task)));
+        state.waiting.extend(message.waiting.into_iter().filter_map(|(id, why)| Some((parse(&id)?, why))));
+        state.blocked.extend(message.blocked.iter().filter_map(parse));
+        (state.networks, state.version) = (message.networks.len(), message.version);
+        Ok((!delta.partial).then(|| self.snapshot()))
+    }
+
+    fn snapshot(&self) -> ProjectState {
+        let positions = BTreeMap::from_iter(self.state.services.iter().enumerate().map(|(index, it)| (it.id, index)));
+        let mut tasks = Vec::from_iter(self.tasks.values());
+        tasks.sort_by_cached_key(|task| (positions.get(&task.service), task.slot_key()));
+        ProjectState { tasks: tasks.into_iter().cloned().collect(), ..self.state.clone() }
     }
 }
 
@@ -102,9 +126,17 @@ impl ProjectState {
         self.services.iter().find(|service| service.spec.key() == key)
     }
 
+    /// Returns the tasks of a service without scanning those of the other services.
+    pub fn service_tasks(&self, service: ServiceId) -> &[Task] {
+        let position = |id: ServiceId| self.services.iter().position(|service| service.id == id);
+        let wanted = position(service);
+        let rest = &self.tasks[self.tasks.partition_point(|task| position(task.service) < wanted)..];
+        &rest[..rest.partition_point(|task| task.service == service)]
+    }
+
     /// Returns the tasks of a service, ordered by slot.
     pub fn tasks_of(&self, service: &Service) -> Vec<&Task> {
-        let mut tasks: Vec<&Task> = self.tasks.iter().filter(|task| task.service == service.id).collect();
+        let mut tasks: Vec<&Task> = self.service_tasks(service.id).iter().collect();
         tasks.sort_by_key(|task| (task.slot, task.meta.created_at, task.id));
         tasks
     }
@@ -153,18 +185,18 @@ pub struct StateWatch(BoxStream<'static, Result<ProjectState>>);
 impl StateWatch {
     /// Starts watching a project.
     pub async fn open(session: &Session, stack: &str) -> Result<Self> {
-        Self::start(session, WatchStackRequest { stack: stack.into(), services: Vec::new() }, RETRY_TIMEOUT).await
+        Self::start(session, WatchStackRequest { stack: stack.into(), ..Default::default() }, RETRY_TIMEOUT).await
     }
 
     /// Starts watching the services with the given IDs.
     pub async fn services(session: &Session, services: Vec<String>) -> Result<Self> {
-        Self::start(session, WatchStackRequest { stack: String::new(), services }, RETRY_TIMEOUT).await
+        Self::start(session, WatchStackRequest { services, ..Default::default() }, RETRY_TIMEOUT).await
     }
 
     /// Starts watching a project for a command that also streams container logs. Unlike [`open`](Self::open), the watch
     /// fails as soon as the daemon exits, because the log streams end then too.
     pub async fn open_for_logs(session: &Session, stack: &str) -> Result<Self> {
-        Self::start(session, WatchStackRequest { stack: stack.into(), services: Vec::new() }, Duration::ZERO).await
+        Self::start(session, WatchStackRequest { stack: stack.into(), ..Default::default() }, Duration::ZERO).await
     }
 
     async fn start(session: &Session, request: WatchStackRequest, timeout: Duration) -> Result<Self> {
@@ -177,7 +209,8 @@ impl StateWatch {
         request: WatchStackRequest,
         retry: RetryWindow,
     ) -> Result<Self> {
-        let mut watcher = Watcher { control, request, states: None, retry };
+        let request = WatchStackRequest { deltas: true, ..request };
+        let mut watcher = Watcher { control, request, states: None, assembler: Assembler::default(), retry };
         let first = watcher.next().await?;
         let rest = stream::try_unfold(watcher, |mut watcher| async move {
             let next = watcher.next().await?;
@@ -198,6 +231,7 @@ struct Watcher {
     control: ControlClient<PolicyChannel>,
     request: WatchStackRequest,
     states: Option<Streaming<StackState>>,
+    assembler: Assembler,
     retry: RetryWindow,
 }
 
@@ -207,12 +241,15 @@ impl Watcher {
             let failure = match self.receive().await {
                 Ok(Some(state)) => {
                     self.retry.reset();
-                    return ProjectState::try_from(state);
+                    match self.assembler.apply(state)? {
+                        Some(snapshot) => return Ok(snapshot),
+                        None => continue,
+                    }
                 }
                 Ok(None) => Status::unavailable("the manager closed the watch stream"),
                 Err(status) => status,
             };
-            self.states = None;
+            (self.states, self.assembler) = (None, Assembler::default());
             self.retry.wait_to_retry(failure).await?;
         }
     }

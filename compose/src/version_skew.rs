@@ -1,7 +1,7 @@
 //! Warns about service settings that the cluster drops while any manager runs the previous Orca version. The client
 //! must report the warning, because a leader on the previous version does not see those settings at all.
 
-use api::control::{ApplyStackRequest, GetClusterRequest};
+use api::control::ApplyStackRequest;
 use api::types::ServiceSpec;
 
 use crate::error::Result;
@@ -22,7 +22,7 @@ pub async fn warn_for_services(session: &Session, services: &[ServiceSpec]) -> R
     if warnings.is_empty() {
         return Ok(());
     }
-    let cluster = session.control().get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
+    let cluster = session.control().cluster().await?.cluster;
     if cluster.is_some_and(|cluster| cluster.level < UNSET_ENV_LEVEL) {
         warnings.iter().for_each(|warning| session.reporter().warn(warning));
     }

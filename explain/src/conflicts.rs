@@ -1,17 +1,28 @@
 //! Finds addresses and ports that are claimed twice. Pure.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use model::{Node, NodeState, Service};
+
+fn mesh_endpoint(node: &Node) -> Option<SocketAddr> {
+    node.description.mesh.filter(|_| !node.key.is_empty()).map(|mesh| mesh.endpoint())
+}
+
+/// Returns the only nodes that [`find_duplicate_address`] can find, so that checking every node takes linear time.
+pub fn nodes_sharing_an_address<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<&'a Node> {
+    let mut by_address: BTreeMap<SocketAddr, Vec<&Node>> = BTreeMap::new();
+    for (address, node) in nodes.into_iter().filter_map(|node| Some((mesh_endpoint(node)?, node))) {
+        by_address.entry(address).or_default().push(node);
+    }
+    by_address.into_values().filter(|nodes| nodes.len() > 1).flatten().collect()
+}
 
 /// Returns another node that advertises the same WireGuard endpoint as `node`, together with that address.
 pub fn find_duplicate_address<'a>(
     nodes: impl IntoIterator<Item = &'a Node>,
     node: &Node,
 ) -> Option<(&'a Node, SocketAddr)> {
-    let mesh_endpoint = |node: &Node| {
-        node.description.mesh.filter(|_| !node.key.is_empty()).map(|mesh_endpoint| mesh_endpoint.endpoint())
-    };
     let own = mesh_endpoint(node)?;
     let other = nodes.into_iter().find(|other| other.id != node.id && mesh_endpoint(other) == Some(own))?;
     Some((other, own))

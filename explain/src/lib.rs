@@ -23,6 +23,6 @@ mod text;
 pub mod volumes;
 pub mod why;
 
-pub use conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address, port_conflicts};
+pub use conflicts::{DUPLICATE_ADDRESS_HINT, find_duplicate_address, nodes_sharing_an_address, port_conflicts};
 pub use state::ClusterState;
 pub use text::{audit_changes, short_name};

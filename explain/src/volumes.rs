@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::client::Connection;
-use api::control::{GetClusterRequest, ListClusterVolumesRequest};
+use api::control::ListClusterVolumesRequest;
 use docker_api::convert::human::{self, natural_key};
 use model::{ClusterVolume, MoveOutcome, MovePhase, Node, NodeId, NodeState, VolumeMove};
 
@@ -19,7 +19,7 @@ pub struct ClusterVolumes {
 impl ClusterVolumes {
     /// Combines the managers' records with the volumes that the nodes last reported.
     pub async fn fetch(client: &mut Connection) -> Result<Self, tonic::Status> {
-        let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+        let nodes = client.control.cluster_with_all_nodes().await?.nodes;
         let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, api::Error>>()?;
         Self::fetch_for(client, nodes).await
     }

@@ -254,7 +254,7 @@ async fn deployed_stack_runs_on_agent_and_is_removed() {
 async fn watch_stack_reports_why_task_is_pending_until_it_runs() {
     let server = TestManager::new().await;
     let mut control = server.control();
-    let watch = WatchStackRequest { stack: "shop".into(), services: Vec::new() };
+    let watch = WatchStackRequest { stack: "shop".into(), ..Default::default() };
     let mut states = control.watch_stack(watch).await.unwrap().into_inner();
     assert!(states.message().await.unwrap().unwrap().services.is_empty());
     control.apply_stack(apply(1)).await.unwrap();
@@ -341,7 +341,7 @@ async fn invalid_requests_return_specific_status_codes() {
     assert_eq!(code(control.apply_stack(request).await), Code::InvalidArgument);
     let intent = ControlTasksRequest { tasks: vec!["nonsense".into()], action: 0 };
     assert_eq!(control.control_tasks(intent).await.err().unwrap().code(), Code::InvalidArgument);
-    let cluster = control.get_cluster(GetClusterRequest {}).await.unwrap().into_inner();
+    let cluster = control.get_cluster(GetClusterRequest::default()).await.unwrap().into_inner();
     assert!(cluster.cluster.is_some());
     server.close().await;
 }
@@ -504,7 +504,7 @@ async fn known_node_can_open_session_while_disk_is_full() {
     std::fs::remove_file(&ballast).unwrap();
     let is_written = async {
         loop {
-            let reply = server.control().get_cluster(GetClusterRequest {}).await.unwrap().into_inner();
+            let reply = server.control().get_cluster(GetClusterRequest::default()).await.unwrap().into_inner();
             let names = reply.nodes.into_iter().map(|node| model::Node::try_from(node).unwrap().name());
             if names.collect::<Vec<_>>() == ["renamed"] {
                 return;

@@ -1,6 +1,6 @@
 //! Lists the services of the cluster and looks them up by name or ID.
 
-use api::control::{ListNetworksRequest, ListServicesRequest};
+use api::control::ListServicesRequest;
 use model::{Network, Service};
 
 use super::Client;
@@ -9,11 +9,15 @@ use crate::output::format::natural_key;
 
 /// Returns the services of `stack`, or all services if it is `None`, sorted by name.
 pub async fn list_all(client: &mut Client, stack: Option<String>) -> Result<Vec<Service>> {
-    let services = client.control.list_services(ListServicesRequest { stack }).await?.into_inner().services;
-    let services: Result<Vec<Service>, api::Error> = services.into_iter().map(Service::try_from).collect();
-    let mut services = services?;
+    let mut services = client.control.services(ListServicesRequest { stack, ..Default::default() }).await?;
     services.sort_by(|a, b| natural_key(&a.spec.name).cmp(&natural_key(&b.spec.name)));
     Ok(services)
+}
+
+/// Returns at least the services that [`find`] needs to resolve `names`.
+pub async fn list_named(client: &mut Client, names: &[impl ToString]) -> Result<Vec<Service>> {
+    let names = names.iter().map(ToString::to_string).collect();
+    Ok(client.control.services(ListServicesRequest { names, ..Default::default() }).await?)
 }
 
 /// Finds a service by name, ID or ID prefix.
@@ -23,12 +27,11 @@ pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
 
 /// Fetches a service by name, ID or ID prefix.
 pub async fn fetch(client: &mut Client, name: &str) -> Result<Service> {
-    let services = list_all(client, None).await?;
+    let services = list_named(client, &[name]).await?;
     find(&services, name).cloned()
 }
 
 /// Returns the cluster's networks, whose IDs and subnets appear in the descriptions of services and tasks.
 pub async fn networks(client: &mut Client) -> Result<Vec<Network>> {
-    let networks = client.control.list_networks(ListNetworksRequest::default()).await?.into_inner().networks;
-    Ok(networks.into_iter().map(Network::try_from).collect::<Result<_, api::Error>>()?)
+    Ok(client.control.networks().await?)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
-use api::control::{ListTasksRequest, MoveVolumeRequest};
+use api::control::{ListServicesRequest, ListTasksRequest, MoveVolumeRequest};
 use explain::volumes::ClusterVolumes;
 use model::{ClusterVolume, MovePhase, NodeId, NodeState, Task, TaskState, VolumeMove};
 use tonic::{Code, Status};
@@ -31,11 +31,13 @@ pub async fn persistently<T>(mut request: impl AsyncFnMut() -> Result<T, Status>
     }
 }
 
-/// Returns all tasks, and the reasons why some of them wait, by task ID.
-pub async fn list_tasks(client: &mut Client) -> Result<(Vec<Task>, BTreeMap<String, String>)> {
-    let response =
-        persistently(async || client.control.list_tasks(ListTasksRequest::default()).await).await?.into_inner();
-    Ok((response.tasks.into_iter().map(Task::try_from).collect::<Result<_, api::Error>>()?, response.waiting))
+/// Returns the selected tasks, and the reasons why some of them wait, by task ID.
+pub async fn list_tasks(
+    client: &mut Client,
+    request: &ListTasksRequest,
+) -> Result<(Vec<Task>, BTreeMap<String, String>)> {
+    let list = persistently(async || client.control.tasks(request.clone()).await).await?;
+    Ok((list.tasks, list.waiting))
 }
 
 /// Starts moving a copy, or returns its move in progress. Without `target`, the managers choose a node.
@@ -87,6 +89,11 @@ pub fn is_settled(task: &Task) -> bool {
 async fn wait_for_tasks(client: &mut Client, cluster: &ClusterVolumes, moved: &VolumeMove) -> Result<()> {
     let copies =
         cluster.copies.iter().filter(|copy| copy.node == moved.target && moved.volumes.contains_key(&copy.name));
+    let names = copies.clone().flat_map(|copy| &copy.users).map(|user| user.service.clone()).collect();
+    let request = ListServicesRequest { names, ..Default::default() };
+    let services = persistently(async || client.control.services(request.clone()).await).await?;
+    let services = services.iter().map(|service| service.id.to_string()).collect();
+    let request = ListTasksRequest { services, ..Default::default() };
     // A task has no claims until it is assigned, but its name starts with its slot.
     let slots: Vec<String> = copies.flat_map(|copy| &copy.users).map(|user| format!("{user}.")).collect();
     let is_user = |task: &&Task| match task.node {
@@ -95,7 +102,7 @@ async fn wait_for_tasks(client: &mut Client, cluster: &ClusterVolumes, moved: &V
     };
     let (start, mut shown) = (Instant::now(), String::new());
     loop {
-        let (tasks, waiting) = list_tasks(client).await?;
+        let (tasks, waiting) = list_tasks(client, &request).await?;
         let users = || tasks.iter().filter(is_user).filter(|task| task.is_live());
         // The slot of a paused update also has a failed task.
         let is_served =

@@ -1,10 +1,12 @@
 //! `orca why`: explains the state of a service, task or node in plain text.
 
-use api::control::{GetClusterRequest, ListTasksRequest};
+use std::collections::BTreeSet;
+
+use api::control::ListTasksRequest;
 use compose::routes::RouteTable;
 use explain::why::{Explainer, routes};
 use explain::{ClusterState, pulls};
-use model::{Service, Task, Timestamp};
+use model::{Service, ServiceId, Task, Timestamp};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::clock;
@@ -24,16 +26,25 @@ pub struct Args {
 pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let services = services::list_all(&mut client, None).await?;
-    let state = fetch_state(&mut client, &services).await?;
+    let mut state = fetch_state(&mut client, &services).await?;
     if let Ok(found) = services::find(&services, &args.name) {
-        return print_services(&client, &state, &[found]).await;
+        return print_services(&mut client, &mut state, &[found]).await;
     }
-    if let Some(node) = state.find_node(&args.name) {
-        return format::write(&Explainer::new(&state, clock::now()).node(node).to_string());
+    if let Some(node) = state.find_node(&args.name).cloned() {
+        let request = ListTasksRequest { nodes: vec![node.id.to_string()], whole_slots: true, ..Default::default() };
+        add_tasks(&mut client, &mut state, request).await?;
+        return format::write(&Explainer::new(&state, clock::now()).node(&node).to_string());
     }
     let routed: Vec<&Service> = services.iter().filter(|it| routes::has_route(it, &args.name)).collect();
     if !routed.is_empty() {
-        return print_services(&client, &state, &routed).await;
+        return print_services(&mut client, &mut state, &routed).await;
+    }
+    // The explanation of a task also needs the earlier tasks of its slot.
+    let request = ListTasksRequest { prefix: Some(args.name.clone()), ..Default::default() };
+    let mut owners = BTreeSet::from_iter(client.control.tasks(request).await?.tasks.iter().map(|task| task.service));
+    owners.extend(services.iter().filter(|it| args.name.starts_with(&format!("{}.", it.spec.name))).map(|it| it.id));
+    if !owners.is_empty() {
+        add_tasks(&mut client, &mut state, of_services(owners)).await?;
     }
     let tasks: Vec<&Task> = state.tasks().filter(|task| task_matches(&state, task, &args.name)).collect();
     match tasks.as_slice() {
@@ -46,16 +57,24 @@ pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
 async fn fetch_state(client: &mut Client, services: &[Service]) -> Result<ClusterState> {
     let mut state = ClusterState::default();
     services.iter().for_each(|service| state.put_service(service.clone()));
-    for node in client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes {
+    for node in client.control.cluster_with_all_nodes().await?.nodes {
         state.put_node(node.try_into()?);
-    }
-    let mut reply = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner();
-    for task in reply.tasks {
-        let waiting = reply.waiting.remove(&task.id);
-        state.put_task(task.try_into()?, waiting);
     }
     system::audit_events(client, Timestamp(0)).await?.into_iter().for_each(|event| state.push_event(event));
     Ok(state)
+}
+
+fn of_services(ids: impl IntoIterator<Item = ServiceId>) -> ListTasksRequest {
+    ListTasksRequest { services: ids.into_iter().map(|id| id.to_string()).collect(), ..Default::default() }
+}
+
+async fn add_tasks(client: &mut Client, state: &mut ClusterState, request: ListTasksRequest) -> Result<()> {
+    let mut list = client.control.tasks(request).await?;
+    for task in list.tasks {
+        let waiting = list.waiting.remove(&task.id.to_string());
+        state.put_task(task, waiting);
+    }
+    Ok(())
 }
 
 /// Returns an explainer that knows the image pulls of `tasks`.
@@ -65,7 +84,8 @@ async fn explainer<'a>(client: &Client, state: &'a ClusterState, tasks: &[&Task]
     explainer
 }
 
-async fn print_services(client: &Client, state: &ClusterState, services: &[&Service]) -> Result<()> {
+async fn print_services(client: &mut Client, state: &mut ClusterState, services: &[&Service]) -> Result<()> {
+    add_tasks(client, state, of_services(services.iter().map(|service| service.id))).await?;
     for service in services {
         let tasks: Vec<&Task> = state.tasks_of(service.id).filter(|task| task.is_live()).collect();
         let mut explanation = explainer(client, state, &tasks).await.service(service, &tasks);

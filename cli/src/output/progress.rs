@@ -1,6 +1,6 @@
 //! Per-container progress output. Lines are redrawn in place on a terminal and appended otherwise.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use compose::{StepDisplay, StepStatus};
@@ -10,6 +10,9 @@ use super::options::{self, Style};
 use super::safe::SafeText;
 use super::table::printable;
 use super::terminal;
+
+/// Maximum number of containers to draw on a terminal. Failed and unfinished containers have priority.
+const MAX_DRAWN_LINES: usize = 100;
 
 /// A display of task progress on standard error.
 #[derive(Debug)]
@@ -71,8 +74,9 @@ impl Progress {
 
     /// Marks the containers whose task no longer exists as removed.
     fn mark_removed(&mut self, tasks: &[Task], tenths: u64, changed: &mut Vec<(String, Line)>) {
+        let names = BTreeSet::from_iter(tasks.iter().map(|task| &task.name));
         for (name, line) in &mut self.shown {
-            if line.message != "Removed" && !tasks.iter().any(|task| task.name == *name) {
+            if line.message != "Removed" && !names.contains(name) {
                 *line = Line { message: "Removed".into(), settled: true, failed: false, tenths };
                 changed.push((name.clone(), line.clone()));
             }
@@ -84,7 +88,14 @@ impl Progress {
         text.cursor_up(self.drawn);
         let width = self.shown.keys().map(String::len).max().unwrap_or(0);
         let columns = terminal::size().map_or(80, |size| size.columns as usize).max(20);
-        for (name, line) in &self.shown {
+        let mut visible = Vec::from_iter(&self.shown);
+        let hidden = visible.len().saturating_sub(MAX_DRAWN_LINES);
+        if hidden > 0 {
+            visible.sort_by_key(|(_, line)| (!line.failed, line.settled));
+            visible.truncate(MAX_DRAWN_LINES);
+            text.control("\x1b[2K ").push(&format!("{hidden} more containers are not shown\n"));
+        }
+        for (name, line) in &visible {
             let mark = match (line.settled, line.failed) {
                 (_, true) => "\x1b[31m✘\x1b[0m",
                 (true, _) => "\x1b[32m✔\x1b[0m",
@@ -100,7 +111,7 @@ impl Progress {
             text.push(note).push("\n");
         }
         let lines = |note: &String| note.chars().count().div_ceil(columns).max(1);
-        self.drawn = self.shown.len() + self.notes.values().map(lines).sum::<usize>();
+        self.drawn = visible.len() + usize::from(hidden > 0) + self.notes.values().map(lines).sum::<usize>();
         text.eprint();
     }
 }

@@ -232,9 +232,9 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
         assert!(status.message().contains(reason), "{status}");
     };
     let mut control = ControlClient::new(channel.clone());
-    denied(control.get_cluster(GetClusterRequest {}).await.unwrap_err(), "cannot be called by a worker");
+    denied(control.get_cluster(GetClusterRequest::default()).await.unwrap_err(), "cannot be called by a worker");
     // Pretend to forward the request on behalf of a manager.
-    let mut request = tonic::Request::new(GetClusterRequest {});
+    let mut request = tonic::Request::new(GetClusterRequest::default());
     request.metadata_mut().insert("orca-on-behalf-of", manager_cert.parse().unwrap());
     denied(control.get_cluster(request).await.unwrap_err(), "only managers can forward requests");
     let mut membership = MembershipClient::new(channel.clone());

@@ -26,7 +26,7 @@ fn snapshot(node: &Node) -> String {
         let address = api::client::Endpoint::parse(&node.address()).unwrap();
         let channel = api::client::connect(&address).await.unwrap();
         let mut control = api::client::control_client(channel, api::client::CallPolicy { read_only: true, node: None });
-        control.get_cluster(api::control::GetClusterRequest {}).await.unwrap().into_inner().version
+        control.get_cluster(api::control::GetClusterRequest::default()).await.unwrap().into_inner().version
     });
     let mut found = format!("version {version}\n");
     for list in [

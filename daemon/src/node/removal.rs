@@ -41,7 +41,8 @@ async fn ask_other_managers(cluster: &ClusterNode) -> Option<model::NodeId> {
         let tls = tls.clone();
         async move {
             let mut client = ControlClient::new(api::remote::connect_manager(address, tls, PROBE_TIMEOUT).await.ok()?);
-            let response = tokio::time::timeout(PROBE_TIMEOUT, client.get_cluster(GetClusterRequest {})).await.ok()?;
+            let request = GetClusterRequest { page_token: None, nodes: Some(Default::default()) };
+            let response = tokio::time::timeout(PROBE_TIMEOUT, client.get_cluster(request)).await.ok()?;
             api::removal::removed_node(&response.err()?)
         }
     };

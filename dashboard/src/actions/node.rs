@@ -1,6 +1,6 @@
 //! Drains and activates nodes.
 
-use api::control::{GetClusterRequest, ListClusterVolumesRequest, UpdateNodeRequest};
+use api::control::{ListClusterVolumesRequest, UpdateNodeRequest};
 use model::{Availability, Node, NodeId, NodeSpec};
 
 use super::operation::Operation;
@@ -14,7 +14,7 @@ pub struct Nodes(Vec<Node>);
 impl Nodes {
     /// Reads the nodes from the managers. The snapshot may lag behind them.
     pub async fn fetch(app: &App) -> Result<Self> {
-        let nodes = app.client().control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+        let nodes = app.client().control.cluster_with_all_nodes().await?.nodes;
         Ok(Self(nodes.into_iter().map(Node::try_from).collect::<Result<_, api::Error>>()?))
     }
 

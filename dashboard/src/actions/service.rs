@@ -58,8 +58,7 @@ fn not_found(name: &str) -> ApiError {
 
 /// Reads the services of a stack, or all services, from the managers. The snapshot may lag behind them.
 pub async fn list(app: &App, stack: Option<String>) -> Result<Vec<Service>> {
-    let services = app.client().control.list_services(ListServicesRequest { stack }).await?.into_inner().services;
-    let mut services = services.into_iter().map(Service::try_from).collect::<Result<Vec<_>, api::Error>>()?;
+    let mut services = app.client().control.services(ListServicesRequest { stack, ..Default::default() }).await?;
     services.retain(|service| !service.removing);
     services.sort_by_key(|service| service.id);
     Ok(services)

@@ -31,7 +31,7 @@ pub use node::{node, node_state};
 pub use progress::{digest_status, layer_message, pull_status, transfer_messages};
 pub use route::route;
 pub use secret::{config, secret};
-pub use service::{insert_defaults, service, service_spec, service_status};
+pub use service::{insert_defaults, service, service_spec};
 pub use swarm::{cluster_info, node_tls_info};
 pub use system::{add_cluster, swarm_info, system_info, system_version};
 pub use task::{desired_state, swarm_task, task};

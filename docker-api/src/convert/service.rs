@@ -1,15 +1,14 @@
 //! Converts services to the output of `service inspect`.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use model::{EndpointMode, Network, NetworkId, PortSpec, PublishMode, Task, TaskState, Vip};
+use model::{EndpointMode, Network, NetworkId, PortSpec, PublishMode, Vip};
 
 use super::fields::{meta, nanos};
 use super::task_spec::task_spec;
 use crate::types::{
     Empty, Endpoint, EndpointPortConfig, EndpointSpec, EndpointVirtualIp, JobStatus, ObjectVersion, Replicated,
-    ReplicatedJob, Service, ServiceMode, ServiceSpec, ServiceStatus, UpdateConfig, UpdateStatus,
+    ReplicatedJob, Service, ServiceMode, ServiceSpec, UpdateConfig, UpdateStatus,
 };
 
 /// Describes a service, with its previous spec and update status if it has been updated. `networks` lists the
@@ -32,34 +31,6 @@ pub fn service(service: &model::Service, networks: &[Network]) -> Service {
         canary: super::canary::canary(service),
         service_status: None,
     }
-}
-
-/// Counts the desired and completed tasks among the `tasks` of a service.
-pub fn service_status<'a>(
-    service: &model::Service,
-    tasks: impl Iterator<Item = &'a Task>,
-    running_tasks: usize,
-) -> ServiceStatus {
-    if service.is_scheduled() {
-        let run = service.runs.history.iter().rfind(|run| run.started_at.is_set()).map(|run| run.number);
-        let tasks: Vec<&Task> = tasks.filter(|task| task.run == run).collect();
-        let desired_tasks = tasks.iter().filter(|task| task.is_live() && !task.status.state.is_terminal()).count();
-        let completed_tasks = tasks.iter().filter(|task| task.status.state == TaskState::Complete).count();
-        return ServiceStatus { running_tasks, desired_tasks, completed_tasks };
-    }
-    let live: Vec<&Task> = tasks.filter(|task| task.is_live()).collect();
-    let current: Vec<&Task> = live.iter().copied().filter(|task| task.spec_version == service.spec_version).collect();
-    let done = current.iter().filter(|task| task.status.state == TaskState::Complete).count();
-    let (desired_tasks, completed_tasks) = match service.spec.mode {
-        model::ServiceMode::Replicated { replicas } => (replicas as usize, 0),
-        // During an update, a node has an outdated task, a current one, or both.
-        model::ServiceMode::Global => (live.iter().map(|task| task.slot_key()).collect::<BTreeSet<_>>().len(), 0),
-        model::ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
-            ((total_completions as usize).saturating_sub(done).min(max_concurrent as usize), done)
-        }
-        model::ServiceMode::GlobalJob => (current.len() - done, done),
-    };
-    ServiceStatus { running_tasks, desired_tasks, completed_tasks }
 }
 
 /// Fills in the settings that `spec` leaves to their defaults.

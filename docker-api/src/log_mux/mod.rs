@@ -15,13 +15,14 @@ mod merge;
 mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::client::{PolicyChannel, retry};
 use api::node::LogsRequest;
 use api::node::node_client::NodeClient;
 use model::{Timestamp, rfc3339};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tonic::{Code, Status};
 
 use lines::LogCursor;
@@ -35,6 +36,10 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The capacity of the channel that carries events from the container readers.
 const CHANNEL_CAPACITY: usize = 64;
+
+/// The number of containers on other nodes whose existing lines are read at the same time. Each may need one of the
+/// manager's tunnels.
+const CONCURRENT_READS: usize = api::tunnel::MAX_TUNNELS / 2;
 
 /// The start time of each container's latest run, by container ID.
 pub type StartTimes = BTreeMap<String, Timestamp>;
@@ -61,6 +66,7 @@ pub struct LogMux {
     expected: watch::Sender<ExpectedRuns>,
     events: mpsc::Receiver<(usize, ReaderEvent)>,
     sender: mpsc::Sender<(usize, ReaderEvent)>,
+    read_slots: Arc<Semaphore>,
 }
 
 /// The containers and runs from which more output is expected.
@@ -116,7 +122,8 @@ impl LogMux {
         let (sender, events) = mpsc::channel(CHANNEL_CAPACITY);
         let (merger, sources, active, missing) = Default::default();
         let expected = watch::Sender::new(ExpectedRuns::default());
-        Self { merger, sources, active, missing, has_started: false, expected, events, sender }
+        let read_slots = Arc::new(Semaphore::new(CONCURRENT_READS));
+        Self { merger, sources, active, missing, has_started: false, expected, events, sender, read_slots }
     }
 
     /// Sets the latest start time of each container, and whether containers may still start or restart. Call this
@@ -157,8 +164,8 @@ impl LogMux {
         }
         let (expected, events) = (self.expected.subscribe(), self.sender.clone());
         let request = LogsRequest { timestamps: true, ..request };
-        let cursor = LogCursor::default();
-        LogReader { index, client, request, cursor, run, has_exited, failures: 0, expected, events }
+        let (cursor, read_slots) = (LogCursor::default(), self.read_slots.clone());
+        LogReader { index, client, request, cursor, run, has_exited, failures: 0, expected, events, read_slots }
     }
 
     /// Returns whether any known run still has output to deliver.
@@ -239,6 +246,7 @@ struct LogReader {
     failures: u32,
     expected: watch::Receiver<ExpectedRuns>,
     events: mpsc::Sender<(usize, ReaderEvent)>,
+    read_slots: Arc<Semaphore>,
 }
 
 impl LogReader {
@@ -311,6 +319,8 @@ impl LogReader {
 
     /// Reads from the cursor position: the existing lines and, with `follow`, new lines until the current run ends.
     async fn read(&mut self, follow: bool) -> Result<(), Status> {
+        let needs_slot = self.client.is_proxied && !follow;
+        let _slot = if needs_slot { self.read_slots.clone().acquire_owned().await.ok() } else { None };
         if let Some(tail) = self.request.tail.filter(|_| self.request.follow && !follow) {
             return self.read_tail(tail).await;
         }

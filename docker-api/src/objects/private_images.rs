@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use api::client::Connection;
-use api::control::GetClusterRequest;
 use api::node::MissingImagesRequest;
 use tonic::Status;
 
@@ -15,7 +14,7 @@ pub async fn private_images(client: &mut Connection, images: Vec<String>) -> Res
 
 /// Returns whether the nodes differ in architecture, so that one node's copy of an image cannot serve all of them.
 pub async fn has_mixed_architectures(client: &mut Connection) -> Result<bool, Status> {
-    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let nodes = client.control.cluster_with_all_nodes().await?.nodes;
     let architectures = nodes.into_iter().filter_map(|node| Some(node.description?.architecture));
     Ok(architectures.collect::<BTreeSet<String>>().len() > 1)
 }

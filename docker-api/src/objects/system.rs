@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use api::client::Connection;
-use api::control::GetClusterRequest;
 use api::swarm::GetSwarmRequest;
 use tonic::{Code, Status};
 
@@ -24,9 +23,9 @@ pub async fn swarm_info(client: &mut Connection) -> Result<SwarmInfo, Status> {
     // Without a leader the request cannot be served, but the node's local information is still useful.
     let no_leader =
         "the cluster has no leader: more than half of the managers must be running and able to reach each other";
-    let response = tokio::time::timeout(CLUSTER_TIMEOUT, client.control.get_cluster(GetClusterRequest {})).await;
+    let response = tokio::time::timeout(CLUSTER_TIMEOUT, client.control.cluster_with_all_nodes()).await;
     match response.unwrap_or_else(|_| Err(Status::unavailable(no_leader))) {
-        Ok(reply) => convert::add_cluster(&mut info, reply.into_inner()),
+        Ok(reply) => convert::add_cluster(&mut info, reply),
         Err(status) if info.error.is_empty() && status.code() != Code::PermissionDenied => {
             info.error = status.message().into()
         }

@@ -38,8 +38,8 @@ pub async fn prune(client: &mut Connection, mut request: PruneVolumesRequest) ->
     let volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
     let newest = volumes.iter().map(|volume| volume.created_at).max().unwrap_or(0);
     // If no manager responds, the services are unknown, so all volumes left by services are kept.
-    if let Ok(reply) = client.control.list_services(ListServicesRequest { stack: None }).await {
-        request.slots = reply.into_inner().services.into_iter().filter_map(volume_slots).collect();
+    if let Ok(services) = client.control.services(ListServicesRequest::default()).await {
+        request.slots = services.into_iter().filter(|service| !service.removing).map(volume_slots).collect();
         request.newest = Some(newest);
     }
     Ok(client.node.prune_volumes(request).await?.into_inner())
@@ -47,9 +47,8 @@ pub async fn prune(client: &mut Connection, mut request: PruneVolumesRequest) ->
 
 /// Returns the replica slots of a service. The volumes of these slots must not be pruned, because the service's next
 /// containers will use them. Returns `None` if the service is being removed.
-fn volume_slots(service: api::types::Service) -> Option<VolumeSlots> {
-    let service = model::Service::try_from(service).ok().filter(|service| !service.removing)?;
+fn volume_slots(service: model::Service) -> VolumeSlots {
     // A global service has no slots and runs one task per node.
     let replicas = service.slots.highest(service.spec.mode.slots().unwrap_or(1));
-    Some(VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since })
+    VolumeSlots { service: service.id.to_string(), replicas, volumes_since: service.volumes_since }
 }

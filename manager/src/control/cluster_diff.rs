@@ -31,8 +31,8 @@ enum Change {
 #[derive(Default)]
 pub struct ClusterDiff {
     state: Arc<State>,
-    /// The tasks that have not started, with their services.
-    pending: BTreeMap<TaskId, ServiceId>,
+    /// The tasks that have not started.
+    pending: BTreeSet<TaskId>,
     /// Why pending tasks have not started.
     reasons: BTreeMap<TaskId, String>,
     /// Why tasks on down nodes have not been rescheduled.
@@ -87,15 +87,13 @@ impl ClusterDiff {
             let Some(task) = after.or(before) else { continue };
             changed.push(task.id);
             if after.is_some_and(pending_reason::is_pending) {
-                self.pending.insert(task.id, task.service);
+                self.pending.insert(task.id);
             } else {
                 self.pending.remove(&task.id);
             }
         }
-        let services = BTreeSet::from_iter(self.pending.values());
-        let services = Vec::from_iter(services.into_iter().filter_map(|id| self.state.services.get(id)));
-        let reasons = pending_reason::explain(&self.state, &services).reasons;
-        let reasons = reasons.into_iter().filter_map(|(id, reason)| Some((id.parse::<TaskId>().ok()?, reason)));
+        let pending = self.pending.iter().filter_map(|id| self.state.tasks.get(id)).map(Arc::as_ref);
+        let reasons = pending_reason::explain(&self.state, pending).into_iter().map(|(id, reason)| (id, reason.text));
         changed.extend(replace_map(&mut self.reasons, reasons.collect()));
         changed
     }

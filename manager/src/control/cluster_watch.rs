@@ -11,6 +11,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
+use super::blocking;
 use super::cluster_diff::ClusterDiff;
 use crate::leader::NodeMonitor;
 use crate::store::Store;
@@ -48,9 +49,13 @@ impl Watcher {
         if self.diff.is_sent() {
             self.wait().await?;
             self.changes.mark_unchanged();
-            let state = self.store.snapshot();
-            let delays = self.nodes.orphan_delays(&state);
-            self.diff.advance(state, delays.into_iter().map(|(task, delay)| (task, delay.to_string())).collect());
+            let (state, nodes, mut diff) = (self.store.snapshot(), self.nodes.clone(), std::mem::take(&mut self.diff));
+            let advance = move || {
+                let delays = nodes.orphan_delays(&state);
+                diff.advance(state, delays.into_iter().map(|(task, delay)| (task, delay.to_string())).collect());
+                diff
+            };
+            self.diff = blocking::run(advance).await?;
             self.updated_at = Some(Instant::now());
         } else {
             // A large update must not delay heartbeats that run on the same thread.

@@ -1,7 +1,7 @@
 //! Finds the node that runs a task's container.
 
 use api::control::LocateContainerResponse;
-use model::{Task, TaskState};
+use model::{ContainerId, Task, TaskState};
 use tonic::Status;
 
 use crate::state::State;
@@ -15,23 +15,26 @@ const MIN_ID_PREFIX: usize = 3;
 /// prefix.
 pub fn locate(state: &State, name: &str) -> Result<LocateContainerResponse, Status> {
     let bare = name.strip_prefix('/').unwrap_or(name);
-    let tasks = state.tasks.in_order();
-    let tasks = tasks.filter_map(|task| Some((task, task.status.container.as_ref()?.id.to_string())));
-    let tasks: Vec<(&Task, String)> = tasks.collect();
-    let found = tasks.iter().find(|(task, container)| task.id.to_string() == bare || container == bare);
-    let named = || tasks.iter().filter(|(task, _)| is_named(state, task, bare)).max_by_key(|(task, _)| rank(task));
-    let (task, container) = match found.or_else(named) {
+    let tasks = || state.tasks.values().filter_map(|task| with_container(task));
+    let by_task_id = bare.parse().ok().and_then(|id| with_container(state.tasks.get(&id)?));
+    let by_container_id = || state.tasks_with_container(bare.parse().ok()?).find_map(with_container);
+    let named = || tasks().filter(|(task, _)| is_named(state, task, bare)).max_by_key(|(it, _)| (rank(it), it.id));
+    let (task, container) = match by_task_id.or_else(by_container_id).or_else(named) {
         Some(found) => found,
-        None => find_by_id_prefix(&tasks, bare)?,
+        None => find_by_id_prefix(tasks(), bare)?,
     };
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let node = node.ok_or_else(|| Status::not_found(format!("the node of task {} no longer exists", task.id)))?;
     Ok(LocateContainerResponse {
         node: node.id.to_string(),
         hostname: node.description.hostname.clone(),
-        container: container.clone(),
+        container: container.to_string(),
         task: task.id.to_string(),
     })
+}
+
+fn with_container(task: &Task) -> Option<(&Task, ContainerId)> {
+    Some((task, task.status.container.as_ref()?.id))
 }
 
 /// Ranks tasks with the same name: running tasks first, then those that have yet to run, then the newest terminated
@@ -47,18 +50,22 @@ fn is_named(state: &State, task: &Task, name: &str) -> bool {
         return true;
     }
     let Some(service) = state.services.get(&task.service) else { return false };
-    let dotted = match &service.spec.stack {
-        Some(member) => format!("{}_{}", member.stack, member.key),
-        None => service.spec.name.clone(),
+    let rest = match &service.spec.stack {
+        Some(member) => name.strip_prefix(&member.stack).and_then(|it| it.strip_prefix('_')?.strip_prefix(&member.key)),
+        None => name.strip_prefix(&service.spec.name),
     };
-    let Some(rest) = name.strip_prefix(&dotted).and_then(|rest| rest.strip_prefix('.')) else { return false };
+    let Some(rest) = rest.and_then(|rest| rest.strip_prefix('.')) else { return false };
     let (slot, id) = rest.split_once('.').map_or((rest, None), |(slot, id)| (slot, Some(id)));
     slot == task.slot.to_string() && id.is_none_or(|id| id == task.id.to_string())
 }
 
-fn find_by_id_prefix<'a>(tasks: &'a [(&'a Task, String)], prefix: &str) -> Result<&'a (&'a Task, String), Status> {
+fn find_by_id_prefix<'a>(
+    tasks: impl Iterator<Item = (&'a Task, ContainerId)>,
+    prefix: &str,
+) -> Result<(&'a Task, ContainerId), Status> {
     let has_prefix = |text: &str| prefix.len() >= MIN_ID_PREFIX && text.starts_with(prefix);
-    let mut found = tasks.iter().filter(|(task, container)| has_prefix(&task.id.to_string()) || has_prefix(container));
+    let mut found =
+        tasks.filter(|(task, container)| has_prefix(&task.id.to_string()) || has_prefix(&container.to_string()));
     match (found.next(), found.count()) {
         (Some(found), 0) => Ok(found),
         (Some(_), more) => {

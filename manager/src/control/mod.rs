@@ -4,11 +4,13 @@
 mod admission;
 mod audit;
 mod backup;
+mod blocking;
 mod certificates;
 mod cluster_diff;
 mod cluster_watch;
 mod imports;
 mod jobs;
+mod lists;
 mod locate;
 mod networks;
 mod nodes;
@@ -20,6 +22,7 @@ mod routes;
 mod saved_plan;
 mod secrets;
 mod services;
+mod stack_diff;
 mod stacks;
 mod unlock_key;
 mod users;
@@ -27,7 +30,6 @@ mod volumes;
 mod watch;
 mod write_budget;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::control::control_server::Control;
@@ -77,7 +79,7 @@ use crate::store::{RequestMeta, Store, id_source};
 pub use crate::grpc_status::to_status;
 pub(crate) use nodes::check_demotion;
 pub use nodes::{token, validate_cluster_spec};
-use watch::WatchTarget;
+use stack_diff::WatchTarget;
 use write_budget::WriteBudget;
 
 /// The gRPC service that implements the control API.
@@ -143,6 +145,15 @@ impl ControlApi {
         self.propose_all(vec![command]).await
     }
 
+    /// Builds a response from the current state, on a thread that may block.
+    async fn read<T: Send + 'static>(
+        &self,
+        build: impl FnOnce(&State) -> Result<T, Status> + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        let store = self.store.clone();
+        blocking::run(move || build(&store.snapshot())).await?.map(Response::new)
+    }
+
     /// Returns whether this request is a retry of one that was already applied, but whose response was lost.
     fn is_already_applied(&self) -> bool {
         self.store.snapshot().requests.contains(self.request_meta.request_id)
@@ -151,10 +162,6 @@ impl ControlApi {
 
 fn parse<T: std::str::FromStr<Err = model::ParseIdError>>(text: &str) -> Result<T, Status> {
     text.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))
-}
-
-fn is_in_stack(service: &model::Service, stack: Option<&str>) -> bool {
-    stack.is_none_or(|stack| service.spec.stack.as_ref().is_some_and(|member| member.stack == stack))
 }
 
 fn intent_action(number: i32) -> Result<IntentAction, Status> {
@@ -174,17 +181,6 @@ fn intent_command(request: ControlTasksRequest) -> Result<Command, Status> {
     Ok(Command::SetIntent { tasks, action: intent_action(action)?, ids })
 }
 
-fn tasks_of_services<'a>(state: &'a State, services: &[ServiceId], stack: Option<&'a str>) -> Vec<&'a model::Task> {
-    let wanted = |task: &&model::Task| {
-        let service = state.services.get(&task.service);
-        (services.is_empty() || services.contains(&task.service))
-            && (stack.is_none() || service.is_some_and(|service| is_in_stack(service, stack)))
-    };
-    let mut tasks: Vec<_> = state.tasks.values().map(Arc::as_ref).filter(wanted).collect();
-    tasks.sort_unstable_by_key(|task| task.id);
-    tasks
-}
-
 #[tonic::async_trait]
 impl Control for ControlApi {
     type WatchStackStream = watch::StackStream;
@@ -200,15 +196,16 @@ impl Control for ControlApi {
         backup::backup(self, request.into_inner()).await.map(Response::new)
     }
 
-    async fn get_cluster(&self, _: Request<GetClusterRequest>) -> Result<Response<GetClusterResponse>, Status> {
-        Ok(Response::new(nodes::cluster(self)))
+    async fn get_cluster(&self, request: Request<GetClusterRequest>) -> Result<Response<GetClusterResponse>, Status> {
+        let api = self.clone();
+        self.read(move |state| nodes::cluster(&api, state, request.get_ref())).await
     }
 
     async fn locate_container(
         &self,
         request: Request<LocateContainerRequest>,
     ) -> Result<Response<LocateContainerResponse>, Status> {
-        locate::locate(&self.store.snapshot(), &request.into_inner().name).map(Response::new)
+        self.read(move |state| locate::locate(state, &request.get_ref().name)).await
     }
 
     async fn join_token(&self, request: Request<JoinTokenRequest>) -> Result<Response<JoinTokenResponse>, Status> {
@@ -242,14 +239,14 @@ impl Control for ControlApi {
     }
 
     async fn list_routes(&self, request: Request<ListRoutesRequest>) -> Result<Response<ListRoutesResponse>, Status> {
-        Ok(Response::new(routes::list(&self.store.snapshot(), request.into_inner())))
+        self.read(move |state| Ok(routes::list(state, request.into_inner()))).await
     }
 
     async fn list_cluster_volumes(
         &self,
         _: Request<ListClusterVolumesRequest>,
     ) -> Result<Response<ListClusterVolumesResponse>, Status> {
-        Ok(Response::new(volumes::list(&self.store.snapshot())))
+        self.read(|state| Ok(volumes::list(state))).await
     }
 
     async fn abandon_volume(
@@ -476,34 +473,19 @@ impl Control for ControlApi {
         &self,
         request: Request<ListServicesRequest>,
     ) -> Result<Response<ListServicesResponse>, Status> {
-        let stack = request.into_inner().stack;
-        let state = self.store.snapshot();
-        let services = state.services.values().filter(|service| is_in_stack(service, stack.as_deref()));
-        Ok(Response::new(ListServicesResponse { services: services.cloned().map(Into::into).collect() }))
+        self.read(move |state| lists::services(state, request.get_ref(), crate::store::now())).await
     }
 
     async fn list_tasks(&self, request: Request<ListTasksRequest>) -> Result<Response<ListTasksResponse>, Status> {
-        let ListTasksRequest { stack, services } = request.into_inner();
-        let services = services.iter().map(|service| parse(service)).collect::<Result<Vec<ServiceId>, Status>>()?;
-        let state = self.store.snapshot();
-        let tasks = tasks_of_services(&state, &services, stack.as_deref());
-        let concerned: BTreeSet<ServiceId> = tasks.iter().map(|task| task.service).collect();
-        let concerned: Vec<_> = concerned.iter().filter_map(|id| state.services.get(id)).collect();
-        let mut waiting = pending_reason::explain(&state, &concerned).reasons;
-        let lost = self.nodes.orphan_delays(&state);
-        waiting.extend(tasks.iter().filter_map(|task| Some((task.id.to_string(), lost.get(&task.id)?.to_string()))));
-        Ok(Response::new(ListTasksResponse { tasks: tasks.into_iter().cloned().map(Into::into).collect(), waiting }))
+        let nodes = self.nodes.clone();
+        self.read(move |state| lists::tasks(state, request.get_ref(), || nodes.orphan_delays(state))).await
     }
 
     async fn list_networks(
         &self,
         request: Request<ListNetworksRequest>,
     ) -> Result<Response<ListNetworksResponse>, Status> {
-        let stack = request.into_inner().stack;
-        let state = self.store.snapshot();
-        let wanted = |network: &&model::Network| stack.is_none() || network.spec.stack == stack;
-        let networks = state.networks.values().filter(wanted).cloned().map(Into::into).collect();
-        Ok(Response::new(ListNetworksResponse { networks }))
+        self.read(move |state| Ok(lists::networks(state, request.get_ref()))).await
     }
 
     async fn create_network(
@@ -532,12 +514,12 @@ impl Control for ControlApi {
         &self,
         request: Request<WatchStackRequest>,
     ) -> Result<Response<Self::WatchStackStream>, Status> {
-        let WatchStackRequest { stack, services } = request.into_inner();
+        let WatchStackRequest { stack, services, deltas } = request.into_inner();
         let services = services.iter().map(|service| parse(service)).collect::<Result<Vec<ServiceId>, Status>>()?;
         if !services.is_empty() {
-            return Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Services(services))));
+            return Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Services(services), deltas)));
         }
         model::check_project_name(&stack).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack))))
+        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack), deltas)))
     }
 }

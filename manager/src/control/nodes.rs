@@ -3,16 +3,16 @@
 use std::time::{Duration, Instant};
 
 use api::control::{
-    GetClusterResponse, JoinTokenRequest, JoinTokenResponse, RemoveNodeRequest, RemoveNodeResponse, RotateCaRequest,
-    RotateCaResponse, SetFirewallRuleRequest, SetFirewallRuleResponse, UpdateClusterRequest, UpdateClusterResponse,
-    UpdateNodeRequest, UpdateNodeResponse,
+    GetClusterRequest, GetClusterResponse, JoinTokenRequest, JoinTokenResponse, RemoveNodeRequest, RemoveNodeResponse,
+    RotateCaRequest, RotateCaResponse, SetFirewallRuleRequest, SetFirewallRuleResponse, UpdateClusterRequest,
+    UpdateClusterResponse, UpdateNodeRequest, UpdateNodeResponse,
 };
 use model::{
     Cluster, ClusterSpec, FirewallRule, JoinToken, NodeId, NodeRole, NodeSpec, RootCa, RootRotation, SecretData,
 };
 use tonic::Status;
 
-use super::{ControlApi, parse, to_status};
+use super::{ControlApi, lists, parse, to_status};
 use crate::ca;
 use crate::error::Error;
 use crate::leader;
@@ -43,18 +43,19 @@ pub fn public_cluster(state: &State) -> Option<api::types::Cluster> {
 }
 
 /// Returns the cluster and its nodes, without secrets.
-pub fn cluster(api: &ControlApi) -> GetClusterResponse {
-    let state = api.store.snapshot();
+pub fn cluster(api: &ControlApi, state: &State, request: &GetClusterRequest) -> Result<GetClusterResponse, Status> {
+    let (nodes, next_page_token) = lists::nodes(state, request)?;
     let leader = api.store.is_leader().then(|| api.store.node().to_string());
-    GetClusterResponse {
-        cluster: public_cluster(&state),
-        nodes: state.nodes.values().cloned().map(Into::into).collect(),
+    Ok(GetClusterResponse {
+        cluster: public_cluster(state),
+        nodes,
+        next_page_token,
         version: state.version,
         leader: leader.unwrap_or_default(),
         unreachable: api.store.unreachable().into_iter().map(|node| node.to_string()).collect(),
-        waiting: reschedule_delay_message(api, &state),
+        waiting: reschedule_delay_message(api, state),
         autolock: state.cluster.as_ref().and_then(|cluster| cluster.identity.as_ref()?.unlock_key()).is_some(),
-    }
+    })
 }
 
 /// Describes why tasks on down nodes have not been rescheduled yet, using the longest remaining wait.

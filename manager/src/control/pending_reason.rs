@@ -1,20 +1,20 @@
 //! Explains why tasks are not running yet. Pure.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-use model::{Service, Task, TaskState};
+use model::{Task, TaskId, TaskState};
 
 use crate::orchestrator::dependencies::{DependencyStatus, check_start};
 use crate::scheduler::schedule;
 use crate::state::State;
 
-/// The reasons why tasks are not running yet.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct PendingReasons {
-    /// The reason for each pending task, by task ID.
-    pub reasons: BTreeMap<String, String>,
-    /// IDs of the tasks that will stay pending until a user intervenes.
-    pub blocked: Vec<String>,
+/// The reason why a task is not running yet.
+#[derive(Debug, PartialEq, Eq)]
+pub struct PendingReason {
+    pub text: String,
+    /// Whether the task will stay pending until a user intervenes.
+    pub is_blocked: bool,
 }
 
 /// Returns whether `task` should run but has not started.
@@ -22,26 +22,20 @@ pub fn is_pending(task: &Task) -> bool {
     task.is_live() && task.status.state < TaskState::Starting
 }
 
-/// Explains why the pending tasks of `services` have not started.
-pub fn explain(state: &State, services: &[&Service]) -> PendingReasons {
-    let mut waiting = PendingReasons::default();
-    let refused = schedule(state).unschedulable;
-    for service in services {
-        let dependencies = check_start(state, service);
-        for task in state.tasks_of(service.id).filter(|task| is_pending(task)) {
-            let held = task.desired < TaskState::Running;
-            let reason = match &dependencies {
-                DependencyStatus::Waiting(why) if held => Some(why),
-                DependencyStatus::Failed(why) if held => {
-                    waiting.blocked.push(task.id.to_string());
-                    Some(why)
-                }
-                _ => refused.get(&task.id),
-            };
-            if let Some(reason) = reason {
-                waiting.reasons.insert(task.id.to_string(), reason.clone());
-            }
-        }
-    }
-    waiting
+/// Explains why the pending ones among `tasks` have not started. Runs the scheduler only if one of them has no node.
+pub fn explain<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> BTreeMap<TaskId, PendingReason> {
+    let refused = LazyCell::new(|| schedule(state).unschedulable);
+    let mut dependencies = BTreeMap::new();
+    let explain = |task: &Task| {
+        let service = state.services.get(&task.service)?;
+        let is_held = task.desired < TaskState::Running;
+        let (text, is_blocked) = match &*dependencies.entry(service.id).or_insert_with(|| check_start(state, service)) {
+            DependencyStatus::Waiting(why) if is_held => (why, false),
+            DependencyStatus::Failed(why) if is_held => (why, true),
+            _ if task.node.is_none() => (refused.get(&task.id)?, false),
+            _ => return None,
+        };
+        Some((task.id, PendingReason { text: text.clone(), is_blocked }))
+    };
+    tasks.filter(|task| is_pending(task)).filter_map(explain).collect()
 }

@@ -16,7 +16,8 @@ pub async fn rebalance(api: &ControlApi, request: RebalanceRequest) -> Result<Re
     let is_selected = |id: &ServiceId| named.is_empty() || named.contains(id);
     let selected = state.services.values().filter(|service| is_selected(&service.id) && !service.removing);
     let (stay, movable): (Vec<_>, Vec<_>) = selected.partition(|service| service.spec.rebalance_blocker().is_some());
-    let moves = plan_moves(&state, &movable.iter().map(|service| service.id).collect::<Vec<_>>());
+    let (snapshot, ids) = (state.clone(), Vec::from_iter(movable.iter().map(|service| service.id)));
+    let moves = super::blocking::run(move || plan_moves(&snapshot, &ids)).await?;
     let moving: BTreeSet<ServiceId> =
         moves.iter().filter_map(|found| Some(state.tasks.get(&found.task)?.service)).collect();
     let to_rebalance = movable.into_iter().filter(|service| moving.contains(&service.id));

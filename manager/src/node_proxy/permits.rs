@@ -2,10 +2,9 @@
 
 use std::sync::{Arc, Weak};
 
+use api::tunnel::MAX_TUNNELS;
 use model::NodeId;
 
-/// Maximum number of concurrent tunnels to all nodes. Each tunnel buffers at most a few MiB.
-const MAX_TUNNELS: usize = 256;
 /// Maximum number of concurrent tunnels to one node.
 const MAX_TUNNELS_PER_NODE: usize = 64;
 

@@ -6,7 +6,6 @@ mod list;
 mod remove;
 mod rule;
 
-use api::control::GetClusterRequest;
 use clap::Subcommand;
 use model::{Firewall, Node};
 
@@ -41,7 +40,7 @@ pub async fn run(host: &DaemonTarget, command: FirewallCommand) -> Result<()> {
 }
 
 async fn nodes(client: &mut Client) -> Result<(Vec<Node>, Firewall)> {
-    let reply = client.control.get_cluster(GetClusterRequest {}).await?.into_inner();
+    let reply = client.control.cluster_with_all_nodes().await?;
     let nodes: Result<Vec<Node>, api::Error> = reply.nodes.into_iter().map(Node::try_from).collect();
     let cluster = reply.cluster.map(model::Cluster::try_from).transpose()?;
     Ok((nodes?, cluster.map(|cluster| cluster.firewall).unwrap_or_default()))

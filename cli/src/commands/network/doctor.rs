@@ -2,17 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::control::{GetClusterRequest, ListTasksRequest};
+use api::control::ListTasksRequest;
 use api::network::{DiagnoseRequest, DiagnoseResponse, Finding, ServiceBackends};
 use api::swarm::GetSwarmRequest;
-use futures::future::join_all;
-use model::{Backend, Node, NodeState, Service, Task};
+use futures::StreamExt;
+use model::{Backend, Node, NodeState, Service};
 use serde_json::json;
 use template::Value;
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::error::{Error, Result};
 use crate::output::format::{self, Format, Listing};
+
+/// The number of nodes that are checked at the same time. Each needs one of the manager's tunnels.
+const CONCURRENT_NODES: usize = api::tunnel::MAX_TUNNELS / 4;
 
 /// Arguments of `orca network doctor`.
 #[derive(Debug, clap::Args)]
@@ -39,6 +42,7 @@ type ServingTasks = BTreeMap<String, BTreeSet<String>>;
 
 /// The cluster state as reported by the managers.
 struct ClusterView {
+    /// Ordered by ID.
     nodes: Vec<Node>,
     services: Vec<Service>,
     serving: ServingTasks,
@@ -46,7 +50,7 @@ struct ClusterView {
 
 impl ClusterView {
     async fn fetch(client: &mut Client) -> Result<Self> {
-        let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+        let nodes = client.control.cluster_with_all_nodes().await?.nodes;
         Ok(Self {
             nodes: nodes.into_iter().map(Node::try_from).collect::<Result<_, _>>()?,
             services: services::list_all(client, None).await?,
@@ -55,14 +59,16 @@ impl ClusterView {
     }
 
     fn name_of(&self, id: &str) -> String {
-        let node = self.nodes.iter().find(|node| node.id.to_string() == id);
+        let node =
+            id.parse().ok().and_then(|id| self.nodes.get(self.nodes.binary_search_by_key(&id, |it| it.id).ok()?));
         node.map(|node| node.description.hostname.clone()).filter(|name| !name.is_empty()).unwrap_or_else(|| id.into())
     }
 
     /// Returns a finding for each node that advertises the same address as another node.
     fn duplicate_addresses(&self) -> Vec<(String, Finding)> {
+        let suspects = explain::nodes_sharing_an_address(&self.nodes);
         let check = |node: &Node| {
-            let (other, at) = explain::find_duplicate_address(&self.nodes, node)?;
+            let (other, at) = explain::find_duplicate_address(suspects.iter().copied(), node)?;
             let finding = Finding {
                 hop: "mesh".into(),
                 subject: display_name(other),
@@ -84,7 +90,8 @@ impl ClusterView {
             return Vec::new();
         }
         let finding = |has: &ServiceBackends| {
-            let service = self.services.iter().find(|service| service.id.to_string() == has.service)?;
+            let id: model::ServiceId = has.service.parse().ok()?;
+            let service = self.services.iter().find(|service| service.id == id)?;
             let expected = self.serving.get(&has.service);
             let has = Some(BTreeSet::from_iter(has.tasks.iter().cloned())).filter(|tasks| !tasks.is_empty());
             let is_stale = expected == now.get(&service.id.to_string()) && expected != has.as_ref();
@@ -104,8 +111,7 @@ impl ClusterView {
 /// Queries the managers for the tasks that should receive traffic.
 async fn serving_tasks(client: &mut Client) -> Result<ServingTasks> {
     let mut serving = ServingTasks::new();
-    for task in client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks {
-        let task = Task::try_from(task)?;
+    for task in client.control.tasks(ListTasksRequest::default()).await?.tasks {
         if !task.is_canary() && Backend::from_task(&task).is_some_and(|backend| backend.is_serving) {
             serving.entry(task.service.to_string()).or_default().insert(task.id.to_string());
         }
@@ -130,7 +136,7 @@ pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
         async move { (display_name(node), diagnose_node(client, node, is_local, services).await) }
     });
     let mut findings = cluster.duplicate_addresses();
-    let replies = join_all(requests).await;
+    let replies: Vec<_> = futures::stream::iter(requests).buffered(CONCURRENT_NODES).collect().await;
     let now = serving_tasks(&mut client).await?;
     for (node, reply) in replies {
         let stale = cluster.stale_backends(&now, &reply.services);

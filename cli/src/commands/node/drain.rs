@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::control::ListTasksRequest;
 use explain::volumes::ClusterVolumes;
 use model::{Availability, ClusterVolume, Node, NodeSpec, ServiceId, Task};
 
@@ -33,7 +34,10 @@ pub struct Args {
 /// Drains a node and waits for its tasks to run elsewhere.
 pub async fn drain(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let node = super::ClusterNodes::fetch(&mut client).await?.find(&args.node)?.clone();
+    let node = super::ClusterNodes::fetch_named(&mut client, std::slice::from_ref(&args.node))
+        .await?
+        .find(&args.node)?
+        .clone();
     let mut drain = Drain { client, node, slots: BTreeSet::new(), waiting: BTreeMap::new() };
     let timeout = args.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(Duration::MAX);
     match tokio::time::timeout(timeout, drain.run(args.move_volumes)).await {
@@ -59,7 +63,7 @@ impl Drain {
         if moves_volumes {
             self.move_volumes().await?;
         }
-        let (tasks, _) = list_tasks(&mut self.client).await?;
+        let (tasks, _) = self.tasks().await?;
         self.note_slots(&tasks);
         let edit = |node: &Node| Some(NodeSpec { availability: Availability::Drain, ..node.spec.clone() });
         update_spec(&mut self.client, &self.node.id.to_string(), edit).await?;
@@ -87,6 +91,24 @@ impl Drain {
         let lines: String =
             self.waiting.iter().map(|((kind, name), state)| format!("  {kind} {name}: {state}\n")).collect();
         Error::NotConverged(format!("node {} {problem}:\n{lines}{hint}", self.node.name()))
+    }
+
+    /// Returns the tasks on the node and their replacements, and the reasons why some of them wait.
+    async fn tasks(&mut self) -> Result<(Vec<Task>, BTreeMap<String, String>)> {
+        let nodes = vec![self.node.id.to_string()];
+        let request = ListTasksRequest { nodes, whole_slots: true, ..Default::default() };
+        let (mut tasks, mut reasons) = list_tasks(&mut self.client, &request).await?;
+        // A slot is no longer found through the node once the task history has dropped its old task.
+        let found = BTreeSet::from_iter(tasks.iter().map(|task| (task.service, task.slot)));
+        let missing = &self.slots - &found;
+        if !missing.is_empty() {
+            let services = missing.iter().map(|(service, _)| service.to_string()).collect();
+            let request = ListTasksRequest { services, ..Default::default() };
+            let (others, other_reasons) = list_tasks(&mut self.client, &request).await?;
+            tasks.extend(others.into_iter().filter(|task| missing.contains(&(task.service, task.slot))));
+            reasons.extend(other_reasons);
+        }
+        Ok((tasks, reasons))
     }
 
     async fn volumes(&mut self) -> Result<Vec<ClusterVolume>> {
@@ -124,7 +146,7 @@ impl Drain {
     async fn wait_for_tasks(&mut self) -> Result<()> {
         let mut last_progress = tokio::time::Instant::now();
         loop {
-            let (tasks, reasons) = list_tasks(&mut self.client).await?;
+            let (tasks, reasons) = self.tasks().await?;
             self.note_slots(&tasks);
             let is_here = |task: &Task| task.node == Some(self.node.id);
             let served = tasks.iter().filter(|task| task.is_live() && !is_here(task) && is_settled(task));

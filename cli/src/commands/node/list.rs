@@ -50,7 +50,10 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     }
     LISTING.print(&format, &rows)?;
     if format == Format::Table {
-        let pair = |node: &&Node| find_duplicate_address(&nodes.nodes, node).filter(|(other, _)| node.id < other.id);
+        let suspects = explain::nodes_sharing_an_address(&nodes.nodes);
+        let pair = |node: &&Node| {
+            find_duplicate_address(suspects.iter().copied(), node).filter(|(other, _)| node.id < other.id)
+        };
         for (node, (other, at)) in shown.iter().filter_map(|node| Some((node, pair(node)?))) {
             let (one, other) = (&node.description.hostname, &other.description.hostname);
             eprintln!("nodes {one} and {other} both advertise the address {at}: {DUPLICATE_ADDRESS_HINT}");

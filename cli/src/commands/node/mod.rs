@@ -10,7 +10,7 @@ mod remove;
 mod role;
 mod update;
 
-use api::control::{GetClusterRequest, GetClusterResponse};
+use api::control::GetClusterResponse;
 use clap::Subcommand;
 use model::Node;
 
@@ -77,7 +77,7 @@ pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
 
 /// Finds a node by name and returns it with a client whose requests are routed to that node.
 pub async fn connect_to(client: &mut Client, name: &str) -> Result<(Client, Node)> {
-    let nodes = ClusterNodes::fetch(client).await?;
+    let nodes = ClusterNodes::fetch_named(client, &[name.to_owned()]).await?;
     let node = nodes.find(name)?.clone();
     let id = node.id.to_string();
     Ok((if id == nodes.self_id { client.clone() } else { client.for_node(&id)? }, node))
@@ -85,7 +85,18 @@ pub async fn connect_to(client: &mut Client, name: &str) -> Result<(Client, Node
 
 impl ClusterNodes {
     async fn fetch(client: &mut Client) -> Result<Self> {
-        let reply = client.control.get_cluster(GetClusterRequest {}).await?.into_inner();
+        let reply = client.control.cluster_with_all_nodes().await?;
+        Self::new(reply, client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner().node)
+    }
+
+    /// Fetches only the nodes that [`find`](Self::find) needs to resolve `names`.
+    async fn fetch_named(client: &mut Client, names: &[String]) -> Result<Self> {
+        let self_id = client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner().node;
+        let names = names.iter().map(|name| if name == "self" { &self_id } else { name }).cloned().collect();
+        Self::new(client.control.cluster_with_nodes(names).await?, self_id)
+    }
+
+    fn new(reply: GetClusterResponse, self_id: String) -> Result<Self> {
         let GetClusterResponse { cluster, nodes, leader, unreachable, waiting: reschedule_notice, .. } = reply;
         if cluster.is_none_or(|cluster| cluster.identity.is_none()) {
             return Err(Error::NotConverged(
@@ -93,7 +104,6 @@ impl ClusterNodes {
             ));
         }
         let nodes: Result<Vec<Node>, api::Error> = nodes.into_iter().map(Node::try_from).collect();
-        let self_id = client.swarm.get_swarm(api::swarm::GetSwarmRequest {}).await?.into_inner().node;
         Ok(Self { nodes: nodes?, leader, unreachable, self_id, reschedule_notice })
     }
 

@@ -50,8 +50,8 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     filters.check_values("desired-state", &["running", "shutdown", "accepted"])?;
     let format = listing_format(args.format, args.quiet, |config| &config.tasks_format)?;
     let mut client = Client::connect(host).await?;
-    let nodes = ClusterNodes::fetch(&mut client).await?;
     let names = if args.nodes.is_empty() { vec!["self".to_owned()] } else { args.nodes };
+    let nodes = ClusterNodes::fetch_named(&mut client, &names).await?;
     let (mut wanted, mut failed) = (Vec::new(), Vec::new());
     for name in &names {
         match nodes.find(name) {
@@ -59,10 +59,10 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             Err(error) => failed.push(error.to_string()),
         }
     }
-    let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
-    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
+    let request = ListTasksRequest { nodes: wanted.iter().map(|it| it.id.to_string()).collect(), ..Default::default() };
+    let tasks = if wanted.is_empty() { Vec::new() } else { client.control.tasks(request).await?.tasks };
     let mut rows = Vec::new();
-    for task in tasks? {
+    for task in tasks {
         let Some(node) = wanted.iter().find(|node| task.node == Some(node.id)) else { continue };
         let matches = filters.any("id", |wanted| task.id.to_string().starts_with(wanted))
             && filters.matches("name", &task.name)

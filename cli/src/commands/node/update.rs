@@ -37,7 +37,7 @@ const MAX_RETRIES: u32 = 5;
 pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -> Option<NodeSpec>) -> Result<bool> {
     let mut retries = 0;
     loop {
-        let nodes = ClusterNodes::fetch(client).await?;
+        let nodes = ClusterNodes::fetch_named(client, &[name.to_owned()]).await?;
         let node = nodes.find(name)?;
         let Some(spec) = edit(node) else { return Ok(false) };
         let request = UpdateNodeRequest {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use api::control::{ApplyPlanRequest, GetClusterRequest, PlanResponse};
+use api::control::{ApplyPlanRequest, PlanResponse};
 use compose::{Plan, networks};
 use model::Service;
 
@@ -26,7 +26,7 @@ pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
     let saved = file::read(&args.file)?;
     let mut client = Client::connect(host).await?;
     images::check_unchanged(&client, &saved.image_ids).await?;
-    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let nodes = client.control.cluster_with_all_nodes().await?.nodes;
     let session = reporter::session(&client);
     let created = networks::create(&session, None, saved.networks).await?;
     let reply = client.control.apply_plan(ApplyPlanRequest { saved: saved.encrypted }).await;

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use api::control::GetClusterRequest;
 use api::node::{AccessLogBatch, AccessLogsRequest};
 use api::swarm::GetSwarmRequest;
 use futures::StreamExt;
@@ -101,7 +100,7 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
 async fn nodes(mut client: Client) -> Result<Vec<(String, Client)>> {
     let local = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
     let mut found = Vec::new();
-    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let nodes = client.control.cluster_with_all_nodes().await?.nodes;
     let is_alone = nodes.len() == 1;
     for node in nodes {
         let node = Node::try_from(node)?;

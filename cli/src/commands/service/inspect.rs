@@ -4,7 +4,7 @@ use docker_api::convert;
 use serde_json::{Value as Json, json};
 
 use super::{combine_errors, pretty};
-use crate::client::services::{self, list_all};
+use crate::client::services::{self, list_named};
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
@@ -27,7 +27,7 @@ pub struct Args {
 pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
     format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
-    let services = list_all(&mut client, None).await?;
+    let services = list_named(&mut client, &args.services).await?;
     let (mut found, mut failed) = (Vec::new(), Vec::new());
     for name in &args.services {
         match services::find(&services, name) {

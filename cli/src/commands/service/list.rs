@@ -1,16 +1,12 @@
 //! `orca service ls`.
 
-use std::collections::BTreeMap;
-
-use api::control::{GetClusterRequest, ListTasksRequest};
 use docker_api::filters::Filters;
-use docker_api::{convert, select};
+use docker_api::select;
 use explain::schedule;
-use model::{Node, PortSpec, PublishMode, Service, ServiceMode, Task};
+use model::{PortSpec, PublishMode, Service, ServiceMode, TaskCounts};
 use serde_json::{Value as Json, json};
 use template::Value;
 
-use crate::client::services::list_all;
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config::listing_format;
 use crate::error::Result;
@@ -55,29 +51,22 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     let filters = Filters::parse(&flags.filter, &["id", "label", "mode", "name"])?;
     filters.check_values("mode", &["replicated", "global", "replicated-job", "global-job"])?;
     let format = listing_format(flags.format.clone(), flags.quiet, |config| &config.services_format)?;
-    let services = list_all(client, stack.clone()).await?;
-    let tasks = client.control.list_tasks(ListTasksRequest { stack, services: Vec::new() }).await?.into_inner().tasks;
-    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
-    let tasks = tasks?;
-    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
-    let nodes = nodes.into_iter().map(|node| Node::try_from(node).map(|node| (node.id, node)));
-    let (nodes, now) = (nodes.collect::<Result<BTreeMap<_, _>, api::Error>>()?, crate::clock::now());
-    let is_running =
-        |task: &&Task| !task.is_canary() && task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now);
-    let running = |service: &Service| tasks.iter().filter(|task| task.service == service.id).filter(is_running).count();
-    let shown: Vec<&Service> = services.iter().filter(|service| select::service_matches(&filters, service)).collect();
+    let now = crate::clock::now();
+    let mut shown = client.control.counted_services(stack, now).await?;
+    shown.retain(|(service, _)| select::service_matches(&filters, service));
+    shown.sort_by(|(a, _), (b, _)| format::natural_key(&a.spec.name).cmp(&format::natural_key(&b.spec.name)));
     // Without a scheduled job, the output is the same as Docker's.
     let shows_runs =
-        shown.iter().any(|it| it.is_scheduled()) || format.mentions("LastRun") || format.mentions("NextRun");
-    let to_row = |service: &Service| {
-        let mut fields = row(service, &tasks, running(service), flags.quiet);
+        shown.iter().any(|(it, _)| it.is_scheduled()) || format.mentions("LastRun") || format.mentions("NextRun");
+    let to_row = |(service, counts): &(Service, TaskCounts)| {
+        let mut fields = row(service, *counts, flags.quiet);
         if shows_runs {
             fields["LastRun"] = json!(schedule::last_run(service, now));
             fields["NextRun"] = json!(schedule::next_run(service, now));
         }
         Value::row(&fields, service.spec.labels.clone())
     };
-    let rows: Vec<Value> = shown.into_iter().map(to_row).collect();
+    let rows: Vec<Value> = shown.iter().map(to_row).collect();
     if flags.quiet && format == Format::Table {
         return LISTING.print(&Format::Template("{{.ID}}".into()), &rows);
     }
@@ -85,7 +74,7 @@ pub async fn print_services(client: &mut Client, stack: Option<String>, flags: &
     Listing { columns: &columns, ..LISTING }.print(&format, &rows)
 }
 
-fn row(service: &Service, tasks: &[Task], running: usize, no_trunc: bool) -> Json {
+fn row(service: &Service, counts: TaskCounts, no_trunc: bool) -> Json {
     let length = if no_trunc { usize::MAX } else { 12 };
     json!({
         "ID": service.id.to_string().chars().take(length).collect::<String>(),
@@ -93,18 +82,16 @@ fn row(service: &Service, tasks: &[Task], running: usize, no_trunc: bool) -> Jso
         "Mode": service.spec.mode.as_str().replace("-job", " job"),
         "Name": service.spec.name,
         "Ports": ports(service),
-        "Replicas": replicas(service, tasks, running),
+        "Replicas": replicas(service, counts),
     })
 }
 
 /// Formats the REPLICAS column, such as `2/3`, with the per-node limit or the completions of a job.
-fn replicas(service: &Service, tasks: &[Task], running: usize) -> String {
-    let status = convert::service_status(service, tasks.iter().filter(|task| task.service == service.id), running);
-    let (desired, done, max) = (status.desired_tasks, status.completed_tasks, service.spec.placement.max_replicas);
+fn replicas(service: &Service, counts: TaskCounts) -> String {
+    let TaskCounts { running, desired, completed: done, ready_canaries: ready } = counts;
+    let max = service.spec.placement.max_replicas;
     match service.spec.mode {
         ServiceMode::Replicated { .. } if service.unfinished_canary().is_some() => {
-            let canaries = tasks.iter().filter(|task| task.service == service.id && task.is_canary() && task.is_live());
-            let ready = canaries.filter(|task| task.status.is_serving()).count();
             format!("{running}/{desired} (canary {ready}/{})", service.spec.canary_replicas())
         }
         ServiceMode::Replicated { .. } if max > 0 => format!("{running}/{desired} (max {max} per node)"),

@@ -1,16 +1,17 @@
 //! `orca service logs`: prints the logs of a service's tasks, with each line prefixed by its task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use api::control::{GetClusterRequest, ListTasksRequest};
+use api::control::ListTasksRequest;
 use api::node::LogsRequest;
 use api::swarm::GetSwarmRequest;
+use api::tunnel::MAX_TUNNELS;
 use compose::{ProjectState, StateWatch};
 use docker_api::log_mux::StartedTask;
 use model::{Node, NodeId, Service, ServiceId, Task, TaskId};
 
 use super::combine_errors;
-use crate::client::services::{find, list_all};
+use crate::client::services::{find, list_named};
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};
@@ -58,7 +59,11 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut watch = StateWatch::services(&reporter::session(&client), vec![service.to_string()]).await?;
     let mut deadline = std::pin::pin!(wait_until(request.until));
     let mut printer = LogPrinter::new(client, args.prefix, request, task).await?;
-    let mut following = printer.update(&watch.next().await?).await;
+    let view = watch.next().await?;
+    if printer.request.follow && task.is_none() {
+        check_followable(&view, &args.service)?;
+    }
+    let mut following = printer.update(&view).await;
     while following || printer.outputs.is_active() {
         tokio::select! {
             event = printer.outputs.next(), if printer.outputs.is_active() => if !printer.print(event) {
@@ -81,14 +86,25 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     }
 }
 
+/// Fails if the tasks run on more nodes than a manager can stream from at the same time.
+fn check_followable(view: &ProjectState, service: &str) -> Result<()> {
+    let active = view.tasks.iter().filter(|task| !task.status.state.is_terminal());
+    match BTreeSet::from_iter(active.filter_map(|task| task.node)).len() {
+        0..=MAX_TUNNELS => Ok(()),
+        nodes => Err(Error::NotConverged(format!(
+            "cannot follow the logs of {service}: its tasks run on {nodes} nodes, and the limit is {MAX_TUNNELS}. \
+            Omit --follow, follow a single task, or collect the logs with a logging driver"
+        ))),
+    }
+}
+
 /// Resolves a name to a service, or else to a single task by name or ID prefix.
 async fn resolve_target(client: &mut Client, name: &str) -> Result<(ServiceId, Option<TaskId>)> {
-    if let Ok(service) = find(&list_all(client, None).await?, name) {
+    if let Ok(service) = find(&list_named(client, &[name]).await?, name) {
         return Ok((service.id, None));
     }
-    let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
-    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
-    let mut tasks = tasks?;
+    let mut tasks =
+        client.control.tasks(ListTasksRequest { prefix: Some(name.into()), ..Default::default() }).await?.tasks;
     tasks.retain(|task| task.name == name || name.len() > 3 && task.id.to_string().starts_with(name));
     match tasks.as_slice() {
         [task] => Ok((task.service, Some(task.id))),
@@ -159,6 +175,7 @@ impl LogPrinter {
     /// that start later.
     pub async fn update(&mut self, view: &ProjectState) -> bool {
         let (started, following) = self.outputs.expect_tasks(view, self.task, self.request.follow);
+        self.look_up_nodes(started.iter().map(|it| it.node).collect()).await;
         for StartedTask { service, task, node, container } in started {
             let client = match node.to_string() {
                 node if node == self.local_node => Ok(self.client.clone()),
@@ -166,7 +183,7 @@ impl LogPrinter {
             };
             // This cannot fail, because `node` is a valid node ID.
             let Ok(client) = client else { continue };
-            let line_prefix = self.line_prefix(service, task, node).await;
+            let line_prefix = self.line_prefix(service, task, node);
             self.prefixes.push(line_prefix);
             self.outputs.add_reader(
                 client,
@@ -179,13 +196,17 @@ impl LogPrinter {
         following
     }
 
-    async fn line_prefix(&mut self, service: &Service, task: &Task, node: NodeId) -> LinePrefix {
-        if !self.nodes.contains_key(&node)
-            && let Ok(reply) = self.client.control.get_cluster(GetClusterRequest {}).await
+    async fn look_up_nodes(&mut self, ids: BTreeSet<NodeId>) {
+        let unknown = Vec::from_iter(ids.iter().filter(|id| !self.nodes.contains_key(id)).map(ToString::to_string));
+        if !unknown.is_empty()
+            && let Ok(reply) = self.client.control.cluster_with_nodes(unknown).await
         {
-            let nodes = reply.into_inner().nodes.into_iter().filter_map(|node| Node::try_from(node).ok());
-            self.nodes = nodes.map(|node| (node.id, node.name())).collect();
+            let nodes = reply.nodes.into_iter().filter_map(|node| Node::try_from(node).ok());
+            self.nodes.extend(nodes.map(|node| (node.id, node.name())));
         }
+    }
+
+    fn line_prefix(&self, service: &Service, task: &Task, node: NodeId) -> LinePrefix {
         // Fall back to the node ID, because the name of a new node cannot be looked up while no manager responds.
         let host = self.nodes.get(&node).cloned().unwrap_or_else(|| node.to_string());
         let name = explain::short_name(service, task);

@@ -1,8 +1,8 @@
 //! `orca service ps`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use api::control::{GetClusterRequest, ListTasksRequest};
+use api::control::ListTasksRequest;
 use docker_api::filters::Filters;
 use explain::short_name;
 use model::{Node, Service, SlotKey, Task, TaskState};
@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use template::Value;
 
 use super::combine_errors;
-use crate::client::services::{find, list_all};
+use crate::client::services::{find, list_named};
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::commands::node::task_row;
@@ -57,7 +57,7 @@ const LISTING: Listing<'_> = Listing {
 /// Lists the tasks of the given services.
 pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let services = list_all(&mut client, None).await?;
+    let services = list_named(&mut client, &args.services).await?;
     let (mut wanted, mut failed) = (Vec::new(), Vec::new());
     for name in &args.services {
         match find(&services, name) {
@@ -76,14 +76,15 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
     let filters = Filters::parse(&flags.filter, &["desired-state", "id", "name", "node"])?;
     filters.check_values("desired-state", &["running", "shutdown", "accepted"])?;
     let format = listing_format(flags.format.clone(), flags.quiet, |config| &config.tasks_format)?;
-    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
-    let nodes: Result<Vec<Node>, api::Error> = nodes.into_iter().map(Node::try_from).collect();
-    let nodes = nodes?;
-    let ids = services.iter().map(|service| service.id.to_string()).collect();
-    let reply = client.control.list_tasks(ListTasksRequest { stack: None, services: ids }).await?.into_inner();
-    let tasks: Result<Vec<Task>, api::Error> = reply.tasks.into_iter().map(Task::try_from).collect();
+    let services = BTreeMap::from_iter(services.iter().map(|service| (service.id, service)));
+    let ids = services.keys().map(ToString::to_string).collect();
+    let reply = client.control.tasks(ListTasksRequest { services: ids, ..Default::default() }).await?;
+    let nodes = BTreeSet::from_iter(reply.tasks.iter().filter_map(|task| task.node));
+    let nodes = client.control.cluster_with_nodes(nodes.iter().map(ToString::to_string).collect()).await?.nodes;
+    let nodes = nodes.into_iter().map(|node| Node::try_from(node).map(|node| (node.id, node)));
+    let nodes = nodes.collect::<Result<BTreeMap<_, _>, api::Error>>()?;
     let node_name = |task: &Task| {
-        let node = nodes.iter().find(|node| Some(node.id) == task.node);
+        let node = task.node.and_then(|id| nodes.get(&id));
         match (node, task.node) {
             (Some(node), _) if !flags.no_resolve => node.description.hostname.clone(),
             (_, Some(id)) => id.to_string(),
@@ -91,7 +92,7 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
         }
     };
     let name = |task: &Task| {
-        let service = services.iter().find(|service| service.id == task.service);
+        let service = services.get(&task.service);
         service.map_or_else(|| task.name.clone(), |service| short_name(service, task))
     };
     let matches = |task: &&Task| {
@@ -102,12 +103,11 @@ pub async fn print_tasks(client: &mut Client, services: &[Service], flags: &Task
             && filters.any("node", node)
             && filters.any("desired-state", |wanted| desired_state(task) == wanted)
     };
-    let tasks = tasks?;
-    let mut shown: Vec<&Task> = tasks.iter().filter(matches).collect();
+    let mut shown: Vec<&Task> = reply.tasks.iter().filter(matches).collect();
     let newest_first = |task: &Task| (!task.is_live(), std::cmp::Reverse(task.meta.created_at), task.id);
     // Sort by slot number rather than by task name, so that 2 comes before 10.
     let service_name = |task: &Task| {
-        let service = services.iter().find(|service| service.id == task.service);
+        let service = services.get(&task.service);
         service.map(|service| format::natural_key(&service.spec.name))
     };
     shown.sort_by_cached_key(|task| (service_name(task), task.slot_key(), newest_first(task)));

@@ -5,7 +5,7 @@ use model::Service;
 
 use super::combine_errors;
 use super::update::MAX_RETRIES;
-use crate::client::services::{fetch, find, list_all};
+use crate::client::services::{fetch, find, list_named};
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
@@ -21,7 +21,7 @@ pub struct RemoveArgs {
 /// Removes services.
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let services = list_all(&mut client, None).await?;
+    let services = list_named(&mut client, &args.services).await?;
     let mut failed = Vec::new();
     for name in &args.services {
         let removed = match find(&services, name) {

@@ -2,7 +2,6 @@
 
 use api::control::ListTasksRequest;
 use docker_api::{convert, select};
-use model::Task;
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, services};
@@ -10,8 +9,7 @@ use crate::error::Result;
 
 /// Looks up a task and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
-    let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
-    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
-    let task = select::task(&tasks?, name)?.clone();
+    let tasks = client.control.tasks(ListTasksRequest { prefix: Some(name.into()), ..Default::default() }).await?.tasks;
+    let task = select::task(&tasks, name)?.clone();
     Ok(json!(convert::task(&task, &services::networks(client).await?)))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::control::{GetClusterRequest, UpdateClusterRequest};
+use api::control::UpdateClusterRequest;
 use model::{Cluster, Node, NodeState, RootCa};
 
 use super::external_ca::{ExternalCa, rotation_request};
@@ -59,7 +59,7 @@ pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
 pub async fn start_rotation(client: &mut Client, external: Option<&ExternalCa>) -> Result<()> {
     let request = rotation_request(external)?;
     if external.is_some() {
-        let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
+        let cluster = client.control.cluster().await?.cluster;
         // A leader on an older version would ignore the external CA and generate an internal one.
         if cluster.is_some_and(|cluster| cluster.level < EXTERNAL_CA_LEVEL) {
             let reason = "not all managers support external CAs yet: upgrade them first".into();
@@ -87,7 +87,7 @@ pub async fn wait_for_rotation(client: &mut Client, quiet: bool) -> Result<Strin
 }
 
 async fn fetch_ca_and_nodes(client: &mut Client) -> Result<(RootCa, Vec<Node>)> {
-    let reply = client.control.get_cluster(GetClusterRequest {}).await?.into_inner();
+    let reply = client.control.cluster_with_all_nodes().await?;
     let cluster = reply.cluster.map(Cluster::try_from).transpose()?;
     let identity = cluster.and_then(|cluster| cluster.identity).ok_or_else(|| {
         Error::NotConverged(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::control::{GetClusterRequest, UnlockKeyChange, UpdateClusterRequest};
+use api::control::{UnlockKeyChange, UpdateClusterRequest};
 use api::types;
 use model::{AddressPool, Cluster, ClusterSpec, IpSubnet};
 
@@ -106,7 +106,7 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
     if changes == UpdateClusterRequest::default() {
         return Ok(());
     }
-    let cluster = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().cluster;
+    let cluster = client.control.cluster().await?.cluster;
     // On a standalone node, accept only the proxy's ports, because a later `swarm init` would discard the other
     // settings. `swarm init` has its own flags for them.
     let others = UpdateClusterRequest { proxy_http_port: None, proxy_https_port: None, ..changes };

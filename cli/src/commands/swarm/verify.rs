@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use api::control::GetClusterRequest;
 use api::daemon::{GetStateRequest, GetStateResponse};
 use futures::future::join_all;
 use model::Node;
@@ -21,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Compares the state digests of all managers. Fails if they differ or if a manager does not respond.
 pub async fn verify(host: &DaemonTarget) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let nodes = client.control.get_cluster(GetClusterRequest {}).await?.into_inner().nodes;
+    let nodes = client.control.cluster_with_all_nodes().await?.nodes;
     let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<Node>, api::Error>>()?;
     let managers: Vec<Node> = nodes.into_iter().filter(|node| node.manager.is_some()).collect();
     if managers.is_empty() {

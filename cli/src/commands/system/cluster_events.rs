@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::control::GetClusterRequest;
 use api::node::EventsRequest;
 use api::swarm::GetSwarmRequest;
 pub use docker_api::swarm_events::StreamItem;
@@ -87,7 +86,7 @@ async fn discover_nodes(
     known: &mut BTreeSet<String>,
 ) -> Option<Vec<NodeSource>> {
     let mut audit_request = client.clone();
-    let reply = audit_request.control.get_cluster(GetClusterRequest {}).await.ok()?.into_inner();
+    let reply = audit_request.control.cluster_with_all_nodes().await.ok()?;
     reply.cluster.and_then(|cluster| cluster.identity)?;
     let local_node = audit_request.swarm.get_swarm(GetSwarmRequest {}).await.ok()?.into_inner().node;
     let mut sources = Vec::new();

@@ -56,7 +56,7 @@ async fn leave(client: &mut Client) -> Result<()> {
 /// containers that the reset removes.
 async fn remove_services(client: &mut Client) -> Result<()> {
     loop {
-        let services = client.control.list_services(ListServicesRequest { stack: None }).await?.into_inner().services;
+        let services = client.control.list_services(ListServicesRequest::default()).await?.into_inner().services;
         if services.is_empty() {
             return Ok(());
         }

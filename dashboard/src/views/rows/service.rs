@@ -1,7 +1,6 @@
 //! The health of a service, and its row in lists. Pure.
 
 use docker_api::convert::human::display_name;
-use docker_api::convert::service_status;
 use model::{CanaryPhase, RunState, Service, ServiceMode, Task, UpdateState};
 use serde::Serialize;
 
@@ -62,11 +61,10 @@ impl Replicas {
         // The results of a scheduled job are in its runs.
         let is_current = |task: &&Task| task.is_live() && (task.run.is_none() || !task.status.state.is_terminal());
         let tasks: Vec<&Task> = snapshot.tasks_of(service.id).filter(is_current).collect();
-        let is_running =
-            |task: &&&Task| !task.is_canary() && task.counts_as_running(snapshot.node_of(task), snapshot.now);
-        let running = tasks.iter().filter(is_running).count();
+        let is_running = |task: &Task| task.counts_as_running(snapshot.node_of(task), snapshot.now);
+        let model::TaskCounts { running, desired, .. } = model::TaskCounts::new(service, &tasks, is_running);
         let worst = tasks.iter().map(|task| task_health(snapshot, task).0).max();
-        Self { running, worst, desired: service_status(service, tasks.into_iter(), running).desired_tasks }
+        Self { running, worst, desired }
     }
 }
 

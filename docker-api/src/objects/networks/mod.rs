@@ -133,13 +133,13 @@ pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -
 /// Returns filters that keep the networks of projects with an active schedule, which look unused between runs.
 /// Returns none if this node cannot list the services.
 async fn exclude_scheduled_projects(client: &mut Connection) -> Vec<LabelFilter> {
-    let Ok(reply) = client.control.list_services(ListServicesRequest { stack: None }).await else { return Vec::new() };
-    let exclude = |service: api::types::Service| {
-        let job = model::Service::try_from(service).ok().filter(model::Service::has_active_schedule)?;
+    let Ok(services) = client.control.services(ListServicesRequest::default()).await else { return Vec::new() };
+    let exclude = |service: model::Service| {
+        let job = Some(service).filter(model::Service::has_active_schedule)?;
         let project = job.spec.owning_stack()?.to_owned();
         Some(LabelFilter { key: model::compose_label::PROJECT.into(), value: Some(project), negate: true })
     };
-    reply.into_inner().services.into_iter().filter_map(exclude).collect()
+    services.into_iter().filter_map(exclude).collect()
 }
 
 /// Builds a prune request from filters in the syntax of [`PruneFilter::parse`].

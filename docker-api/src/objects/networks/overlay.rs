@@ -44,7 +44,7 @@ pub async fn subnets(client: &mut Connection) -> BTreeMap<String, String> {
 }
 
 async fn list(client: &mut Connection) -> Result<Vec<Network>> {
-    let networks = match client.control.list_networks(ListNetworksRequest::default()).await {
+    let networks = match client.control.list_networks(ListNetworksRequest { stack: None, omit_leases: true }).await {
         Ok(reply) => reply.into_inner().networks,
         Err(status) if status.code() == Code::FailedPrecondition => return Ok(Vec::new()),
         Err(status) => return Err(status),
@@ -104,23 +104,24 @@ pub async fn add_services(client: &mut Connection, network: &mut Network) -> Res
 /// Fetches the services on a network, with their tasks, from the managers. This is needed because a node knows the
 /// services only of networks that it participates in. Returns an empty list if this node is not a manager.
 async fn services(client: &mut Connection, network: &LocalNetwork) -> Result<Vec<ServiceEndpoint>> {
-    let services = match client.control.list_services(ListServicesRequest::default()).await {
-        Ok(reply) => reply.into_inner().services,
+    let mut services = match client.control.services(ListServicesRequest::default()).await {
+        Ok(services) => services,
         Err(status) if status.code() == Code::FailedPrecondition => return Ok(Vec::new()),
         Err(status) => return Err(status),
     };
-    let services: Result<Vec<Service>, api::Error> = services.into_iter().map(Service::try_from).collect();
-    let tasks = client.control.list_tasks(ListTasksRequest::default()).await?.into_inner().tasks;
-    let tasks: Result<Vec<Task>, api::Error> = tasks.into_iter().map(Task::try_from).collect();
-    let (services, tasks) = (services?, tasks?);
-    let is_attached = |service: &&Service| {
-        service.spec.network.attachments().iter().any(|on| on.network == network.name && !on.local)
-    };
-    Ok(services.iter().filter(is_attached).map(|service| service_endpoint(service, &tasks, network)).collect())
+    services.retain(|it| it.spec.network.attachments().iter().any(|on| on.network == network.name && !on.local));
+    if services.is_empty() {
+        return Ok(Vec::new());
+    }
+    let ids = services.iter().map(|service| service.id.to_string()).collect();
+    let mut tasks = std::collections::BTreeMap::<_, Vec<Task>>::new();
+    for task in client.control.tasks(ListTasksRequest { services: ids, ..Default::default() }).await?.tasks {
+        tasks.entry(task.service).or_default().push(task);
+    }
+    Ok(services.iter().map(|it| service_endpoint(it, &tasks.remove(&it.id).unwrap_or_default(), network)).collect())
 }
 
 fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -> ServiceEndpoint {
-    let own = || tasks.iter().filter(|task| task.service == service.id);
     let vips = service.endpoint.vips.iter().filter(|vip| vip.network.to_string() == network.id);
     let vips = vips.map(|vip| vip.address.to_string()).collect();
     ServiceEndpoint {
@@ -128,8 +129,8 @@ fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -
         name: service.spec.name.clone(),
         networks: vec![EndpointNetwork { network: network.id.clone(), vips, ..EndpointNetwork::default() }],
         ports: service.endpoint.ports.iter().cloned().map(Into::into).collect(),
-        backends: own().filter_map(Backend::from_task).map(Into::into).collect(),
-        version: own().map(|task| task.meta.version).fold(service.meta.version, u64::max),
+        backends: tasks.iter().filter_map(Backend::from_task).map(Into::into).collect(),
+        version: tasks.iter().map(|task| task.meta.version).fold(service.meta.version, u64::max),
         ..ServiceEndpoint::default()
     }
 }

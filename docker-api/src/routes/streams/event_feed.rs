@@ -4,7 +4,6 @@
 
 use std::sync::{Arc, Weak};
 
-use api::control::GetClusterRequest;
 use api::node::{Event, EventsRequest};
 use bytes::Bytes;
 use model::Timestamp;
@@ -114,8 +113,8 @@ pub async fn read_swarm(mut engine: Engine, request: EventsRequest, mut handle: 
                 continue;
             };
             if !is_swarm {
-                let cluster = engine.control.get_cluster(GetClusterRequest {}).await;
-                is_swarm = !cluster.is_ok_and(|it| it.into_inner().cluster.and_then(|it| it.identity).is_none());
+                let cluster = engine.control.cluster().await;
+                is_swarm = !cluster.is_ok_and(|it| it.cluster.and_then(|it| it.identity).is_none());
             }
             if is_swarm {
                 handle(event);

@@ -40,7 +40,7 @@ async fn respond(mut engine: Engine, target: Target, version: ApiVersion, query:
     // These routes have no parameter `until`.
     let request = LogsRequest { until: None, ..logs::request(query)? };
     let local_node = engine.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
-    let watched = WatchStackRequest { stack: String::new(), services: vec![target.service.to_string()] };
+    let watched = WatchStackRequest { services: vec![target.service.to_string()], ..Default::default() };
     let watch = StateWatch::with_retry(engine.control.clone(), watched, RetryWindow::new(RETRY_TIMEOUT, drop));
     let watch = watch.await.map_err(ApiError::unavailable)?;
     let (mux, details, failure) = Default::default();

@@ -10,7 +10,7 @@ use crate::parse::swarm::{cluster_spec, external_ca};
 use crate::types::{JoinTokens, Swarm, SwarmSpec, SwarmUnlockKey};
 
 pub async fn inspect(mut engine: Engine) -> Result<Json<Swarm>> {
-    let Members { cluster, autolock, .. } = state::members(&mut engine).await?;
+    let Members { cluster, autolock, .. } = state::members_named(&mut engine, Vec::new()).await?;
     let mut join_tokens = JoinTokens::default();
     // For other roles these requests would be denied, and each denial would be audited.
     if engine.caller().role == model::access::Role::Admin {
@@ -21,7 +21,7 @@ pub async fn inspect(mut engine: Engine) -> Result<Json<Swarm>> {
 }
 
 pub async fn update(mut engine: Engine, query: Query, Json(given): Json<SwarmSpec>) -> Result<()> {
-    let cluster = state::members(&mut engine).await?.cluster;
+    let cluster = state::members_named(&mut engine, Vec::new()).await?.cluster;
     if state::expected_version(&query, "swarm")? != cluster.meta.version {
         return Err(state::out_of_sequence());
     }

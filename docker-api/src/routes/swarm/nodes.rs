@@ -30,14 +30,14 @@ pub async fn inspect(mut engine: Engine, Name(name): Name) -> Result<Json<Node>>
 }
 
 pub async fn update(mut engine: Engine, Name(name): Name, query: Query, Json(given): Json<NodeSpec>) -> Result<()> {
-    let node = select::node(&state::members(&mut engine).await?.nodes, &name)?.id.to_string();
+    let node = select::node(&state::members_named(&mut engine, vec![name.clone()]).await?.nodes, &name)?.id.to_string();
     let expected_version = state::expected_version(&query, "node")?;
     let spec = Some(parse::swarm::node_spec(given)?.into());
     engine.control.update_node(UpdateNodeRequest { node, spec, expected_version }).await.map(drop).map_err(rejected)
 }
 
 pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Result<()> {
-    let node = select::node(&state::members(&mut engine).await?.nodes, &name)?.id.to_string();
+    let node = select::node(&state::members_named(&mut engine, vec![name.clone()]).await?.nodes, &name)?.id.to_string();
     // Docker's clients cannot accept data loss, so `force` leaves the node's slots waiting for their volumes.
     let force = query.flag("force");
     let request = RemoveNodeRequest { node, force, keep_volumes: force, accept_data_loss: false };

@@ -1,11 +1,10 @@
 //! `/services`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::control::{CreateServiceRequest, RemoveServiceRequest, UpdateServiceRequest, WatchStackRequest};
 use axum::http::{HeaderMap, StatusCode};
-use model::{EndpointMode, Network, ServiceId, Task};
+use model::{EndpointMode, Network};
 use tonic::Code;
 
 use super::image::prepare_image;
@@ -25,30 +24,27 @@ const MAX_NETWORKS: usize = 1024;
 
 pub async fn list(mut engine: Engine, query: Query) -> Result<Json<Vec<Service>>> {
     let filters = query.filters(&["id", "label", "mode", "name", "runtime"])?;
-    let mut services = state::services(&mut engine).await?;
-    services.retain(|it| select::service_matches(&filters, it) && filters.any("runtime", |name| name == "container"));
+    let mut services = match query.flag("status") {
+        true => with_statuses(&mut engine).await?,
+        false => state::services(&mut engine).await?.into_iter().map(|service| (service, None)).collect(),
+    };
+    services
+        .retain(|(it, _)| select::service_matches(&filters, it) && filters.any("runtime", |name| name == "container"));
     let networks = state::networks(&mut engine).await?;
-    let mut shown: Vec<Service> = services.iter().map(|service| round_trip::show(service, &networks)).collect();
-    if query.flag("status") {
-        let statuses = statuses(&mut engine, &services).await?;
-        shown.iter_mut().zip(statuses).for_each(|(service, status)| service.service_status = Some(status));
-    }
-    Ok(Json(shown))
+    let show = |(service, service_status)| Service { service_status, ..round_trip::show(&service, &networks) };
+    Ok(Json(services.into_iter().map(show).collect()))
 }
 
-async fn statuses(engine: &mut Engine, services: &[model::Service]) -> Result<Vec<ServiceStatus>> {
-    let nodes: BTreeMap<_, _> = state::members(engine).await?.nodes.into_iter().map(|node| (node.id, node)).collect();
-    let mut tasks: BTreeMap<ServiceId, Vec<Task>> = BTreeMap::new();
-    for task in state::tasks_of(engine, services).await? {
-        tasks.entry(task.service).or_default().push(task);
-    }
-    let now = crate::clock::now();
-    let status = |service: &model::Service| {
-        let tasks = tasks.remove(&service.id).unwrap_or_default();
-        let running = tasks.iter().filter(|task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now));
-        convert::service_status(service, tasks.iter(), running.filter(|task| !task.is_canary()).count())
+async fn with_statuses(engine: &mut Engine) -> Result<Vec<(model::Service, Option<ServiceStatus>)>> {
+    state::require_manager(engine).await?;
+    let mut services = engine.control.counted_services(None, crate::clock::now()).await?;
+    services.retain(|(service, _)| state::is_visible(service));
+    let status = |model::TaskCounts { running, desired, completed, .. }| ServiceStatus {
+        running_tasks: running,
+        desired_tasks: desired,
+        completed_tasks: completed,
     };
-    Ok(services.iter().map(status).collect())
+    Ok(services.into_iter().map(|(service, counts)| (service, Some(status(counts)))).collect())
 }
 
 pub async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Result<Json<Service>> {
@@ -87,11 +83,11 @@ async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
         let needs_ports = !spec.ports.is_empty() && spec.mode.slots() != Some(0);
         (needs_vip || needs_ports) && *endpoint == model::Endpoint::default()
     };
-    let request = WatchStackRequest { stack: String::new(), services: vec![id] };
+    let request = WatchStackRequest { stack: String::new(), services: vec![id], deltas: true };
     let mut updates = engine.control.watch_stack(request).await?.into_inner();
     while let Some(update) = updates.message().await? {
         let services: Vec<model::Service> = state::decode(update.services)?;
-        if !services.iter().any(is_pending) {
+        if !update.delta.is_some_and(|delta| delta.same_services) && !services.iter().any(is_pending) {
             break;
         }
     }

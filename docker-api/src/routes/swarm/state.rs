@@ -1,8 +1,9 @@
 //! Reads the cluster's state, and reports errors with Docker's statuses and texts, which clients match.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::control::{GetClusterRequest, ListNetworksRequest, ListServicesRequest, ListTasksRequest};
+use api::control::{GetClusterResponse, ListServicesRequest, ListTasksRequest};
 use api::swarm::{GetSwarmRequest, GetSwarmResponse};
 use api::types::NodeRole;
 use model::{Cluster, Network, Node, Service, Task};
@@ -82,7 +83,16 @@ pub struct Members {
 
 pub async fn members(engine: &mut Engine) -> Result<Members> {
     require_manager(engine).await?;
-    let reply = engine.control.get_cluster(GetClusterRequest {}).await?.into_inner();
+    decode_members(engine.control.cluster_with_all_nodes().await?)
+}
+
+/// Like [`members`], but may omit the nodes that none of `names` can refer to.
+pub async fn members_named(engine: &mut Engine, names: Vec<String>) -> Result<Members> {
+    require_manager(engine).await?;
+    decode_members(engine.control.cluster_with_nodes(names).await?)
+}
+
+fn decode_members(reply: GetClusterResponse) -> Result<Members> {
     let cluster = reply.cluster.ok_or_else(|| ApiError::unavailable(NO_SWARM))?.try_into()?;
     Ok(Members {
         cluster,
@@ -94,46 +104,56 @@ pub async fn members(engine: &mut Engine) -> Result<Members> {
 }
 
 pub async fn networks(engine: &mut Engine) -> Result<Vec<Network>> {
-    decode(engine.control.list_networks(ListNetworksRequest::default()).await?.into_inner().networks)
+    Ok(engine.control.networks().await?)
 }
 
 /// Returns the swarm's services, including those that are being removed. The services of Compose projects are left out,
 /// because Docker's clients know their tasks as plain containers.
 pub async fn all_services(engine: &mut Engine) -> Result<Vec<Service>> {
+    services_named(engine, Vec::new()).await
+}
+
+/// Like [`all_services`], but if there are `names`, may omit the services that none of them can refer to.
+pub async fn services_named(engine: &mut Engine, names: Vec<String>) -> Result<Vec<Service>> {
     require_manager(engine).await?;
-    let reply = engine.control.list_services(ListServicesRequest::default()).await?.into_inner();
-    let mut services: Vec<Service> = decode(reply.services)?;
+    let mut services = engine.control.services(ListServicesRequest { names, ..Default::default() }).await?;
     services.retain(|service| service.spec.uses_rolling_updates());
     Ok(services)
 }
 
-/// Returns the services that clients see. As in Swarm, a removed service is gone before its tasks have stopped.
-pub async fn services(engine: &mut Engine) -> Result<Vec<Service>> {
-    Ok(all_services(engine).await?.into_iter().filter(|service| !service.removing).collect())
+/// Returns whether clients see a service. As in Swarm, a removed service is gone before its tasks have stopped.
+pub fn is_visible(service: &Service) -> bool {
+    service.spec.uses_rolling_updates() && !service.removing
 }
 
-/// Returns the tasks of `services`. As in Swarm, the reason why a task is pending is its error.
-pub async fn tasks_of(engine: &mut Engine, services: &[Service]) -> Result<Vec<Task>> {
-    // An empty list would select every task.
-    if services.is_empty() {
-        return Ok(Vec::new());
+/// Returns the services that clients see.
+pub async fn services(engine: &mut Engine) -> Result<Vec<Service>> {
+    Ok(all_services(engine).await?.into_iter().filter(is_visible).collect())
+}
+
+/// Returns the tasks that `request` selects. As in Swarm, the reason why a task is pending is its error.
+pub async fn tasks(engine: &mut Engine, request: ListTasksRequest) -> Result<Vec<Task>> {
+    let mut list = engine.control.tasks(request).await?;
+    for task in list.tasks.iter_mut().filter(|task| task.status.error.is_none()) {
+        task.status.error = list.waiting.remove(&task.id.to_string());
     }
-    let services = services.iter().map(|service| service.id.to_string()).collect();
-    let mut reply = engine.control.list_tasks(ListTasksRequest { stack: None, services }).await?.into_inner();
-    let mut tasks: Vec<Task> = decode(reply.tasks)?;
-    for task in tasks.iter_mut().filter(|task| task.status.error.is_none()) {
-        task.status.error = reply.waiting.remove(&task.id.to_string());
-    }
-    Ok(tasks)
+    Ok(list.tasks)
 }
 
 /// Finds a service by ID, name or ID prefix.
 pub async fn find_service(engine: &mut Engine, name: &str) -> Result<Service> {
-    Ok(select::service(&services(engine).await?, name)?.clone())
+    let mut services = services_named(engine, vec![name.to_owned()]).await?;
+    services.retain(is_visible);
+    Ok(select::service(&services, name)?.clone())
 }
 
 /// Finds a task by ID, name or ID prefix.
 pub async fn find_task(engine: &mut Engine, name: &str) -> Result<Task> {
-    let services = all_services(engine).await?;
-    Ok(select::task(&tasks_of(engine, &services).await?, name)?.clone())
+    require_manager(engine).await?;
+    let mut tasks = tasks(engine, ListTasksRequest { prefix: Some(name.to_owned()), ..Default::default() }).await?;
+    let owners = BTreeSet::from_iter(tasks.iter().map(|task| task.service));
+    let owners = services_named(engine, owners.iter().map(ToString::to_string).collect()).await?;
+    let owners = BTreeSet::from_iter(owners.iter().map(|service| service.id));
+    tasks.retain(|task| owners.contains(&task.service));
+    Ok(select::task(&tasks, name)?.clone())
 }

@@ -2,6 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::control::ListTasksRequest;
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use futures::StreamExt;
 use model::{NodeId, Service, ServiceId, TaskState};
 
 use super::state;
@@ -12,16 +17,23 @@ use crate::{convert, select};
 
 const FILTERS: [&str; 8] = ["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
 
-pub async fn list(mut engine: Engine, query: Query) -> Result<Json<Vec<Task>>> {
+pub async fn list(mut engine: Engine, query: Query) -> Result<Response> {
     let filters = query.filters(&FILTERS)?;
     let desired = filters.values("desired-state").map(task_state).collect::<Result<Vec<_>>>()?;
-    let services = selected_services(state::all_services(&mut engine).await?, &filters)?;
+    let names = filters.values("service").map(str::to_owned).collect();
+    let services = selected_services(state::services_named(&mut engine, names).await?, &filters)?;
     let nodes = selected_nodes(&mut engine, &filters).await?;
-    let tasks = state::tasks_of(&mut engine, &services).await?;
+    let request = ListTasksRequest {
+        services: services.iter().map(|service| service.id.to_string()).collect(),
+        nodes: nodes.iter().map(ToString::to_string).collect(),
+        ..Default::default()
+    };
+    // An empty list would select every task.
+    let tasks = if services.is_empty() { Vec::new() } else { state::tasks(&mut engine, request).await? };
     let networks = state::networks(&mut engine).await?;
-    let services: BTreeMap<ServiceId, &Service> = services.iter().map(|service| (service.id, service)).collect();
-    let describe = |task: &model::Task| {
-        let service = *services.get(&task.service)?;
+    let services: BTreeMap<ServiceId, Service> = services.into_iter().map(|service| (service.id, service)).collect();
+    let describe = move |task: &model::Task| {
+        let service = services.get(&task.service)?;
         // `docker stack rm` waits forever if it has counted a terminated task that then disappears.
         let is_gone = service.removing && task.status.state.is_terminal();
         let matches = filters.any("id", |wanted| task.id.to_string().starts_with(wanted))
@@ -32,13 +44,28 @@ pub async fn list(mut engine: Engine, query: Query) -> Result<Json<Vec<Task>>> {
             && (nodes.is_empty() || task.node.or(task.pinned_node).is_some_and(|node| nodes.contains(&node)));
         (matches && !is_gone).then(|| convert::swarm_task(task, service, &networks))
     };
-    Ok(Json(tasks.iter().filter_map(describe).collect()))
+    Ok(json_array(tasks.into_iter().filter_map(move |task| describe(&task))))
+}
+
+/// Encodes `tasks` while the client reads them, because the array can have hundreds of megabytes.
+fn json_array(tasks: impl Iterator<Item = Task> + Send + 'static) -> Response {
+    let batches = futures::stream::iter(tasks.enumerate()).chunks(128).then(|batch| async move {
+        tokio::task::yield_now().await;
+        let mut bytes = Vec::new();
+        for (index, task) in batch {
+            bytes.extend((index > 0).then_some(b','));
+            serde_json::to_writer(&mut bytes, &task)?;
+        }
+        Ok::<_, serde_json::Error>(bytes)
+    });
+    let text = |text: &str| futures::stream::iter([Ok(text.as_bytes().to_vec())]);
+    let body = Body::from_stream(text("[").chain(batches).chain(text("]\n")));
+    ([(CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 pub async fn inspect(mut engine: Engine, Name(name): Name) -> Result<Json<Task>> {
-    let services = state::all_services(&mut engine).await?;
-    let tasks = state::tasks_of(&mut engine, &services).await?;
-    let task = select::task(&tasks, &name)?;
+    let task = &state::find_task(&mut engine, &name).await?;
+    let services = state::services_named(&mut engine, vec![task.service.to_string()]).await?;
     let service = select::service(&services, &task.service.to_string())?;
     Ok(Json(convert::swarm_task(task, service, &state::networks(&mut engine).await?)))
 }
@@ -57,6 +84,7 @@ fn selected_services(mut services: Vec<Service>, filters: &Filters) -> Result<Ve
 }
 
 async fn selected_nodes(engine: &mut Engine, filters: &Filters) -> Result<BTreeSet<NodeId>> {
-    let nodes = if filters.has("node") { state::members(engine).await?.nodes } else { Vec::new() };
+    let names = filters.values("node").map(str::to_owned).collect();
+    let nodes = if filters.has("node") { state::members_named(engine, names).await?.nodes } else { Vec::new() };
     filters.values("node").map(|name| Ok(select::node(&nodes, name)?.id)).collect()
 }

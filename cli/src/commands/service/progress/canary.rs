@@ -14,7 +14,7 @@ use crate::output::progress;
 pub fn awaits_promotion(view: &ProjectState, service: &Service) -> bool {
     let (mut pending, mut seen) = (vec![service], BTreeSet::new());
     while let Some(service) = pending.pop() {
-        let tasks = || view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
+        let tasks = || view.service_tasks(service.id).iter().filter(|task| task.is_live());
         if service.canary().is_some_and(|canary| canary.phase == CanaryPhase::Waiting) {
             let is_starting = |task: &Task| {
                 task.node.is_some() && task.desired == TaskState::Running && task.status.state < TaskState::Running

@@ -134,8 +134,8 @@ impl ConvergenceTracker {
         if let Some(convergence) = self.check_update(service) {
             return convergence;
         }
-        let is_current = |task: &&Task| task.service == id && task.spec_version == service.spec_version;
-        let tasks: Vec<&Task> = view.tasks.iter().filter(is_current).collect();
+        let is_current = |task: &&Task| task.spec_version == service.spec_version;
+        let tasks: Vec<&Task> = view.service_tasks(id).iter().filter(is_current).collect();
         if service.spec.mode.is_job() {
             self.check_job(view, service, &tasks, now)
         } else {
@@ -185,7 +185,8 @@ impl ConvergenceTracker {
         let is_surplus = |task: &&Task| !service.has_slot(task.slot);
         let count_matches = live().count() >= self.min_tasks(service) && !live().any(is_surplus);
         let initial = if count_matches { Convergence::Converged } else { Convergence::Pending(None) };
-        live().fold(initial, |convergence, task| convergence.and(self.check_task(view, service, task, now)))
+        let completes = view.is_awaited_to_complete(service);
+        live().fold(initial, |convergence, task| convergence.and(self.check_task(view, service, task, completes, now)))
     }
 
     fn check_job(&mut self, view: &ProjectState, service: &Service, tasks: &[&Task], now: Duration) -> Convergence {
@@ -201,7 +202,7 @@ impl ConvergenceTracker {
                 );
                 return Convergence::Failed(WaitError::JobFailed(message, 1));
             }
-            next = match self.check_task(view, service, task, now) {
+            next = match self.check_task(view, service, task, true, now) {
                 Convergence::Failed(WaitError::Failed(reason)) => {
                     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
                     let code = code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0).unwrap_or(1);
@@ -217,10 +218,17 @@ impl ConvergenceTracker {
         if done >= wanted { Convergence::Converged } else { next }
     }
 
-    fn check_task(&mut self, view: &ProjectState, service: &Service, task: &Task, now: Duration) -> Convergence {
+    fn check_task(
+        &mut self,
+        view: &ProjectState,
+        service: &Service,
+        task: &Task,
+        runs_to_completion: bool,
+        now: Duration,
+    ) -> Convergence {
         let why = || view.waiting.get(&task.id).map_or("a dependency has failed", String::as_str);
         let criteria = TaskCriteria {
-            runs_to_completion: service.spec.mode.is_job() || view.is_awaited_to_complete(service),
+            runs_to_completion,
             monitor: service.spec.update.unwrap_or_default().monitor,
             monitored_until: service.update.as_ref().map_or(Timestamp::NEVER, |update| update.completed_at),
             blocked_reason: view.blocked.contains(&task.id).then(why),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use api::client::retry::RETRY_TIMEOUT;
-use api::control::{GetClusterRequest, WatchAuditLogRequest};
+use api::control::WatchAuditLogRequest;
 use api::types::AuditEvent;
 use compose::{ProjectState, StateWatch};
 use model::{Node, Service, ServiceId, Task, TaskState, Timestamp, UpdateState};
@@ -184,8 +184,8 @@ fn earlier_rollbacks(view: &ProjectState, events: &[AuditEvent]) -> BTreeMap<Ser
 
 /// Returns the cluster's nodes, or an empty list if no manager responds.
 async fn nodes(client: &mut Client) -> Vec<Node> {
-    let reply = client.control.get_cluster(GetClusterRequest {}).await;
-    let nodes = reply.map(|reply| reply.into_inner().nodes).unwrap_or_default();
+    let reply = client.control.cluster_with_all_nodes().await;
+    let nodes = reply.map(|reply| reply.nodes).unwrap_or_default();
     nodes.into_iter().filter_map(|node| node.try_into().ok()).collect()
 }
 
@@ -240,7 +240,7 @@ fn superseded_error(change: &str, outcome: Option<WaitError>) -> WaitError {
 
 /// Returns the number of up-to-date tasks that are serving or complete, and the desired number of tasks.
 fn counts(view: &ProjectState, service: &Service) -> (usize, usize) {
-    let tasks = || view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
+    let tasks = || view.service_tasks(service.id).iter().filter(|task| task.is_live());
     let is_done = |task: &&Task| {
         let current = task.spec_version == service.spec_version && !task.is_canary();
         current && (task.status.is_serving() || task.status.state == TaskState::Complete)
@@ -252,7 +252,7 @@ fn counts(view: &ProjectState, service: &Service) -> (usize, usize) {
 /// Returns the reason why a task of the service is not running yet, such as no suitable node or a dependency that is
 /// not ready.
 fn pending_reason<'a>(view: &'a ProjectState, service: &Service) -> Option<&'a str> {
-    let mut tasks = view.tasks.iter().filter(|task| task.service == service.id && task.is_live());
+    let mut tasks = view.service_tasks(service.id).iter().filter(|task| task.is_live());
     tasks.find_map(|task| view.waiting.get(&task.id)).map(String::as_str)
 }
 

@@ -1,0 +1,158 @@
+//! Reads the lists of the control API page by page.
+//!
+//! An older manager ignores some filters and sends everything in one page, so callers must accept additional objects.
+
+use std::collections::BTreeMap;
+
+use model::{Network, Node, Service, Task, TaskCounts, Timestamp};
+use tonic::Status;
+
+use super::PolicyChannel;
+use crate::control::control_client::ControlClient;
+use crate::control::{
+    self, GetClusterRequest, GetClusterResponse, ListNetworksRequest, ListServicesRequest, ListTasksRequest, NodeFilter,
+};
+use crate::{Error, types};
+
+/// The result of [`ControlClient::tasks`].
+#[derive(Debug, Default)]
+pub struct TaskList {
+    /// The tasks, ordered by ID.
+    pub tasks: Vec<Task>,
+    /// The reason why a task waits, by task ID.
+    pub waiting: BTreeMap<String, String>,
+}
+
+/// Converts tasks to the model. Consecutive tasks share equal specs, which are most of their size.
+///
+/// # Errors
+/// Fails if a task is invalid.
+pub fn decode_tasks(tasks: Vec<types::Task>) -> Result<Vec<Task>, Error> {
+    let mut decoded: Vec<Task> = Vec::with_capacity(tasks.len());
+    for task in tasks {
+        let mut task = Task::try_from(task)?;
+        if let Some(same) = decoded.iter().rev().take(8).find(|other| other.spec == task.spec) {
+            task.spec = same.spec.clone();
+        }
+        decoded.push(task);
+    }
+    Ok(decoded)
+}
+
+impl ControlClient<PolicyChannel> {
+    /// Returns the tasks that `request` selects.
+    pub async fn tasks(&mut self, mut request: ListTasksRequest) -> Result<TaskList, Status> {
+        let mut list = TaskList::default();
+        request.page_token = Some(String::new());
+        while request.page_token.is_some() {
+            let page = self.list_tasks(request.clone()).await?.into_inner();
+            list.tasks.extend(decode_tasks(page.tasks)?);
+            list.waiting.extend(page.waiting);
+            request.page_token = page.next_page_token;
+        }
+        list.tasks.sort_by_cached_key(|task| task.id);
+        // An older manager that becomes the leader between two pages starts over.
+        list.tasks.dedup_by_key(|task| task.id);
+        Ok(list)
+    }
+
+    /// Returns the services that `request` selects, ordered by ID.
+    pub async fn services(&mut self, request: ListServicesRequest) -> Result<Vec<Service>, Status> {
+        Ok(self.service_pages(request).await?.into_iter().map(|(service, _)| service).collect())
+    }
+
+    /// Returns the services of `stack`, or all services, with their task counts. `now` is needed only if the manager is
+    /// too old to count tasks.
+    pub async fn counted_services(
+        &mut self,
+        stack: Option<String>,
+        now: Timestamp,
+    ) -> Result<Vec<(Service, TaskCounts)>, Status> {
+        let request = ListServicesRequest { stack: stack.clone(), count_tasks: true, ..Default::default() };
+        let services = self.service_pages(request).await?;
+        let (mut tasks, mut nodes) = (Vec::new(), BTreeMap::new());
+        if services.iter().any(|(_, counts)| counts.is_none()) {
+            tasks = self.tasks(ListTasksRequest { stack, ..Default::default() }).await?.tasks;
+            for node in self.cluster_with_all_nodes().await?.nodes {
+                let node = Node::try_from(node)?;
+                nodes.insert(node.id, node);
+            }
+        }
+        let is_running = |task: &Task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now);
+        let counted = services.into_iter().map(|(service, counts)| {
+            let own = Vec::from_iter(tasks.iter().filter(|task| task.service == service.id));
+            let counts = counts.unwrap_or_else(|| TaskCounts::new(&service, &own, is_running));
+            (service, counts)
+        });
+        Ok(counted.collect())
+    }
+
+    async fn service_pages(
+        &mut self,
+        mut request: ListServicesRequest,
+    ) -> Result<Vec<(Service, Option<TaskCounts>)>, Status> {
+        let mut services = BTreeMap::new();
+        request.page_token = Some(String::new());
+        while request.page_token.is_some() {
+            let mut page = self.list_services(request.clone()).await?.into_inner();
+            for service in page.services {
+                let counts = page.counts.remove(&service.id).map(TaskCounts::from);
+                let service = Service::try_from(service)?;
+                services.insert(service.id, (service, counts));
+            }
+            request.page_token = page.next_page_token;
+        }
+        Ok(services.into_values().collect())
+    }
+
+    /// Returns the cluster's networks without their leases.
+    pub async fn networks(&mut self) -> Result<Vec<Network>, Status> {
+        let response = self.list_networks(ListNetworksRequest { stack: None, omit_leases: true }).await?.into_inner();
+        Ok(response.networks.into_iter().map(Network::try_from).collect::<Result<_, Error>>()?)
+    }
+
+    /// Returns the cluster without its nodes.
+    pub async fn cluster(&mut self) -> Result<GetClusterResponse, Status> {
+        self.cluster_with_nodes(Vec::new()).await
+    }
+
+    /// Returns the cluster and the nodes with these hostnames, IDs or ID prefixes.
+    pub async fn cluster_with_nodes(&mut self, names: Vec<String>) -> Result<GetClusterResponse, Status> {
+        // This keeps the request below the size limit for viewers.
+        let is_short = names.len() <= 1000;
+        self.cluster_pages(is_short.then_some(NodeFilter { names })).await
+    }
+
+    /// Returns the cluster and all its nodes.
+    pub async fn cluster_with_all_nodes(&mut self) -> Result<GetClusterResponse, Status> {
+        self.cluster_pages(None).await
+    }
+
+    async fn cluster_pages(&mut self, nodes: Option<NodeFilter>) -> Result<GetClusterResponse, Status> {
+        let request = |token| GetClusterRequest { page_token: Some(token), nodes: nodes.clone() };
+        let mut all = self.get_cluster(request(String::new())).await?.into_inner();
+        while let Some(token) = all.next_page_token.take() {
+            let mut page = self.get_cluster(request(token)).await?.into_inner();
+            page.nodes.retain(|node| all.nodes.last().is_none_or(|last| node.id > last.id));
+            all.nodes.extend(page.nodes);
+            all.next_page_token = page.next_page_token;
+        }
+        Ok(all)
+    }
+}
+
+impl From<TaskCounts> for control::TaskCounts {
+    fn from(TaskCounts { running, desired, completed, ready_canaries }: TaskCounts) -> Self {
+        let [running, desired, completed, ready_canaries] =
+            [running, desired, completed, ready_canaries].map(|count| count as u64);
+        Self { running, desired, completed, ready_canaries }
+    }
+}
+
+impl From<control::TaskCounts> for TaskCounts {
+    fn from(control::TaskCounts { running, desired, completed, ready_canaries }: control::TaskCounts) -> Self {
+        let [running, desired, completed, ready_canaries] =
+            [running, desired, completed, ready_canaries].map(|count| usize::try_from(count).unwrap_or(usize::MAX));
+        Self { running, desired, completed, ready_canaries }
+    }
+}

@@ -1,0 +1,176 @@
+//! Filters the lists of tasks, services and nodes, and splits them into pages. Pure.
+//!
+//! A page token names the last object of the previous page, so the managers keep no state between pages.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::control::{
+    GetClusterRequest, ListNetworksRequest, ListNetworksResponse, ListServicesRequest, ListServicesResponse,
+    ListTasksRequest, ListTasksResponse,
+};
+use api::types;
+use model::{Network, Node, NodeId, NodeState, Service, ServiceId, SlotKey, Task, TaskCounts, TaskId, Timestamp};
+use prost::Message;
+use tonic::Status;
+
+use super::{parse, pending_reason};
+use crate::orchestrator::orphaned::OrphanDelay;
+use crate::state::State;
+
+/// The size at which a page is full, in bytes. Its last object or slot may exceed it.
+pub const PAGE_BYTES: usize = 1 << 20;
+
+/// The objects of one response.
+struct Page<'a, M, W> {
+    objects: Vec<&'a M>,
+    encoded: Vec<W>,
+    next_token: Option<String>,
+}
+
+impl<'a, M: Clone, W: Message + From<M>> Page<'a, M, W> {
+    /// Takes objects until the page is full, or all of them unless `is_paged`. Objects with the same `token` stay
+    /// together.
+    fn fill(objects: impl Iterator<Item = &'a M>, is_paged: bool, token: impl Fn(&M) -> String) -> Self {
+        let (mut page, mut bytes) = (Self { objects: Vec::new(), encoded: Vec::new(), next_token: None }, 0);
+        for object in objects {
+            if is_paged && bytes >= PAGE_BYTES {
+                page.next_token = page.objects.last().map(|last| token(last)).filter(|last| *last != token(object));
+                if page.next_token.is_some() {
+                    break;
+                }
+            }
+            let encoded = W::from(object.clone());
+            bytes += encoded.encoded_len();
+            page.encoded.push(encoded);
+            page.objects.push(object);
+        }
+        page
+    }
+}
+
+/// Returns the position after which a page starts, or `None` for the first page.
+fn position<T>(token: Option<&str>, parse: impl FnOnce(&str) -> Option<T>) -> Result<Option<T>, Status> {
+    let invalid = || Status::invalid_argument("invalid page token: request the list again from its first page");
+    token.filter(|token| !token.is_empty()).map(|token| parse(token).ok_or_else(invalid)).transpose()
+}
+
+fn slot_of(task: &Task) -> (ServiceId, SlotKey) {
+    (task.service, task.slot_key())
+}
+
+fn slot_token(task: &Task) -> String {
+    match task.slot_key() {
+        SlotKey::Slot(slot) => format!("{}.{slot}", task.service),
+        SlotKey::Node(node) => format!("{}.{node}", task.service),
+    }
+}
+
+fn parse_slot(token: &str) -> Option<(ServiceId, SlotKey)> {
+    let (service, slot) = token.split_once('.')?;
+    let slot = slot.parse().map(SlotKey::Node).or_else(|_| slot.parse().map(SlotKey::Slot));
+    Some((service.parse().ok()?, slot.ok()?))
+}
+
+/// Returns whether `wanted` contains `name` or a prefix of `id`.
+fn is_named(wanted: &BTreeSet<&str>, name: &str, id: &str) -> bool {
+    wanted.contains(name) || (1..=id.len()).any(|length| wanted.contains(&id[..length]))
+}
+
+fn service_ids(state: &State, stack: Option<&str>) -> BTreeSet<ServiceId> {
+    match stack {
+        Some(stack) => {
+            let is_member = |service: &&Service| service.spec.stack.as_ref().is_some_and(|it| it.stack == stack);
+            state.services.values().filter(is_member).map(|service| service.id).collect()
+        }
+        None => state.services.keys().copied().collect(),
+    }
+}
+
+/// Returns a page of tasks. `delays` is called only if one of them is on a node that is down.
+pub fn tasks(
+    state: &State,
+    request: &ListTasksRequest,
+    delays: impl FnOnce() -> BTreeMap<TaskId, OrphanDelay>,
+) -> Result<ListTasksResponse, Status> {
+    let after = position(request.page_token.as_deref(), parse_slot)?;
+    let nodes = request.nodes.iter().map(|id| parse(id)).collect::<Result<BTreeSet<NodeId>, _>>()?;
+    let named = request.services.iter().map(|id| parse(id)).collect::<Result<BTreeSet<ServiceId>, _>>()?;
+    let mut services = service_ids(state, request.stack.as_deref());
+    services.retain(|id| (named.is_empty() || named.contains(id)) && after.is_none_or(|(first, _)| *id >= first));
+
+    let is_on_nodes = |task: &Task| task.node.or(task.pinned_node).is_some_and(|node| nodes.contains(&node));
+    let candidates: Box<dyn Iterator<Item = &Task>> = if nodes.is_empty() {
+        Box::new(services.iter().flat_map(|id| state.tasks_of(*id)))
+    } else {
+        let assigned = nodes.iter().flat_map(|node| state.tasks_on(*node)).map(|task| &**task);
+        let found = assigned.chain(state.unassigned_tasks().filter(|task| is_on_nodes(task)));
+        let slots = BTreeSet::from_iter(found.filter(|task| services.contains(&task.service)).map(slot_of));
+        let tasks = slots.into_iter().flat_map(|(service, slot)| state.tasks_in_slot(service, slot));
+        Box::new(tasks.filter(|task| request.whole_slots || is_on_nodes(task)))
+    };
+    let selected = candidates.skip_while(|task| Some(slot_of(task)) <= after).filter(|task| {
+        request.prefix.as_ref().is_none_or(|it| task.name.starts_with(it) || task.id.to_string().starts_with(it))
+    });
+    let page = Page::<Task, types::Task>::fill(selected, request.page_token.is_some(), slot_token);
+    let waiting = waiting(state, &page.objects, delays);
+    Ok(ListTasksResponse { tasks: page.encoded, waiting, next_page_token: page.next_token })
+}
+
+fn waiting(
+    state: &State,
+    tasks: &[&Task],
+    delays: impl FnOnce() -> BTreeMap<TaskId, OrphanDelay>,
+) -> BTreeMap<String, String> {
+    let reasons = pending_reason::explain(state, tasks.iter().copied());
+    let mut waiting = BTreeMap::from_iter(reasons.into_iter().map(|(id, reason)| (id.to_string(), reason.text)));
+    if tasks.iter().filter_map(|task| state.nodes.get(&task.node?)).any(|node| node.state == NodeState::Down) {
+        let delays = delays();
+        waiting.extend(tasks.iter().filter_map(|task| Some((task.id.to_string(), delays.get(&task.id)?.to_string()))));
+    }
+    waiting
+}
+
+/// Returns a page of services.
+pub fn services(state: &State, request: &ListServicesRequest, now: Timestamp) -> Result<ListServicesResponse, Status> {
+    let after: Option<ServiceId> = position(request.page_token.as_deref(), |token| token.parse().ok())?;
+    let names = BTreeSet::from_iter(request.names.iter().map(String::as_str));
+    let ids = service_ids(state, request.stack.as_deref()).into_iter().filter(|id| Some(*id) > after);
+    let selected = ids.filter_map(|id| state.services.get(&id));
+    let selected = selected.filter(|it| names.is_empty() || is_named(&names, &it.spec.name, &it.id.to_string()));
+    let page = Page::<Service, types::Service>::fill(selected, request.page_token.is_some(), |it| it.id.to_string());
+    let is_running = |task: &Task| task.counts_as_running(task.node.and_then(|id| state.nodes.get(&id)), now);
+    let counts = page.objects.iter().filter(|_| request.count_tasks).map(|service| {
+        let tasks = Vec::from_iter(state.tasks_of(service.id));
+        (service.id.to_string(), TaskCounts::new(service, &tasks, is_running).into())
+    });
+    Ok(ListServicesResponse { counts: counts.collect(), services: page.encoded, next_page_token: page.next_token })
+}
+
+/// Returns a page of nodes, and the token of the next page.
+pub fn nodes(state: &State, request: &GetClusterRequest) -> Result<(Vec<types::Node>, Option<String>), Status> {
+    let after: Option<NodeId> = position(request.page_token.as_deref(), |token| token.parse().ok())?;
+    let selected: Vec<&Node> = match &request.nodes {
+        None => state.nodes.values().collect(),
+        Some(filter) => {
+            // IDs sort like their text.
+            let names = BTreeSet::from_iter(filter.names.iter().map(String::as_str));
+            let by_id = names.iter().map(|name| state.nodes.get(&name.parse::<NodeId>().ok()?));
+            let matches = |node: &&Node| is_named(&names, &node.description.hostname, &node.id.to_string());
+            by_id.collect::<Option<_>>().unwrap_or_else(|| state.nodes.values().filter(matches).collect())
+        }
+    };
+    let selected = selected.into_iter().filter(|node| Some(node.id) > after);
+    let page = Page::<Node, types::Node>::fill(selected, request.page_token.is_some(), |node| node.id.to_string());
+    Ok((page.encoded, page.next_token))
+}
+
+/// Returns the networks of a stack, or all networks.
+pub fn networks(state: &State, request: &ListNetworksRequest) -> ListNetworksResponse {
+    let selected = state.networks.values().filter(|it| request.stack.is_none() || it.spec.stack == request.stack);
+    let encode = |network: &Network| {
+        let Network { id, meta, spec, subnets, leases, claims } = network;
+        let leases = if request.omit_leases { Default::default() } else { leases.clone() };
+        Network { id: *id, meta: *meta, spec: spec.clone(), subnets: subnets.clone(), leases, claims: claims.clone() }
+    };
+    ListNetworksResponse { networks: selected.map(|network| encode(network).into()).collect() }
+}

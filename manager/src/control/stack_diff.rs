@@ -1,0 +1,108 @@
+//! Computes the messages of `WatchStack` from consecutive states. Pure.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use api::control::{ListNetworksRequest, StackDelta, StackState};
+use api::types;
+use model::{Service, ServiceId, Task, TaskId};
+use prost::Message;
+
+use super::lists::{self, PAGE_BYTES};
+use super::pending_reason::{self, PendingReason};
+use crate::state::State;
+
+/// The objects that a client watches.
+pub enum WatchTarget {
+    /// All services and networks of the named stack.
+    Stack(String),
+    /// Individual services.
+    Services(Vec<ServiceId>),
+}
+
+/// The state that one client will have once it has received the unsent changes.
+pub struct StackDiff {
+    target: WatchTarget,
+    /// Whether the client accepts deltas. Otherwise each message has the whole state.
+    deltas: bool,
+    /// The version of the latest state, or `None` before the first.
+    version: Option<u64>,
+    services: Vec<Service>,
+    networks: Vec<types::Network>,
+    tasks: BTreeMap<TaskId, (Arc<Task>, Option<PendingReason>)>,
+    unsent_tasks: VecDeque<TaskId>,
+    has_unsent_services: bool,
+}
+
+impl StackDiff {
+    pub fn new(target: WatchTarget, deltas: bool) -> Self {
+        let (services, networks, tasks, unsent_tasks) = Default::default();
+        Self { target, deltas, version: None, services, networks, tasks, unsent_tasks, has_unsent_services: false }
+    }
+
+    /// Returns whether [`next_message`](Self::next_message) has returned every change.
+    pub fn is_sent(&self) -> bool {
+        self.unsent_tasks.is_empty() && !self.has_unsent_services
+    }
+
+    /// Queues what differs in `state`. Returns the number of tasks and nodes that it had to examine.
+    pub fn advance(&mut self, state: &State) -> usize {
+        let (services, networks): (Vec<&Service>, _) = match &self.target {
+            WatchTarget::Stack(stack) => {
+                let request = ListNetworksRequest { stack: Some(stack.clone()), omit_leases: true };
+                (state.services_of_stack(stack).collect(), lists::networks(state, &request).networks)
+            }
+            WatchTarget::Services(ids) => (ids.iter().filter_map(|id| state.services.get(id)).collect(), Vec::new()),
+        };
+        let tasks = Vec::from_iter(services.iter().flat_map(|service| state.tasks_of(service.id)));
+        let is_first = self.version.replace(state.version).is_none();
+        if is_first || networks != self.networks || !self.services.iter().eq(services.iter().copied()) {
+            (self.services, self.networks) = (services.into_iter().cloned().collect(), networks);
+            self.has_unsent_services = true;
+        }
+        let mut reasons = pending_reason::explain(state, tasks.iter().copied());
+        let mut known = std::mem::take(&mut self.tasks);
+        for task in tasks.iter().filter_map(|task| state.tasks.get(&task.id)) {
+            let entry = (task.clone(), reasons.remove(&task.id));
+            if known.remove(&task.id).as_ref() != Some(&entry) {
+                self.unsent_tasks.push_back(task.id);
+            }
+            self.tasks.insert(task.id, entry);
+        }
+        self.unsent_tasks.extend(known.into_keys());
+        if !self.deltas && !self.is_sent() {
+            (self.unsent_tasks, self.has_unsent_services) = (tasks.iter().map(|task| task.id).collect(), true);
+        }
+        let ran_scheduler = tasks.iter().any(|task| task.node.is_none() && task.is_live());
+        tasks.len() + if ran_scheduler { state.nodes.len() } else { 0 }
+    }
+
+    /// Returns the next chunk of changes, if any.
+    pub fn next_message(&mut self) -> Option<StackState> {
+        let version = self.version.filter(|_| !self.is_sent())?;
+        let mut message = StackState { version, networks: self.networks.clone(), ..StackState::default() };
+        let same_services = !std::mem::take(&mut self.has_unsent_services);
+        if !same_services {
+            message.services = self.services.iter().cloned().map(Into::into).collect();
+        }
+        let (mut removed_tasks, mut bytes) = (Vec::new(), 0);
+        while (bytes < PAGE_BYTES || !self.deltas)
+            && let Some(id) = self.unsent_tasks.pop_front()
+        {
+            let Some((task, reason)) = self.tasks.get(&id) else {
+                removed_tasks.push(id.to_string());
+                continue;
+            };
+            let task = types::Task::from(Task::clone(task));
+            bytes += task.encoded_len();
+            message.tasks.push(task);
+            if let Some(PendingReason { text, is_blocked }) = reason {
+                bytes += text.len();
+                message.waiting.insert(id.to_string(), text.clone());
+                message.blocked.extend(is_blocked.then(|| id.to_string()));
+            }
+        }
+        message.delta = self.deltas.then_some(StackDelta { removed_tasks, same_services, partial: !self.is_sent() });
+        Some(message)
+    }
+}
