@@ -4,10 +4,10 @@
 //! the cluster. The simulator checks that nothing is missed: once a simulated cluster has converged, reconciling the
 //! entire state must produce no commands.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::ordmap::DiffItem;
-use model::{Meta, Network, Node, NodeId, Service, ServiceId};
+use model::{Meta, Network, Node, NodeId, Service, ServiceId, SlotKey};
 
 use crate::state::State;
 
@@ -23,7 +23,10 @@ fn new_value<'a, K, V>(item: DiffItem<'_, 'a, K, V>) -> Option<&'a V> {
 pub struct DirtySet {
     /// Whether the entire state is dirty.
     everything: bool,
+    /// Services of which every slot is dirty.
     services: BTreeSet<ServiceId>,
+    /// Slots whose tasks or nodes changed.
+    slots: BTreeMap<ServiceId, BTreeSet<SlotKey>>,
     nodes: BTreeSet<NodeId>,
     /// Whether a service's ports or addresses changed, which may create or resolve conflicts with other services.
     claims_changed: bool,
@@ -47,11 +50,24 @@ impl DirtySet {
         self.services.insert(service);
     }
 
+    /// Marks one slot of a service as dirty.
+    pub fn add_slot(&mut self, service: ServiceId, slot: SlotKey) {
+        self.slots.entry(service).or_default().insert(slot);
+    }
+
+    /// Returns the dirty slots of a dirty service, or `None` if all are dirty.
+    pub fn changed_slots(&self, service: ServiceId) -> Option<&BTreeSet<SlotKey>> {
+        self.slots.get(&service).filter(|_| !self.everything && !self.services.contains(&service))
+    }
+
     /// Returns the dirty services.
     pub fn services<'a>(&'a self, state: &'a State) -> Box<dyn Iterator<Item = &'a Service> + 'a> {
         match self.everything {
             true => Box::new(state.services.values()),
-            false => Box::new(self.services.iter().filter_map(|id| state.services.get(id))),
+            false => {
+                let ids = BTreeSet::from_iter(self.services.iter().chain(self.slots.keys()));
+                Box::new(ids.into_iter().filter_map(|id| state.services.get(id)))
+            }
         }
     }
 
@@ -80,9 +96,10 @@ impl DirtySet {
 
     /// Adds everything in `other` to this set.
     pub fn merge(&mut self, other: Self) {
-        let Self { everything, services, nodes, claims_changed, needs_gc } = other;
+        let Self { everything, services, slots, nodes, claims_changed, needs_gc } = other;
         self.everything |= everything;
         self.services.extend(services);
+        slots.into_iter().for_each(|(service, slots)| self.slots.entry(service).or_default().extend(slots));
         self.nodes.extend(nodes);
         self.claims_changed |= claims_changed;
         self.needs_gc |= needs_gc;
@@ -107,13 +124,13 @@ impl DirtySet {
         self.needs_gc |= secrets.any(|secret| secret.superseded || secret.spec.stack.is_some());
         self.needs_gc |= configs.any(|config| config.superseded || config.spec.stack.is_some());
         self.mark_dependencies(before, after, &touched);
-        self.services.extend(touched);
     }
 
     fn mark_task_changes(&mut self, before: &State, after: &State, touched: &mut BTreeSet<ServiceId>) {
         for (old, new) in before.tasks.changes(&after.tasks) {
             let Some(task) = new.or(old) else { continue };
             touched.insert(task.service);
+            old.into_iter().chain(new).for_each(|task| self.add_slot(task.service, task.slot_key()));
             // A task counts towards its node's address usage from the moment it is assigned, regardless of its later
             // status.
             let is_new_on_node = old.is_none_or(|old| old.node != task.node || old.spec != task.spec);
@@ -148,6 +165,7 @@ impl DirtySet {
                 DiffItem::Remove(_, old) => (Some(old), None),
             };
             touched.extend(old.or(new).map(|service| service.id));
+            self.services.extend(old.or(new).map(|service| service.id));
             let claims = |service: &Service| (service.removing, service.create_only, service.spec_version);
             let declares_the_same = match (old, new) {
                 (Some(old), Some(new)) => {
@@ -177,13 +195,15 @@ impl DirtySet {
         if changed.is_empty() {
             return;
         }
-        let is_concerned = |service: &&Service| {
-            let pinned = service.spec.placement.node;
-            service.spec.mode.slots().is_none() || pinned.is_some_and(|node| changed.contains(&node))
-        };
-        self.services.extend(after.services.values().filter(is_concerned).map(|service| service.id));
-        for node in &changed {
-            self.services.extend(after.tasks_on(*node).map(|task| task.service));
+        for service in after.services.values() {
+            if service.spec.placement.node.is_some_and(|node| changed.contains(&node)) {
+                self.add(service.id);
+            } else if service.spec.mode.slots().is_none() {
+                changed.iter().for_each(|node| self.add_slot(service.id, SlotKey::Node(*node)));
+            }
+        }
+        for task in changed.iter().flat_map(|node| after.tasks_on(*node)) {
+            self.add_slot(task.service, task.slot_key());
         }
         self.nodes.extend(changed);
     }
@@ -231,8 +251,9 @@ impl DirtySet {
                 let keys = service.spec.depends_on.keys();
                 let needed: Vec<ServiceId> =
                     keys.filter_map(|key| state.service_of_stack(stack, key)).map(|other| other.id).collect();
-                if touched.contains(&service.id) || needed.iter().any(|id| touched.contains(id)) {
-                    self.services.insert(service.id);
+                let has_changed_dependency = needed.iter().any(|id| touched.contains(id));
+                self.services.extend(has_changed_dependency.then_some(service.id));
+                if touched.contains(&service.id) || has_changed_dependency {
                     self.services.extend(needed);
                 }
             }

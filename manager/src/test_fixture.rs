@@ -145,7 +145,9 @@ impl TestCluster {
                 self.apply(lost.commands);
             }
             self.work_queue.set_clock(self.now, Duration::from_nanos((self.now.0 - self.clock_offset).unsigned_abs()));
+            let expected = self.work_queue.without_shortcuts().plan(&self.state, self.now, &mut { self.ids }).plan;
             let outcome = self.work_queue.plan(&self.state, self.now, &mut self.ids);
+            assert_eq!((&outcome.plan.commands, outcome.plan.wake_at), (&expected.commands, expected.wake_at));
             assert_eq!(outcome.refused, None, "a reconciler planned a command that the state rejects");
             let is_done = outcome.plan.commands.is_empty() && !has_orphaned;
             if !outcome.plan.commands.is_empty() {

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use model::{ServiceId, Task, Timestamp};
 
+use crate::allocator;
 use crate::dirty_set::DirtySet;
-use crate::orchestrator::{self, Plan, ReconcileLimits};
+use crate::orchestrator::{self, OpenSlots, Plan, ReconcileLimits};
+use crate::scheduler::{self, Scheduler};
 use crate::state::{ApplyError, Command, Entry, IdSource, State, apply};
-use crate::{allocator, scheduler};
 
 /// Maximum number of rounds per plan. Several are needed because tasks need networks, networks need leases, and
 /// scheduling needs both. Remaining work goes into the next plan.
@@ -51,13 +52,30 @@ pub struct WorkQueue {
     clock_stable_since: Timestamp,
     /// The current soft limit on commands per log entry.
     max_commands: usize,
+    /// The open slots as of the last committed plan.
+    open: OpenSlots,
+    /// The open slots once the previous plan is committed.
+    planned_open: OpenSlots,
+    scheduler: Scheduler,
 }
 
 impl Default for WorkQueue {
     fn default() -> Self {
         let (dirty, remaining) = (DirtySet::everything(), DirtySet::default());
         let (last_state, wakes, clock_stable_since) = (State::default(), BTreeMap::new(), Timestamp::NEVER);
-        Self { last_state, dirty, remaining, wakes, last_clocks: None, clock_stable_since, max_commands: MAX_COMMANDS }
+        let (open, planned_open, scheduler) = Default::default();
+        Self {
+            last_state,
+            dirty,
+            remaining,
+            wakes,
+            last_clocks: None,
+            clock_stable_since,
+            max_commands: MAX_COMMANDS,
+            open,
+            planned_open,
+            scheduler,
+        }
     }
 }
 
@@ -82,22 +100,35 @@ impl WorkQueue {
     /// Marks all objects as dirty.
     pub(crate) fn mark_all_dirty(&mut self) {
         self.dirty = DirtySet::everything();
+        (self.open, self.scheduler) = Default::default();
+    }
+
+    /// Returns a queue whose next plan visits every slot of the dirty services, and every node.
+    #[cfg(test)]
+    pub fn without_shortcuts(&self) -> Self {
+        Self { open: OpenSlots::new(), scheduler: Scheduler::default(), ..self.clone() }
     }
 
     /// Computes a plan for the dirty objects. They stay dirty until [`mark_committed`](Self::mark_committed) is called.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut IdSource) -> PlanOutcome {
         self.dirty.mark_changes(&self.last_state, state);
-        self.last_state = state.clone();
+        let before = std::mem::replace(&mut self.last_state, state.clone());
         let woken = self.wakes.iter().filter(|(_, at)| **at <= now);
         woken.for_each(|(service, _)| self.dirty.add(*service));
         // Whether a pending task is blocked only by its predecessor depends on the tasks of other services.
         let has_predecessor = |task: &&Task| {
             state.tasks_in_slot(task.service, task.slot_key()).any(|it| it.is_live() && it.id != task.id)
         };
-        state.unassigned_tasks().filter(has_predecessor).for_each(|task| self.dirty.add(task.service));
+        if state.unassigned_tasks().next().is_some() && scheduler::may_unblock(&before, state) {
+            for task in state.unassigned_tasks().filter(has_predecessor) {
+                self.dirty.add_slot(task.service, task.slot_key());
+            }
+        }
+        self.planned_open = self.open.clone();
         let limits =
             ReconcileLimits { max_commands: Some(self.max_commands), clock_stable_since: self.clock_stable_since };
-        let mut outcome = run_reconcilers(state, &self.dirty, limits, now, ids);
+        let mut outcome =
+            run_reconcilers(state, &self.dirty, &mut self.planned_open, &mut self.scheduler, limits, now, ids);
         for (service, wake) in &outcome.plan.wakes {
             self.wakes.remove(service);
             self.wakes.extend(wake.map(|at| (*service, at)));
@@ -112,6 +143,7 @@ impl WorkQueue {
     /// Follow-up work is detected from the resulting state change.
     pub fn mark_committed(&mut self) -> bool {
         self.dirty = std::mem::take(&mut self.remaining);
+        self.open = self.planned_open.clone();
         self.max_commands = MAX_COMMANDS;
         !self.dirty.is_empty()
     }
@@ -128,12 +160,15 @@ impl WorkQueue {
 
 /// Computes a plan for all objects, including the time of the next deadline.
 pub fn plan(state: &State, now: Timestamp, ids: &mut IdSource) -> PlanOutcome {
-    run_reconcilers(state, &DirtySet::everything(), ReconcileLimits::default(), now, ids)
+    let (mut open, mut scheduler) = (OpenSlots::new(), Scheduler::default());
+    run_reconcilers(state, &DirtySet::everything(), &mut open, &mut scheduler, ReconcileLimits::default(), now, ids)
 }
 
 fn run_reconcilers(
     state: &State,
     scope: &DirtySet,
+    open: &mut OpenSlots,
+    scheduler: &mut Scheduler,
     limits: ReconcileLimits,
     now: Timestamp,
     ids: &mut IdSource,
@@ -147,6 +182,7 @@ fn run_reconcilers(
         let step = orchestrator::reconcile_some(
             &draft,
             &scope,
+            open,
             ReconcileLimits { max_commands: capacity, ..limits },
             now,
             ids,
@@ -157,7 +193,7 @@ fn run_reconcilers(
         scope.mark_changes(&before, &draft);
         let allocations = allocator::allocate(&draft, &scope);
         outcome.apply_to_draft(&mut draft, now, allocations);
-        let assignments = scheduler::schedule(&draft).commands;
+        let assignments = scheduler.assign(&draft);
         outcome.apply_to_draft(&mut draft, now, assignments);
         scope = DirtySet::default();
         scope.mark_changes(&before, &draft);
@@ -243,6 +279,30 @@ mod tests {
         assert!(state.network_named("shop_default").is_some_and(|network| network.leases.len() == 1));
         let second = plan(&state, NOW, &mut ids);
         assert_eq!(second.plan.commands, []);
+    }
+
+    #[test]
+    fn large_update_visits_few_slots_and_survives_lost_proposals() {
+        let mut world = TestCluster::new(3);
+        let web = crate::test_fixture::rolling("web", |update| update.parallelism = 2);
+        world.up(stack([ServiceSpec { mode: replicas(49), ..web }])).unwrap();
+        world.finish();
+        world.update("web", |spec| spec.container.image = "next".into());
+        let (mut queue, id) = (WorkQueue::default(), world.service("web").id);
+        let mut sizes = std::collections::BTreeSet::new();
+        for round in 0..200 {
+            let expected = plan(&world.state, world.now, &mut { world.ids }).plan;
+            let actual = queue.plan(&world.state, world.now, &mut world.ids).plan;
+            assert_eq!((&actual.commands, actual.wake_at), (&expected.commands, expected.wake_at), "round {round}");
+            if round % 5 != 4 {
+                world.apply(actual.commands);
+                queue.mark_committed();
+            }
+            sizes.insert(queue.open[&id].len());
+            world.run_agents();
+        }
+        assert!(world.live("web").iter().all(|task| task.spec.container.image == "next" && task.status.is_serving()));
+        assert!(sizes.contains(&0) && sizes.last() < Some(&16), "{sizes:?}");
     }
 
     #[test]

@@ -34,7 +34,8 @@ impl DependencyStatus {
 /// allowed to run, the other tasks and their replacements start regardless of the dependencies.
 pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
     let has_started = |task: &Task| task.spec_version == service.spec_version && task.desired == TaskState::Running;
-    match service.spec.uses_rolling_updates() && state.tasks_of(service.id).any(has_started) {
+    let spec = &service.spec;
+    match spec.depends_on.is_empty() || spec.uses_rolling_updates() && state.tasks_of(service.id).any(has_started) {
         true => DependencyStatus::Met,
         false => evaluate(state, service),
     }

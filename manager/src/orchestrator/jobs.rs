@@ -6,7 +6,7 @@ use model::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp};
 
 use super::slots::DesiredSlots;
 use super::task::{
-    create, is_on_drained_node, must_evict, new_task, reconcile_task, remove, replacement_delay, shut_down,
+    create, is_on_drained_node, must_evict, new_task_in_state, reconcile_task, remove, replacement_delay, shut_down,
 };
 use super::{Plan, dependencies};
 use crate::state::{IdSource, State};
@@ -44,7 +44,8 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         if plan.is_full() {
             return;
         }
-        plan.commands.push(create(service, new_task(state, service, slot, ids, now, TaskState::Running)));
+        let desired = if plan.may_start(state, service) { TaskState::Running } else { TaskState::Ready };
+        plan.commands.push(create(service, new_task_in_state(state, service, slot, ids, now, desired)));
     }
 }
 

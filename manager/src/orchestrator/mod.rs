@@ -9,6 +9,7 @@ pub mod dependencies;
 pub mod jobs;
 mod moves;
 mod occurrences;
+mod open_slots;
 pub mod orphaned;
 mod reaper;
 mod rebalance;
@@ -22,10 +23,11 @@ mod tests;
 mod update;
 mod verdict;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Service, ServiceId, Timestamp};
+use model::{Service, ServiceId, SlotKey, Timestamp};
 
 use crate::dirty_set::DirtySet;
 use crate::state::{Command, IdSource, State};
@@ -42,7 +44,15 @@ pub struct Plan {
     /// Objects whose work did not fit into this plan.
     pub remaining: DirtySet,
     limits: ReconcileLimits,
+    /// The open slots of the service being reconciled, if its next pass may skip the others.
+    open_slots: Option<BTreeSet<SlotKey>>,
+    /// The result of [`may_start`](Self::may_start), by service and spec version.
+    may_start: BTreeMap<(ServiceId, u64), bool>,
 }
+
+/// The slots of each service that must be reconciled along with those that changed. All slots of a service without an
+/// entry must be.
+pub type OpenSlots = imbl::OrdMap<ServiceId, Arc<BTreeSet<SlotKey>>>;
 
 /// Limits that apply to one reconciliation.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -59,6 +69,12 @@ impl Plan {
         self.wake_at = Some(self.wake_at.map_or(at, |before| before.min(at)));
     }
 
+    /// Returns whether the dependencies of a service are met. They are checked once, because that visits many tasks.
+    fn may_start(&mut self, state: &State, service: &Service) -> bool {
+        let known = self.may_start.entry((service.id, service.spec_version));
+        *known.or_insert_with(|| dependencies::check_start(state, service).is_met())
+    }
+
     /// Returns whether the command limit is reached, so that remaining services and slots must wait for the next log
     /// entry.
     fn is_full(&self) -> bool {
@@ -68,13 +84,14 @@ impl Plan {
 
 /// Reconciles all services with their tasks.
 pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource) -> Plan {
-    reconcile_some(state, &DirtySet::everything(), ReconcileLimits::default(), now, ids)
+    reconcile_some(state, &DirtySet::everything(), &mut OpenSlots::new(), ReconcileLimits::default(), now, ids)
 }
 
-/// Reconciles the services in `scope` until the command limit is reached.
+/// Reconciles the services in `scope` until the command limit is reached, and updates their `open` slots.
 pub fn reconcile_some(
     state: &State,
     scope: &DirtySet,
+    open: &mut OpenSlots,
     limits: ReconcileLimits,
     now: Timestamp,
     ids: &mut IdSource,
@@ -86,13 +103,14 @@ pub fn reconcile_some(
     for service in services {
         if !plan.is_full() {
             let before = plan.wake_at.take();
-            match (service.spec.uses_rolling_updates(), service.spec.mode.is_job()) {
-                _ if service.is_scheduled() => scheduled::reconcile(state, service, now, ids, &mut plan),
-                (false, _) => recreate::reconcile(state, service, now, ids, &mut plan),
-                (true, true) => jobs::reconcile(state, service, now, ids, &mut plan),
-                (true, false) => canary::reconcile(state, service, now, ids, &mut plan),
+            let known = open.remove(&service.id);
+            let slots = known.as_deref().zip(scope.changed_slots(service.id));
+            if !slots.is_some_and(|slots| open_slots::reconcile(state, service, slots, now, ids, &mut plan)) {
+                reconcile_service(state, service, now, ids, &mut plan);
             }
-            reaper::reap(state, service, &mut plan);
+            if let Some(slots) = plan.open_slots.take() {
+                open.insert(service.id, Arc::new(slots));
+            }
             plan.wakes.insert(service.id, plan.wake_at);
             before.into_iter().for_each(|at| plan.wake(at));
         }
@@ -110,6 +128,16 @@ pub fn reconcile_some(
         }
     }
     plan
+}
+
+fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
+    match (service.spec.uses_rolling_updates(), service.spec.mode.is_job()) {
+        _ if service.is_scheduled() => scheduled::reconcile(state, service, now, ids, plan),
+        (false, _) => recreate::reconcile(state, service, now, ids, plan),
+        (true, true) => jobs::reconcile(state, service, now, ids, plan),
+        (true, false) => canary::reconcile(state, service, now, ids, plan),
+    }
+    reaper::reap(state, service, plan);
 }
 
 /// The maximum expected clock skew between managers.

@@ -11,15 +11,21 @@ use crate::state::{Command, State};
 /// Deletes a service's removed tasks and excess task history. Deletes the service itself once it is being removed and
 /// has no tasks.
 pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
+    reap_tasks(state, service, state.tasks_of(service.id), plan);
+    if service.removing && state.tasks_of(service.id).next().is_none() {
+        plan.commands.push(Command::RemoveService { service: service.id, expected_version: service.meta.version });
+    }
+}
+
+/// Deletes the removed tasks and the excess history among `tasks`, which must be all tasks of their slots.
+pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Item = &'a Task>, plan: &mut Plan) {
     let delete = |task: &Task| Command::DeleteTask { task: task.id, expected_version: task.meta.version };
     // Each slot keeps its newest shut-down tasks, up to the cluster's task history limit.
     let history_limit = state.cluster.as_ref().map_or(0, |cluster| cluster.spec.task_history) as usize;
     // For a scheduled job, the limit applies to the attempts of each run.
     let history_limit = history_limit.max(usize::from(service.is_scheduled()));
     let mut by_slot: BTreeMap<(SlotKey, Option<u64>), Vec<&Task>> = BTreeMap::new();
-    let mut is_empty = true;
-    for task in state.tasks_of(service.id) {
-        is_empty = false;
+    for task in tasks {
         match task.desired {
             TaskState::Remove if task.status.state.is_terminal() || task.node.is_none() => {
                 plan.commands.push(delete(task));
@@ -34,9 +40,6 @@ pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
     for tasks in by_slot.values_mut().filter(|tasks| tasks.len() > history_limit) {
         tasks.sort_by_key(|task| (std::cmp::Reverse(task.meta.created_at), task.id));
         plan.commands.extend(tasks.iter().skip(history_limit).map(|task| delete(task)));
-    }
-    if service.removing && is_empty {
-        plan.commands.push(Command::RemoveService { service: service.id, expected_version: service.meta.version });
     }
 }
 

@@ -1,16 +1,16 @@
 //! Reconciles Swarm-style services, whose tasks are replaced by rolling updates and kept as task history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Service, SlotKey, Task, TaskState, Timestamp, UpdateOrder};
+use model::{Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrder};
 
 use super::slots::DesiredSlots;
 use super::task::{
-    create, is_displaced_by_update, is_on_drained_node, is_terminated, must_evict, new_task, reconcile_task, remove,
-    set_desired, shut_down,
+    create, is_displaced_by_update, is_on_drained_node, is_terminated, must_evict, new_task, new_task_in_state,
+    reconcile_task, remove, set_desired, shut_down,
 };
 use super::update::{self, UpdateBudget};
-use super::{Plan, dependencies};
+use super::{Plan, dependencies, open_slots};
 use crate::scheduler;
 use crate::state::{Command, IdSource, State};
 
@@ -44,6 +44,9 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         return;
     }
     let dependency_status = dependencies::check_start(state, service);
+    if dependency_status.is_met() {
+        plan.open_slots = Some(open_slots::select(service, &slots, now, plan.limits));
+    }
     // There is no budget if the service is about to be rolled back.
     if let Some(budget) = update::advance(service, &slots, &dependency_status, now, plan) {
         SlotReconciler { state, service, may_start: dependency_status.is_met(), now, ids, plan }.run(&slots, budget);
@@ -53,9 +56,22 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
 /// Returns the slots that should have a replica, and removes the replicas in other slots.
 pub fn replica_slots<'a>(state: &'a State, service: &Service, plan: &mut Plan) -> Vec<Slot<'a>> {
     let desired = DesiredSlots::new(state, service);
+    slots_among(state, service, &desired, desired.iter(), state.tasks_of(service.id), plan)
+}
+
+/// Like [`replica_slots`], for only the slots `keys`, which have `tasks`.
+pub fn slots_among<'a>(
+    state: &State,
+    service: &Service,
+    desired: &DesiredSlots<'_>,
+    keys: impl Iterator<Item = SlotKey>,
+    tasks: impl Iterator<Item = &'a Task>,
+    plan: &mut Plan,
+) -> Vec<Slot<'a>> {
     let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
-    let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> = desired.iter().map(|key| (key, Vec::new())).collect();
-    for task in state.tasks_of(service.id).filter(|task| !task.is_canary() || service.removing) {
+    let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> =
+        keys.filter(|key| desired.contains(*key)).map(|key| (key, Vec::new())).collect();
+    for task in tasks.filter(|task| !task.is_canary() || service.removing) {
         if !desired.keeps(task.slot_key()) {
             let should_remove = task.desired < TaskState::Remove && may_stop;
             plan.commands.extend(should_remove.then(|| remove(task)));
@@ -113,15 +129,27 @@ pub struct SlotReconciler<'a, 'b> {
 impl SlotReconciler<'_, '_> {
     /// Reconciles `slots` until the plan is full. `budget` limits the number of outdated tasks that are replaced.
     pub fn run(mut self, slots: &[Slot<'_>], mut budget: UpdateBudget) {
+        let blocking = self.blocking_predecessors(slots);
         for slot in slots {
             if self.plan.is_full() {
                 return;
             }
-            self.reconcile_slot(slot, &mut budget);
+            self.reconcile_slot(slot, &mut budget, &blocking);
         }
     }
 
-    fn reconcile_slot(&mut self, slot: &Slot<'_>, budget: &mut UpdateBudget) {
+    /// Returns the old tasks whose replacements should start first, but fit on no node until the old task stops.
+    fn blocking_predecessors(&self, slots: &[Slot<'_>]) -> BTreeSet<TaskId> {
+        let mut pairs = Vec::new();
+        for slot in slots.iter().filter(|slot| !slot.has_stopping_task) {
+            if let Some(new) = slot.current.filter(|task| task.node.is_none() && task.desired == TaskState::Running) {
+                pairs.extend(slot.old.iter().map(|old| (new, *old)));
+            }
+        }
+        scheduler::blocking_predecessors(self.state, &pairs)
+    }
+
+    fn reconcile_slot(&mut self, slot: &Slot<'_>, budget: &mut UpdateBudget, blocking: &BTreeSet<TaskId>) {
         if self.relocate_while_paused(slot) {
             return;
         }
@@ -145,7 +173,7 @@ impl SlotReconciler<'_, '_> {
             }
             (None, [old]) => self.start_replacement(slot, old),
             (Some(current), []) => reconcile_task(self.state, self.service, current, self.now, self.ids, self.plan),
-            (Some(current), old) => self.continue_replacement(slot, current, old),
+            (Some(current), old) => self.continue_replacement(slot, current, old, blocking),
         }
     }
 
@@ -202,13 +230,14 @@ impl SlotReconciler<'_, '_> {
     }
 
     fn create(&mut self, key: SlotKey, max_state: TaskState) {
-        let task = new_task(self.state, self.service, key, self.ids, self.now, max_state);
+        let desired = if self.plan.may_start(self.state, self.service) { max_state } else { TaskState::Ready };
+        let task = new_task_in_state(self.state, self.service, key, self.ids, self.now, desired);
         self.plan.commands.push(create(self.service, task).share_spec_with(self.plan.commands.last()));
     }
 
     /// Advances a replacement whose new task already exists. The old tasks stop once the new task is serving or, with
     /// stop-first order, is ready to start.
-    fn continue_replacement(&mut self, slot: &Slot<'_>, current: &Task, old: &[&Task]) {
+    fn continue_replacement(&mut self, slot: &Slot<'_>, current: &Task, old: &[&Task], blocking: &BTreeSet<TaskId>) {
         let is_spare = |old: &&Task| {
             let same = old.spec_version == current.spec_version && !is_terminated(old);
             same && !must_evict(self.state, self.service, old)
@@ -244,8 +273,7 @@ impl SlotReconciler<'_, '_> {
         let stops_first = waits && !starts_first && may_start && prepared && !failed;
         let stops_old = stops_despite_failure || stops_first || !waits && serves;
         // Start-first falls back to stop-first if only the old task is in the way.
-        let is_pending = current.node.is_none() && !waits && may_start && !slot.has_stopping_task;
-        let is_in_the_way = |old: &Task| is_pending && scheduler::is_blocked_by(self.state, current, old);
+        let is_in_the_way = |old: &Task| may_start && blocking.contains(&old.id);
         let over = old
             .iter()
             .filter(|task| stops_old || is_in_the_way(task) || is_terminated(task))

@@ -52,7 +52,7 @@ struct Job<'a> {
     state: &'a State,
     service: &'a Service,
     schedule: &'a Schedule,
-    desired: DesiredSlots,
+    desired: DesiredSlots<'a>,
     /// The live tasks of the run in progress.
     current: BTreeMap<SlotKey, &'a Task>,
     now: Timestamp,

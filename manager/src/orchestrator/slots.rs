@@ -7,9 +7,9 @@ use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey};
 use crate::state::State;
 
 /// The slots of a service that should have a task.
-pub enum DesiredSlots {
+pub enum DesiredSlots<'a> {
     /// A fixed number of slots, numbered from 1 except for the numbers that the history skips.
-    Numbered(u32, SlotHistory),
+    Numbered(u32, &'a SlotHistory),
     /// One slot per eligible node, for a global service.
     PerNode {
         /// Nodes that should have a task.
@@ -19,17 +19,22 @@ pub enum DesiredSlots {
     },
 }
 
-impl DesiredSlots {
+impl<'a> DesiredSlots<'a> {
     /// Computes the desired slots of `service`.
-    pub fn new(state: &State, service: &Service) -> Self {
+    pub fn new(state: &State, service: &'a Service) -> Self {
+        Self::on_nodes(service, state.nodes.values())
+    }
+
+    /// Like [`new`](Self::new), but considers only `nodes` for a global service.
+    pub fn on_nodes<'n>(service: &'a Service, nodes: impl Iterator<Item = &'n Node>) -> Self {
         if service.removing {
-            return Self::Numbered(0, SlotHistory::default());
+            return Self::PerNode { active: BTreeSet::new(), keep_only: BTreeSet::new() };
         }
         if let Some(slots) = service.spec.mode.slots() {
-            return Self::Numbered(slots, service.slots.clone());
+            return Self::Numbered(slots, &service.slots);
         }
         let (mut active, mut keep_only) = (BTreeSet::new(), BTreeSet::new());
-        for node in state.nodes.values().filter(|node| is_eligible(service, node)) {
+        for node in nodes.filter(|node| is_eligible(service, node)) {
             match (service.spec.placement.availability(node), node.state) {
                 (Availability::Drain, _) => false,
                 (Availability::Active, NodeState::Ready) => active.insert(SlotKey::Node(node.id)),

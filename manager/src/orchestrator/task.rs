@@ -83,7 +83,7 @@ pub fn reconcile_task(
         return;
     }
     // The slot's previous task must have stopped first, as in Docker's stop-first order.
-    if task.desired == TaskState::Ready && dependencies::check_start(state, service).is_met() {
+    if task.desired == TaskState::Ready && plan.may_start(state, service) {
         let waits = service.spec.uses_rolling_updates() && !is_alone();
         plan.commands.extend((!waits).then(|| set_desired(task, TaskState::Running)));
     }
@@ -193,7 +193,19 @@ pub fn new_task(
     now: Timestamp,
     limit: TaskState,
 ) -> Task {
-    let ready = dependencies::check_start(state, service).is_met();
+    let desired = if dependencies::check_start(state, service).is_met() { limit } else { TaskState::Ready };
+    new_task_in_state(state, service, slot_key, ids, now, desired)
+}
+
+/// Like [`new_task`], for a caller that has checked the dependencies.
+pub fn new_task_in_state(
+    state: &State,
+    service: &Service,
+    slot_key: SlotKey,
+    ids: &mut IdSource,
+    now: Timestamp,
+    desired: TaskState,
+) -> Task {
     let id = TaskId::from_random(ids.next_id());
     let (slot, pinned_node) = match slot_key {
         SlotKey::Slot(slot) => (slot, None),
@@ -221,7 +233,7 @@ pub fn new_task(
         spec: task_spec(state, service).into(),
         spec_version: service.spec_version,
         node: None,
-        desired: if ready { limit } else { TaskState::Ready },
+        desired,
         intent: stopped(service.create_only),
         predecessor: None,
         // A slot's next container can only reuse the previous container's volumes if the service is pinned to one node.

@@ -93,7 +93,7 @@ pub fn advance(
 
 /// Returns whether a task created by this update has failed. A task that replaces a failed attempt counts as failed
 /// until it is serving or has completed.
-fn has_failed(slot: &Slot<'_>, task: &Task, update: &UpdateStatus) -> bool {
+pub fn has_failed(slot: &Slot<'_>, task: &Task, update: &UpdateStatus) -> bool {
     let is_new = task.meta.created_at >= update.started_at;
     is_new && (slot.is_failing || task.failed_attempts > 0 && !task.status.is_serving() && !is_complete(task))
 }
@@ -114,7 +114,7 @@ pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
 }
 
 /// Returns whether the slot's replacement is in progress, and so counts against the update's parallelism.
-fn is_in_progress(
+pub fn is_in_progress(
     service: &Service,
     slot: &Slot<'_>,
     update: &UpdateStatus,

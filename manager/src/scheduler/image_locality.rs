@@ -42,8 +42,14 @@ fn find_nodes(state: &State, image: &str, services: &[ServiceId]) -> BTreeSet<No
     let most = MAX_PREFERRED_NODES.min(state.nodes.len().saturating_sub(1));
     let mut nodes = BTreeSet::new();
     let tasks = services.iter().flat_map(|service| state.tasks_of(*service));
-    let reported = state.nodes.values().filter(|node| node.description.has_image(image)).map(|node| node.id);
-    for node in reported.chain(tasks.filter(has).filter_map(|task| task.node)) {
+    // Nodes report images by digest.
+    let reported = state
+        .nodes
+        .values()
+        .take_while(|_| image.contains('@'))
+        .filter(|node| node.description.has_image(image))
+        .map(|node| node.id);
+    for node in tasks.filter(has).filter_map(|task| task.node).chain(reported) {
         nodes.insert(node);
         if nodes.len() > most {
             return BTreeSet::new();

@@ -2,13 +2,17 @@
 
 mod filter;
 mod image_locality;
+mod incremental;
 mod node_info;
 pub mod rebalance;
+mod spread;
 mod volume_affinity;
 pub mod volume_move;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use imbl::OrdSet;
 use model::{Attribute, NodeId, Service, ServiceId, SlotKey, SlotVolume, Task, TaskId, TaskState, Timestamp};
 
 use crate::allocator::{exhausted_pools, network_missing_vip};
@@ -16,6 +20,9 @@ use crate::state::{Command, State, Volumes};
 use filter::{rejection_reason, unallocated_network};
 use image_locality::ImageLocality;
 use node_info::AvailableResources;
+use spread::SpreadTree;
+
+pub use incremental::{Scheduler, may_unblock};
 
 /// The sort key that decides in which order nodes are tried: nodes without conditions first, then fewest live tasks of
 /// the service, then fewest tasks overall. A condition never excludes a node, because the task may have no other.
@@ -42,13 +49,15 @@ pub struct Schedule {
 /// Assigns a node to each unassigned task. Among the nodes that are ready, satisfy the constraints and have enough
 /// resources, picks the node with the fewest tasks of the service, preferring nodes that have the image.
 pub fn schedule(state: &State) -> Schedule {
-    let mut schedule = Schedule::default();
-    let pending = pending(state);
-    if pending.is_empty() {
-        return schedule;
+    match state.unassigned_tasks().next() {
+        Some(_) => schedule_on(Nodes::new(state)),
+        None => Schedule::default(),
     }
-    let mut nodes = Nodes::new(state);
-    let mut tasks = pending.into_iter().peekable();
+}
+
+fn schedule_on(mut nodes: Nodes<'_>) -> Schedule {
+    let mut schedule = Schedule::default();
+    let mut tasks = pending(nodes.state).into_iter().peekable();
     while let Some(((service, _), mut same_spec)) = tasks.next() {
         let image = same_spec.first().map_or("", |task| task.spec.container.image.as_str());
         let mut group = ServiceScheduler::new(&mut nodes, service, image);
@@ -72,21 +81,40 @@ pub fn schedule(state: &State) -> Schedule {
             // A node that was unsuitable for one spec may suit the next.
             group.reset_rejected();
         }
-        group.finish();
+        if tasks.peek().is_some() {
+            group.finish();
+        }
     }
     schedule
 }
 
-/// Returns whether no node can run `task` now, but one could if `predecessor` released its host ports, reservations and
-/// share of the per-node limit.
-pub fn is_blocked_by(state: &State, task: &Task, predecessor: &Task) -> bool {
+/// Returns the predecessors that block their replacements: no node can run the replacement now, but one could if the
+/// predecessor released its host ports, reservations and share of the per-node limit. `pairs` lists replacements that
+/// have the same service and spec, each with a predecessor.
+pub fn blocking_predecessors(state: &State, pairs: &[(&Task, &Task)]) -> BTreeSet<TaskId> {
+    let mut pairs = pairs.iter().filter(|(task, old)| fits_only_without(state, task, old)).peekable();
+    let Some(service) = pairs.peek().map(|(task, _)| task.service) else { return BTreeSet::new() };
+    let mut nodes = Nodes::new(state);
+    let mut group = ServiceScheduler::new(&mut nodes, service, "");
+    pairs.filter(|(task, _)| group.find(task).is_err()).map(|(_, old)| old.id).collect()
+}
+
+/// Returns whether the node of `old` can run `task` once `old` has stopped, but not before.
+fn fits_only_without(state: &State, task: &Task, old: &Task) -> bool {
+    let Some(node) = old.node.and_then(|node| state.nodes.get(&node)) else { return false };
     let fits = |state: &State| {
-        ServiceScheduler::new(&mut Nodes::new(state), task.service, &task.spec.container.image).find(task).is_ok()
+        let own = state.tasks_on(node.id).filter(|it| it.service == task.service && !it.status.state.is_terminal());
+        rejection_reason(state, task, node.id, Some(&AvailableResources::new(state, node)), own.count()).is_none()
     };
-    let (mut without, mut stopped) = (state.clone(), predecessor.clone());
+    if fits(state) || check_prerequisites(state, &state.volumes, task).is_err() {
+        return false;
+    }
+    let (mut without, mut stopped) = (state.clone(), old.clone());
     stopped.status.state = TaskState::Shutdown;
     without.put_task(stopped);
-    fits(&without) && !fits(state)
+    let service = state.services.get(&task.service);
+    let affinity = service.and_then(|service| volume_affinity::required(state, &state.volumes, service, task));
+    fits(&without) && affinity.is_none_or(|affinity| affinity.nodes.contains(&node.id))
 }
 
 /// Returns the sort key for placing services. As in Swarm, global services come first, because their tasks cannot use
@@ -107,13 +135,27 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     pending
 }
 
+/// Whether a node has conditions, its number of tasks, and its ID.
+type OrderKey = ((bool, usize), NodeId);
+
+/// Returns the position of a node among those without tasks of the service being scheduled.
+fn order_key(state: &State, node: &model::Node) -> OrderKey {
+    let resources = AvailableResources::new(state, node);
+    ((resources.has_conditions, resources.tasks()), node.id)
+}
+
+fn node_order(state: &State) -> OrdSet<OrderKey> {
+    state.nodes.values().map(|node| order_key(state, node)).collect()
+}
+
 /// The scheduler's view of all nodes: their available resources, load and images.
 struct Nodes<'a> {
     state: &'a State,
+    /// The nodes to which this pass has assigned tasks.
     resources: BTreeMap<NodeId, AvailableResources<'a>>,
     /// The nodes that have neither a task nor the image of the service being scheduled, in rank order. The set is
     /// reused for all services, so placing a task stays cheap in a large cluster.
-    order: BTreeSet<((bool, usize), NodeId)>,
+    order: OrdSet<OrderKey>,
     images: ImageLocality<'a>,
     /// The volume records, including the slots that this pass has bound.
     volumes: Volumes,
@@ -121,24 +163,33 @@ struct Nodes<'a> {
 
 impl<'a> Nodes<'a> {
     fn new(state: &'a State) -> Self {
-        let resources: BTreeMap<_, _> =
-            state.nodes.values().map(|node| (node.id, AvailableResources::new(state, node))).collect();
-        let order =
-            resources.iter().map(|(node, resources)| ((resources.has_conditions, resources.tasks()), *node)).collect();
-        Self { state, resources, order, images: ImageLocality::new(state), volumes: state.volumes.clone() }
+        Self::with_order(state, node_order(state))
+    }
+
+    fn with_order(state: &'a State, order: OrdSet<OrderKey>) -> Self {
+        let (resources, images) = (BTreeMap::new(), ImageLocality::new(state));
+        Self { state, resources, order, images, volumes: state.volumes.clone() }
+    }
+
+    fn resources(&self, node: NodeId) -> Option<Cow<'_, AvailableResources<'a>>> {
+        let state = self.state;
+        match self.resources.get(&node) {
+            Some(resources) => Some(Cow::Borrowed(resources)),
+            None => Some(Cow::Owned(AvailableResources::new(state, state.nodes.get(&node)?))),
+        }
     }
 
     fn has_conditions(&self, node: NodeId) -> bool {
-        self.resources.get(&node).is_some_and(|resources| resources.has_conditions)
+        self.resources(node).is_some_and(|resources| resources.has_conditions)
     }
 
     /// Returns the node's entry in `order`.
-    fn order_key(&self, node: NodeId) -> ((bool, usize), NodeId) {
-        ((self.has_conditions(node), self.tasks(node)), node)
+    fn order_key(&self, node: NodeId) -> OrderKey {
+        (self.resources(node).map(|it| (it.has_conditions, it.tasks())).unwrap_or_default(), node)
     }
 
     fn tasks(&self, node: NodeId) -> usize {
-        self.resources.get(&node).map_or(0, AvailableResources::tasks)
+        self.resources(node).map_or(0, |resources| resources.tasks())
     }
 }
 
@@ -162,6 +213,8 @@ struct ServiceScheduler<'a, 'b> {
     rejected: BTreeSet<NodeId>,
     reasons: BTreeMap<String, usize>,
     preferences: &'a [Attribute],
+    /// The candidates by placement preference, for first attempts (`false`) and for retries. Built on first use.
+    trees: BTreeMap<bool, SpreadTree>,
 }
 
 impl<'a, 'b> ServiceScheduler<'a, 'b> {
@@ -201,6 +254,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             rejected,
             reasons,
             preferences,
+            trees: BTreeMap::new(),
         };
         for node in special.into_iter().filter(|node| state.nodes.contains_key(node)) {
             group.nodes.order.remove(&group.nodes.order_key(node));
@@ -217,21 +271,18 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         } else {
             self.order.insert(rank);
         }
+        self.update_trees(rank, true);
     }
 
     fn rank(&self, node: NodeId) -> Rank {
         let service_tasks = self.live_counts.get(&node).copied().unwrap_or_default();
-        Rank {
-            has_conditions: self.nodes.has_conditions(node),
-            service_tasks,
-            load: self.nodes.tasks(node) + usize::from(!self.image_nodes.contains(&node)),
-            node,
-        }
+        let ((has_conditions, tasks), _) = self.nodes.order_key(node);
+        Rank { has_conditions, service_tasks, load: tasks + usize::from(!self.image_nodes.contains(&node)), node }
     }
 
     fn rejection_reason(&self, task: &Task, node: NodeId) -> Option<String> {
         let own = self.task_counts.get(&node).copied().unwrap_or_default();
-        rejection_reason(self.nodes.state, task, node, self.nodes.resources.get(&node), own)
+        rejection_reason(self.nodes.state, task, node, self.nodes.resources(node).as_deref(), own)
     }
 
     /// Assigns a task to a node, or returns the reason why no node is suitable.
@@ -243,22 +294,8 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
 
     /// Finds the best node for a task, or returns the reason why no node is suitable.
     fn find(&mut self, task: &Task) -> Result<NodeId, String> {
-        if let Some(network) = unallocated_network(self.nodes.state, task) {
-            return Err(match exhausted_pools(self.nodes.state) {
-                None if self.nodes.resources.is_empty() => explain(&self.reasons),
-                None => format!("network {network} has no subnet yet"),
-                Some(pools) => format!(
-                    "network {network} has no subnet because the cluster's address pools are exhausted ({pools}): remove unused networks or specify a subnet"
-                ),
-            });
-        }
+        check_prerequisites(self.nodes.state, &self.nodes.volumes, task)?;
         let service = self.nodes.state.services.get(&task.service);
-        if let Some(network) = service.and_then(|service| network_missing_vip(self.nodes.state, service)) {
-            return Err(format!(
-                "network {} has no address left for the service: use a larger subnet or set `endpoint_mode: dnsrr` on the service",
-                network.spec.name
-            ));
-        }
         if let Some(found) = service.and_then(|service| self.find_near_volumes(service, task)) {
             return found;
         }
@@ -287,10 +324,6 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     /// Finds the best node among those that the task's volumes allow. Returns `None` if the volumes do not matter.
     fn find_near_volumes(&self, service: &Service, task: &Task) -> Option<Result<NodeId, String>> {
         let Nodes { state, volumes, .. } = &*self.nodes;
-        let mut bound = SlotVolume::all(service, &task.spec.container, task.slot).filter_map(|it| volumes.bound(&it));
-        if let Some(moving) = bound.find_map(|volume| state.blocking_move(task, volume.node)) {
-            return Some(Err(format!("volume {} is being moved: see `orca volume ls --cluster`", moving.names())));
-        }
         let Some(affinity) = volume_affinity::required(state, volumes, service, task) else {
             return self.best_of(task, volume_affinity::preferred(state, volumes, service, task)?).map(Ok);
         };
@@ -328,7 +361,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     /// Returns the best-ranked suitable node. Unsuitable nodes ranked before it are not checked again.
     fn first_suitable(&mut self, task: &Task) -> Option<Rank> {
         loop {
-            let others = self.nodes.order.first().map(|(_, node)| self.rank(*node));
+            let others = self.nodes.order.get_min().map(|(_, node)| self.rank(*node));
             let rank = others.into_iter().chain(self.order.first().copied()).min()?;
             match self.rejection_reason(task, rank.node) {
                 None => return Some(rank),
@@ -347,16 +380,17 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     fn remove_candidate(&mut self, rank: Rank) {
         self.nodes.order.remove(&self.nodes.order_key(rank.node));
         self.order.remove(&rank);
+        self.update_trees(rank, false);
     }
 
     fn assign(&mut self, task: &'a Task, node: NodeId) {
         self.remove_candidate(self.rank(node));
         *self.task_counts.entry(node).or_default() += 1;
         *self.live_counts.entry(node).or_default() += 1;
-        if let Some(free) = self.nodes.resources.get_mut(&node) {
-            free.reserve(task);
-        }
         let state = self.nodes.state;
+        if let Some(known) = state.nodes.get(&node) {
+            self.nodes.resources.entry(node).or_insert_with(|| AvailableResources::new(state, known)).reserve(task);
+        }
         if let (Some(service), Some(node)) = (state.services.get(&task.service), state.nodes.get(&node)) {
             for wanted in SlotVolume::all(service, &task.spec.container, task.slot) {
                 self.nodes.volumes.bind(&wanted, node);
@@ -373,25 +407,21 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
 
     /// Moves all nodes back into the shared candidate order, ready for the next service.
     fn finish(mut self) {
+        self.trees.clear();
         self.reset_rejected();
         let theirs = self.order.iter().map(|rank| self.nodes.order_key(rank.node));
         let theirs: Vec<_> = theirs.collect();
         self.nodes.order.extend(theirs);
     }
 
-    /// Compares all nodes, for a task whose best node is not simply the first in rank order.
-    fn best_of_all(&mut self, task: &Task) -> Option<NodeId> {
-        // If no node is suitable, this records the reasons.
-        self.first_suitable(task)?;
-        let shared = self.nodes.order.iter().map(|(_, node)| *node);
-        self.best_of(task, shared.chain(self.order.iter().map(|rank| rank.node)))
-    }
-
     /// Counts the service's live tasks in each branch of the placement preference tree. A branch is a prefix of a
     /// node's preference values, such as `[zone]` or `[zone, rack]`.
     fn branch_counts(&self, preferences: &[Attribute]) -> BTreeMap<Vec<String>, usize> {
         let mut branches: BTreeMap<Vec<String>, usize> = BTreeMap::new();
-        for (node, own) in self.live_counts.iter().filter(|(node, _)| self.nodes.resources.contains_key(node)) {
+        if preferences.is_empty() {
+            return branches;
+        }
+        for (node, own) in self.live_counts.iter().filter(|(node, _)| self.nodes.state.nodes.contains_key(*node)) {
             let path = self.path(*node, preferences);
             for level in 1..=path.len() {
                 *branches.entry(path[..level].to_vec()).or_default() += own;
@@ -421,6 +451,31 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             count.saturating_sub(usize::from(replaced_path.get(..level) == Some(&path[..level])))
         };
         (1..=path.len()).map(load).collect()
+    }
+}
+
+/// Fails with the reason if the task's networks or volumes keep it off every node.
+fn check_prerequisites(state: &State, volumes: &Volumes, task: &Task) -> Result<(), String> {
+    if let Some(network) = unallocated_network(state, task) {
+        return Err(match exhausted_pools(state) {
+            None if state.nodes.is_empty() => explain(&BTreeMap::new()),
+            None => format!("network {network} has no subnet yet"),
+            Some(pools) => format!(
+                "network {network} has no subnet because the cluster's address pools are exhausted ({pools}): remove unused networks or specify a subnet"
+            ),
+        });
+    }
+    let service = state.services.get(&task.service);
+    if let Some(network) = service.and_then(|service| network_missing_vip(state, service)) {
+        return Err(format!(
+            "network {} has no address left for the service: use a larger subnet or set `endpoint_mode: dnsrr` on the service",
+            network.spec.name
+        ));
+    }
+    let wanted = service.into_iter().flat_map(|service| SlotVolume::all(service, &task.spec.container, task.slot));
+    match wanted.filter_map(|it| volumes.bound(&it)).find_map(|volume| state.blocking_move(task, volume.node)) {
+        Some(moving) => Err(format!("volume {} is being moved: see `orca volume ls --cluster`", moving.names())),
+        None => Ok(()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Rebalancing: finds the tasks that the scheduler would now place on a less loaded node.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use model::{NodeId, Service, ServiceId, Task, TaskId};
 
@@ -27,8 +28,10 @@ pub fn next_move(state: &State, service: &Service) -> Option<Move> {
     let mut nodes = Nodes::new(state);
     let mut group = ServiceScheduler::new(&mut nodes, service.id, &service.spec.container.image);
     let runs = |task: &&Task| task.is_live() && !task.status.state.is_terminal() && !task.intent.stopped;
-    let moves = state.tasks_of(service.id).filter(runs).filter_map(|task| group.find_better_node(task));
-    moves.min_by_key(|found| Reverse(found.service_tasks.0))
+    let mut tasks = Vec::from_iter(state.tasks_of(service.id).filter(runs));
+    tasks.sort_by_cached_key(|task| Reverse(task.node.and_then(|node| group.live_counts.get(&node).copied())));
+    let branches = group.branch_counts(group.preferences);
+    tasks.into_iter().find_map(|task| group.find_better_node(task, &branches))
 }
 
 /// Returns all moves needed to rebalance `services`, in order.
@@ -48,14 +51,13 @@ pub fn plan_moves(state: &State, services: &[ServiceId]) -> Vec<Move> {
 
 impl ServiceScheduler<'_, '_> {
     /// Returns a move for the task if another node ranks better than its current one.
-    fn find_better_node(&mut self, task: &Task) -> Option<Move> {
+    fn find_better_node(&mut self, task: &Task, branches: &BTreeMap<Vec<String>, usize>) -> Option<Move> {
         let from = task.node?;
         let to = self.find(task).ok().filter(|to| !self.nodes.has_conditions(*to))?;
-        let branches = self.branch_counts(self.preferences);
         // The load on a node, not counting this task.
         let load = |node: NodeId| {
             let Rank { service_tasks, load, .. } = self.rank_after_replacement(task, self.rank(node));
-            (self.branch_loads(node, Some(from), self.preferences, &branches), service_tasks, load)
+            (self.branch_loads(node, Some(from), self.preferences, branches), service_tasks, load)
         };
         let service_tasks = |node: NodeId| self.live_counts.get(&node).copied().unwrap_or_default();
         let tasks = (self.nodes.tasks(from), self.nodes.tasks(to));

@@ -6,12 +6,14 @@ use std::ops::RangeInclusive;
 use imbl::{OrdMap, OrdSet};
 use model::{
     ConfigId, ContainerId, NetworkId, NodeId, PublishMode, SecretId, Service, ServiceId, SlotKey, SlotVolume, Task,
-    TaskId,
+    TaskId, Timestamp,
 };
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Index {
     pub tasks_by_service: OrdMap<ServiceId, OrdSet<(SlotKey, TaskId)>>,
+    /// The number of tasks by service and creation time.
+    pub creation_times: OrdMap<(ServiceId, Timestamp), usize>,
     pub tasks_by_node: OrdMap<NodeId, NodeTasks>,
     /// Live tasks that have not been assigned to a node.
     pub unassigned: OrdSet<TaskId>,
@@ -99,6 +101,7 @@ impl Load {
 pub struct TaskKeys {
     service: ServiceId,
     slot: SlotKey,
+    created_at: Timestamp,
     node: Option<NodeId>,
     load: Load,
     is_unassigned: bool,
@@ -114,6 +117,7 @@ impl TaskKeys {
         Self {
             service: task.service,
             slot: task.slot_key(),
+            created_at: task.meta.created_at,
             node: task.node,
             load: Load::from_task(task),
             is_unassigned: task.node.is_none() && task.is_live(),
@@ -138,16 +142,20 @@ pub fn slot_range(place: SlotKey) -> RangeInclusive<(SlotKey, TaskId)> {
 impl Index {
     pub fn add_task(&mut self, id: TaskId, at: &TaskKeys) {
         self.tasks_by_service.entry(at.service).or_default().insert((at.slot, id));
+        *self.creation_times.entry((at.service, at.created_at)).or_default() += 1;
         self.add_placement(id, at);
     }
 
     pub fn remove_task(&mut self, id: TaskId, at: &TaskKeys) {
         remove(&mut self.tasks_by_service, &at.service, &(at.slot, id));
+        if let Some(count @ 2..) = self.creation_times.remove(&(at.service, at.created_at)) {
+            self.creation_times.insert((at.service, at.created_at), count - 1);
+        }
         self.remove_placement(id, at);
     }
 
     pub fn move_task(&mut self, id: TaskId, from: &TaskKeys, to: &TaskKeys) {
-        if (from.service, from.slot) != (to.service, to.slot) {
+        if (from.service, from.slot, from.created_at) != (to.service, to.slot, to.created_at) {
             self.remove_task(id, from);
             self.add_task(id, to);
         } else if from != to {

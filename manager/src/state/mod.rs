@@ -126,6 +126,12 @@ impl State {
         ids.filter_map(|(_, id)| self.task(*id))
     }
 
+    /// Returns the creation time of a service's newest task.
+    fn last_task_creation(&self, service: ServiceId) -> Option<model::Timestamp> {
+        let ((owner, at), _) = self.index.creation_times.get_prev(&(service, model::Timestamp(i64::MAX)))?;
+        (*owner == service).then_some(*at)
+    }
+
     /// Returns the tasks in one slot of a service.
     pub fn tasks_in_slot(&self, service: ServiceId, place: SlotKey) -> impl Iterator<Item = &Task> {
         let ids = self.index.tasks_by_service.get(&service).into_iter();

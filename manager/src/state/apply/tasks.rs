@@ -57,10 +57,7 @@ impl Draft<'_> {
         // it belongs to.
         let update = service.update.as_ref().map(|update| update.started_at);
         let newest = self.newest_task.filter(|(service, _)| *service == task.service).map(|(_, at)| at);
-        let before = newest.or_else(|| {
-            let others = self.state.tasks_of(task.service).map(|other| other.meta.created_at);
-            others.chain(update).max()
-        });
+        let before = newest.or_else(|| self.state.last_task_creation(task.service).max(update));
         // The newer of two tasks in one slot takes precedence, so their creation times must differ.
         let others = self.state.tasks_in_slot(task.service, place).map(|other| other.meta.created_at);
         let after_slot =
