@@ -174,3 +174,94 @@ pub fn networks(state: &State, request: &ListNetworksRequest) -> ListNetworksRes
     };
     ListNetworksResponse { networks: selected.map(|network| encode(network).into()).collect() }
 }
+
+#[cfg(test)]
+mod tests {
+    use api::control::NodeFilter;
+    use model::{NodeDescription, ServiceMode, ServiceSpec};
+
+    use super::*;
+    use crate::state::Command;
+    use crate::test_fixture::{TestCluster, description, node, replicas, rolling, stack};
+
+    /// Returns a cluster in which four services, tasks or nodes fill a page.
+    fn bulky() -> TestCluster {
+        let padding = BTreeMap::from([("padding".to_owned(), "x".repeat(PAGE_BYTES / 4))]);
+        let mut world = TestCluster::new(0);
+        for id in 1..=6 {
+            let description = NodeDescription { hostname: format!("n-{id}"), labels: padding.clone(), ..description() };
+            world.apply([Command::RegisterNode { node: node(id), description }]);
+        }
+        let services = ["a", "b", "c", "d", "e"].map(|key| {
+            let mode = if key == "a" { ServiceMode::Global } else { replicas(3) };
+            let mut spec = ServiceSpec { mode, ..rolling(key, |_| ()) };
+            spec.container.labels = padding.clone();
+            spec
+        });
+        world.up(stack(services)).unwrap();
+        world.finish();
+        world.update("b", |spec| spec.container.image = "next".into());
+        world.finish();
+        world
+    }
+
+    fn pages<T>(fetch: impl Fn(Option<String>) -> (Vec<T>, Option<String>)) -> Vec<Vec<T>> {
+        let next = |(_, token): &(Vec<T>, Option<String>)| token.is_some().then(|| fetch(token.clone()));
+        std::iter::successors(Some(fetch(Some(String::new()))), next).map(|(page, _)| page).collect()
+    }
+
+    #[test]
+    fn task_pages_equal_a_scan_with_the_same_filter() {
+        let world = bulky();
+        let (state, some) = (&world.state, world.live("b").remove(0));
+        let check = |request: ListTasksRequest, is_wanted: &dyn Fn(&Task) -> bool| {
+            let pages = pages(|page_token| {
+                let page = tasks(state, &ListTasksRequest { page_token, ..request.clone() }, BTreeMap::new).unwrap();
+                (page.tasks.into_iter().map(|task| task.id).collect(), page.next_page_token)
+            });
+            assert!(pages.iter().all(|page| page.len() <= 5), "{pages:?}");
+            let mut listed = pages.concat();
+            listed.sort();
+            let expected =
+                Vec::from_iter(state.tasks.in_order().filter(|it| is_wanted(it)).map(|it| it.id.to_string()));
+            assert_eq!(listed, expected, "{request:?}");
+            assert_eq!(tasks(state, &request, BTreeMap::new).unwrap().tasks.len(), expected.len(), "an older client");
+        };
+        let (all, nodes) = (ListTasksRequest::default, vec![some.node.unwrap().to_string()]);
+        check(all(), &|_| true);
+        check(ListTasksRequest { stack: Some("other".into()), ..all() }, &|_| false);
+        check(ListTasksRequest { services: vec![some.service.to_string()], ..all() }, &|it| it.service == some.service);
+        check(ListTasksRequest { prefix: Some(some.name.clone()), ..all() }, &|it| it.id == some.id);
+        check(ListTasksRequest { prefix: Some(some.id.to_string()[..20].into()), ..all() }, &|it| it.id == some.id);
+        check(ListTasksRequest { nodes: nodes.clone(), ..all() }, &|it| it.node == some.node);
+        check(ListTasksRequest { nodes, whole_slots: true, ..all() }, &|task| {
+            state.tasks_in_slot(task.service, task.slot_key()).any(|it| it.node == some.node)
+        });
+        assert!(tasks(state, &ListTasksRequest { page_token: Some("é.1".into()), ..all() }, BTreeMap::new).is_err());
+    }
+
+    #[test]
+    fn services_and_nodes_are_paged_and_filtered() {
+        let world = bulky();
+        let running = |names: Vec<String>| {
+            pages(|page_token| {
+                let request = ListServicesRequest { stack: None, page_token, names: names.clone(), count_tasks: true };
+                let page = services(&world.state, &request, world.now).unwrap();
+                (page.services.iter().map(|it| page.counts[&it.id].running).collect(), page.next_page_token)
+            })
+        };
+        let all = running(Vec::new());
+        assert_eq!((all.len(), all.concat().iter().sum::<u64>()), (2, 18));
+        assert_eq!(running(vec![world.service("a").spec.name.clone()]), [[6]]);
+        assert_eq!(running(vec![world.service("b").id.to_string()[..20].into()]), [[3]]);
+        let sizes = |names: Option<Vec<String>>| {
+            let request =
+                |page_token| GetClusterRequest { page_token, nodes: names.clone().map(|names| NodeFilter { names }) };
+            Vec::from_iter(pages(|token| nodes(&world.state, &request(token)).unwrap()).iter().map(Vec::len))
+        };
+        assert_eq!(sizes(None), [4, 2]);
+        assert_eq!(sizes(Some(Vec::new())), [0]);
+        assert_eq!(sizes(Some((1..=5).rev().map(|id| node(id).to_string()).collect())), [4, 1]);
+        assert_eq!(sizes(Some(vec!["n-2".into(), node(3).to_string(), "n-".into()])), [2]);
+    }
+}

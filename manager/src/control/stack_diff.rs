@@ -106,3 +106,44 @@ impl StackDiff {
         Some(message)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use model::{Health, ServiceSpec};
+
+    use super::*;
+    use crate::test_fixture::{STACK, TestCluster, replicas, rolling, stack};
+
+    /// Returns the numbers of services, tasks, reasons and removed tasks in each message.
+    fn sizes(diff: &mut StackDiff, world: &TestCluster) -> Vec<[usize; 4]> {
+        diff.advance(&world.state);
+        let sizes = std::iter::from_fn(|| {
+            let message = diff.next_message()?;
+            let delta = message.delta.unwrap_or_default();
+            assert_eq!(delta.partial, !diff.is_sent());
+            Some([message.services.len(), message.tasks.len(), message.waiting.len(), delta.removed_tasks.len()])
+        });
+        sizes.collect()
+    }
+
+    #[test]
+    fn only_changes_are_sent_unless_the_client_is_old() {
+        let mut world = TestCluster::new(1);
+        let [mut new, mut old] = [true, false].map(|deltas| StackDiff::new(WatchTarget::Stack(STACK.into()), deltas));
+        assert_eq!(sizes(&mut new, &world), [[0; 4]]);
+        let mut web = ServiceSpec { mode: replicas(6), ..rolling("web", |_| ()) };
+        web.container.labels.insert("padding".into(), "x".repeat(PAGE_BYTES / 4));
+        web.placement.max_replicas = 5;
+        world.up(stack([web])).unwrap();
+        world.reconcile();
+        assert_eq!(sizes(&mut new, &world), [[1, 4, 0, 0], [0, 2, 1, 0]]);
+        assert_eq!(sizes(&mut old, &world), [[1, 6, 1, 0]]);
+        assert!(sizes(&mut new, &world).is_empty() && sizes(&mut old, &world).is_empty());
+        world.run(&world.tasks("web")[0], Health::None);
+        assert_eq!(sizes(&mut new, &world), [[0, 1, 0, 0]]);
+        assert_eq!(sizes(&mut old, &world), [[1, 6, 1, 0]]);
+        world.update("web", |spec| spec.mode = replicas(5));
+        world.reconcile();
+        assert_eq!(sizes(&mut new, &world), [[1, 0, 0, 1]]);
+    }
+}
