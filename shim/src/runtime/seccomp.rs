@@ -5,6 +5,7 @@
 
 mod cache;
 mod compile;
+mod ranges;
 
 use std::io;
 use std::path::Path;
@@ -33,7 +34,8 @@ impl Filter {
         };
         let bytes = bytes.map_err(ShimError::system("compile the seccomp profile"))?;
         let flags = profile.flags().iter().flatten().fold(0, |flags, flag| flags | kernel_flag(*flag));
-        Ok(Self { program: bytes.as_chunks().0.iter().map(instruction).collect(), flags })
+        let program: Vec<_> = bytes.as_chunks().0.iter().map(instruction).collect();
+        Ok(Self { program: ranges::merge(&program), flags })
     }
 
     /// Applies the filter to the calling thread, which needs `CAP_SYS_ADMIN` or `no_new_privs`.
