@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use api::node::EventsRequest;
 use api::swarm::GetSwarmRequest;
+use api::tunnel::MAX_TUNNELS;
 pub use docker_api::swarm_events::StreamItem;
 use docker_api::swarm_events::follow_managers;
 use model::event::Filters;
@@ -49,6 +50,13 @@ pub async fn follow(client: &Client, mut request: EventsRequest) -> Result<Optio
     tokio::spawn(async move {
         let mut new = first;
         loop {
+            if known.len() > MAX_TUNNELS {
+                let reason =
+                    format!("at most {MAX_TUNNELS} nodes can be followed: select some with --filter node=NAME");
+                let status = tonic::Status::resource_exhausted(reason);
+                let _ = sender.send(StreamItem::Missing(format!("{} nodes", new.len()), status)).await;
+                return;
+            }
             for source in new {
                 tokio::spawn(source.follow(request.clone(), sender.clone()));
             }
@@ -86,7 +94,10 @@ async fn discover_nodes(
     known: &mut BTreeSet<String>,
 ) -> Option<Vec<NodeSource>> {
     let mut audit_request = client.clone();
-    let reply = audit_request.control.cluster_with_all_nodes().await.ok()?;
+    let reply = match wanted {
+        Some(names) => audit_request.control.cluster_with_nodes(names.to_vec()).await.ok()?,
+        None => audit_request.control.cluster_with_all_nodes().await.ok()?,
+    };
     reply.cluster.and_then(|cluster| cluster.identity)?;
     let local_node = audit_request.swarm.get_swarm(GetSwarmRequest {}).await.ok()?.into_inner().node;
     let mut sources = Vec::new();
