@@ -262,3 +262,41 @@ impl Watcher {
         states.message().await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use api::control::StackDelta;
+    use api::types;
+
+    use super::*;
+
+    fn task(slot: u32) -> types::Task {
+        types::Task {
+            id: TaskId::from_random((9 - slot).into()).to_string(),
+            meta: Some(model::Meta::default().into()),
+            service: ServiceId::from_random(1).to_string(),
+            slot,
+            spec: Some(model::TaskSpec::default().into()),
+            desired: model::TaskState::Running as u32,
+            status: Some(model::TaskStatus::default().into()),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn deltas_and_whole_states_give_complete_snapshots() {
+        let mut assembler = Assembler::default();
+        let mut apply = |slot: u32, waits: bool, delta: Option<StackDelta>| {
+            let blocked = Vec::from_iter(waits.then(|| task(slot).id));
+            let waiting = blocked.iter().map(|id| (id.clone(), "db failed".into())).collect();
+            let message = StackState { tasks: vec![task(slot)], waiting, blocked, delta, ..Default::default() };
+            let view = assembler.apply(message).unwrap()?;
+            Some((Vec::from_iter(view.tasks.iter().map(|task| task.slot)), view.waiting.len(), view.blocked.len()))
+        };
+        assert_eq!(apply(1, true, Some(StackDelta { partial: true, ..Default::default() })), None);
+        assert_eq!(apply(2, true, Some(StackDelta::default())), Some((vec![1, 2], 2, 2)));
+        let removal = StackDelta { removed_tasks: vec![task(1).id], ..Default::default() };
+        assert_eq!(apply(2, false, Some(removal)), Some((vec![2], 0, 0)));
+        assert_eq!(apply(3, false, None), Some((vec![3], 0, 0)));
+    }
+}
