@@ -24,6 +24,13 @@ impl ClusterVolumes {
         Self::fetch_for(client, nodes).await
     }
 
+    /// Like [`fetch`](Self::fetch), for a caller that reads only the copies and moves of the nodes `ids`.
+    pub async fn fetch_on(client: &mut Connection, ids: &[NodeId]) -> Result<Self, tonic::Status> {
+        let nodes = client.control.cluster_with_nodes(ids.iter().map(ToString::to_string).collect()).await?.nodes;
+        let nodes = nodes.into_iter().map(Node::try_from).collect::<Result<Vec<_>, api::Error>>()?;
+        Self::fetch_for(client, nodes).await
+    }
+
     /// Like [`fetch`](Self::fetch), for a caller that already has the nodes.
     pub async fn fetch_for(client: &mut Connection, nodes: Vec<Node>) -> Result<Self, tonic::Status> {
         let records = client.control.list_cluster_volumes(ListClusterVolumesRequest {}).await?.into_inner();

@@ -52,8 +52,9 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<()> {
     let (names, mut shown) = (started.names(), String::new());
     let lost =
         |error| Error::NotConverged(format!("{error}\nThe move of {names} continues: see `orca volume ls --cluster`"));
+    let nodes = [started.source, started.target];
     let cluster = loop {
-        let cluster = persistently(async || ClusterVolumes::fetch(client).await).await.map_err(lost)?;
+        let cluster = persistently(async || ClusterVolumes::fetch_on(client, &nodes).await).await.map_err(lost)?;
         let current = cluster.moves.iter().find(|it| it.id == started.id);
         let current = current.ok_or_else(|| Error::NotFound { kind: "volume move", name: names.clone() })?;
         let is_source_down = cluster.nodes.get(&current.source).is_none_or(|node| node.state == NodeState::Down);

@@ -112,7 +112,7 @@ impl Drain {
     }
 
     async fn volumes(&mut self) -> Result<Vec<ClusterVolume>> {
-        let cluster = persistently(async || ClusterVolumes::fetch(&mut self.client).await).await?;
+        let cluster = persistently(async || ClusterVolumes::fetch_on(&mut self.client, &[self.node.id]).await).await?;
         Ok(cluster.copies.into_iter().filter(|copy| copy.node == self.node.id).collect())
     }
 
