@@ -54,7 +54,7 @@ impl SnapshotStore {
     }
 
     /// Writes `state` unless the stored snapshot is at least as new, and returns the stored snapshot. A follower can
-    /// receive the leader's snapshot while it still encodes an older one of its own.
+    /// receive the leader's snapshot while it still encodes an older one.
     pub fn write_if_newer(
         &self,
         last: Option<LogId>,
