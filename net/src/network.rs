@@ -228,9 +228,7 @@ impl Network {
         let failures = report.failures.len();
         self.configured_links.lock().retain(|id, _| plan.network(*id).is_some());
         let mut marked = observed.aliased.clone();
-        for action in diff(&observed, plan) {
-            marked.extend(self.execute(&action, report));
-        }
+        marked.extend(self.execute_all(&diff(&observed, plan), report));
         // After a failure, read the kernel state again before the next change.
         *slot = (report.failures.len() == failures).then(|| Observed::from_plan(plan, &marked));
         Ok(())
@@ -284,9 +282,7 @@ impl Network {
         self.reinject_ready.store(false, Ordering::Relaxed);
         self.invalidate();
         let mut report = Report::default();
-        for action in diff(&netlink::observe(&self.node_key)?, &empty) {
-            let _ = self.execute(&action, &mut report);
-        }
+        self.execute_all(&diff(&netlink::observe(&self.node_key)?, &empty), &mut report);
         *self.loaded.lock() = None;
         for kind in TableFamily::ALL {
             nft::remove(kind, &kind.table(&self.node_key))?;
@@ -488,6 +484,19 @@ impl Network {
             desired.chains = kernel_chains;
         }
         Ok(())
+    }
+
+    /// Executes the actions of a [`diff`]. Returns the names of the VLAN interfaces that were created.
+    fn execute_all(&self, actions: &[Action<'_>], report: &mut Report) -> Vec<String> {
+        let removed = actions.iter().filter_map(|action| match action {
+            Action::RemoveDevice(name) => Some(name.as_str()),
+            _ => None,
+        });
+        // If an interface remains, its own action removes it or reports the failure.
+        if let Err(error) = netlink::remove_devices(&removed.collect::<Vec<_>>()) {
+            tracing::debug!(%error, "failed to remove interfaces as a group");
+        }
+        actions.iter().filter_map(|action| self.execute(action, report)).collect()
     }
 
     /// Executes one action and records any failure in `report`. Returns the name of the VLAN interface if one was

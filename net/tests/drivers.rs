@@ -233,3 +233,23 @@ fn ipvlan_network_works_or_fails_with_clear_error() {
     assert_eq!(t.request("m", "tcp", OUTSIDE, 99), "outside 192.0.2.21", "the container must keep its source address");
     t.on_host(|| kernel.teardown_all().unwrap());
 }
+
+#[test]
+fn removing_many_interfaces_frees_their_names_and_keeps_the_others() {
+    let t = Topology::new();
+    t.ip("host", "link add kept group 7 type bridge");
+    let list = || t.sh("host", "ip -brief link | cut -d ' ' -f 1");
+    let before = list();
+    t.sh("host", "for i in $(seq 70); do echo link add gone$i type veth peer name peer$i; done | ip -batch -");
+    assert_ne!(list(), before);
+    // More than one group, with both ends of one pair, and with `gone0`, which does not exist.
+    let names: Vec<String> = (0..=70).map(|number| format!("gone{number}")).collect();
+    let names: Vec<&str> = std::iter::once("peer1").chain(names.iter().map(String::as_str)).collect();
+    for _ in 0..2 {
+        t.on_host(|| {
+            net::netlink::remove_devices(&names).unwrap();
+            assert!(!net::netlink::has_device("gone70").unwrap());
+        });
+        assert_eq!(list(), before);
+    }
+}

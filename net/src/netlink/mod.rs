@@ -15,6 +15,7 @@ pub(crate) mod message;
 mod monitor;
 pub mod netns;
 mod reinject;
+mod removal;
 mod route;
 mod rtnetlink;
 mod sock_diag;
@@ -32,6 +33,7 @@ pub use ingress::{ensure_ingress, remove_zone_rules};
 pub use mesh::{add_remote_route, ensure_mesh, remove_remote_route};
 pub use monitor::Monitor;
 pub use reinject::ensure_reinject_veth;
+pub use removal::remove_devices;
 pub use sock_diag::{Connection, Connections};
 pub(crate) use socket::bytes_exchanged;
 

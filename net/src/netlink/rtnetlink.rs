@@ -15,6 +15,7 @@ use crate::plan::Family;
 pub(super) const NEWLINK: u16 = 16;
 pub(super) const DELLINK: u16 = 17;
 pub(super) const GETLINK: u16 = 18;
+const SETLINK: u16 = 19;
 const NEWADDR: u16 = 20;
 const DELADDR: u16 = 21;
 pub(super) const GETADDR: u16 = 22;
@@ -28,6 +29,7 @@ pub(super) const IFLA_MASTER: u16 = 10;
 const IFLA_LINKINFO: u16 = 18;
 pub(super) const IFLA_IFALIAS: u16 = 20;
 const IFLA_AF_SPEC: u16 = 26;
+const IFLA_GROUP: u16 = 27;
 const IFLA_NET_NS_FD: u16 = 28;
 pub(super) const IFF_UP: u32 = 1;
 
@@ -377,6 +379,21 @@ pub(super) fn disable_ipv6_addr_gen(batch: &mut Batch, index: u32) {
 pub(super) fn remove(batch: &mut Batch, name: &str) {
     let label = format!("delete interface {name}");
     batch.message(label, DELLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| a.text(IFLA_IFNAME, name));
+}
+
+/// Moves an interface to a group.
+pub(super) fn set_group(batch: &mut Batch, name: &str, group: u32) {
+    // If the name does not exist, older kernels would apply `NEWLINK` to all members of the group.
+    batch.message(format!("set the group of interface {name}"), SETLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| {
+        a.text(IFLA_IFNAME, name);
+        a.number(IFLA_GROUP, group);
+    });
+}
+
+/// Deletes all interfaces of a group.
+pub(super) fn remove_group(batch: &mut Batch, group: u32) {
+    let label = "delete a group of interfaces";
+    batch.message(label, DELLINK, NLM_F_ACK, &link_header(0, 0, 0), |a| a.number(IFLA_GROUP, group));
 }
 
 /// A network interface as reported by the kernel.
