@@ -8,7 +8,7 @@ use api::control::{ControlTasksRequest, IntentAction, RemoveStackRequest};
 use api::network::RemoveRequest;
 use api::node::{
     Container, ListVolumesRequest, RemoveContainerRequest, RemoveImageRequest, RemoveVolumeRequest,
-    StopContainerRequest,
+    StopContainerRequest, WaitCondition, WaitContainerRequest,
 };
 use futures::future::try_join_all;
 use model::compose_label::PROJECT;
@@ -212,18 +212,30 @@ async fn wait_while_listed(session: &Session, project: &str, is_removed: impl Fn
     let deadline = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
     loop {
         let listed = containers::list(session, project, &[], true).await?;
-        let left: Vec<String> = listed.into_iter().filter(&is_removed).map(|container| container.name).collect();
+        let left: Vec<Container> = listed.into_iter().filter(&is_removed).collect();
         if left.is_empty() {
             return Ok(());
         }
-        if tokio::time::Instant::now() > deadline {
-            let names = left.join(", ");
+        if tokio::time::Instant::now() >= deadline {
+            let names = left.into_iter().map(|container| container.name).collect::<Vec<_>>().join(", ");
             return Err(Error::NotConverged(format!(
                 "containers {names} have stopped but are not removed yet; see the daemon's log"
             )));
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::timeout_at(deadline, wait_for_removal(session, left)).await.unwrap_or(Ok(()))?;
     }
+}
+
+/// Waits until the node has removed, or has failed to remove, each of these containers.
+async fn wait_for_removal(session: &Session, containers: Vec<Container>) -> Result<()> {
+    for container in containers {
+        let request = WaitContainerRequest { container: container.id, condition: WaitCondition::Removed.into() };
+        match session.node().wait_container(request).await {
+            Err(status) if status.code() != Code::NotFound => return Err(status.into()),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Returns the anonymous volumes of these containers. Call this before removing the containers.
