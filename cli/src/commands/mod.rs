@@ -27,6 +27,7 @@ mod volume;
 mod volume_move;
 mod why;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -41,6 +42,8 @@ use image::ImageCommand;
 use system::SystemCommand;
 use volume::VolumeCommand;
 
+const RUN_USAGE: &str = "orca run [OPTIONS] IMAGE [COMMAND] [ARG...]";
+
 /// A Docker-compatible container orchestrator in one binary, from a laptop to a cluster.
 #[derive(Debug, Parser)]
 #[command(
@@ -48,9 +51,10 @@ use volume::VolumeCommand;
     version,
     disable_help_subcommand = true,
     disable_version_flag = true,
+    subcommand_required = true,
     arg_required_else_help = true
 )]
-struct Cli {
+struct GlobalArgs {
     /// Daemon to connect to: unix://PATH, ssh://[USER@]HOST[:PORT] or tcp://HOST[:PORT] (default: ORCA_HOST or
     /// DOCKER_HOST)
     #[arg(short = 'H', long, value_name = "ADDRESS")]
@@ -70,8 +74,6 @@ struct Cli {
     /// Print version information and quit
     #[arg(short, long, action = clap::ArgAction::Version)]
     version: Option<bool>,
-    #[command(subcommand)]
-    command: Command,
 }
 
 #[derive(Debug, Subcommand)]
@@ -84,7 +86,7 @@ enum Command {
     Compose(Box<compose::ComposeArgs>),
     /// Create and run a new container from an image
     #[command(disable_help_flag = true)]
-    #[command(override_usage = "orca run [OPTIONS] IMAGE [COMMAND] [ARG...]")]
+    #[command(override_usage = RUN_USAGE)]
     Run(Box<container::run::RunArgs>),
     /// Create a container without starting it
     #[command(disable_help_flag = true)]
@@ -261,20 +263,55 @@ struct Down {
     down: compose::WithYes<compose::DownArgs>,
 }
 
-/// Returns the command tree used for parsing, including the Docker compatibility flags.
+/// Returns the whole command tree for parsing, including the Docker compatibility flags.
 pub fn command() -> clap::Command {
-    compat::with_noop_flags(compat::with_docker_flag_syntax(help_command()))
+    with_compatibility(help_command())
 }
 
 /// Returns the command tree without the Docker compatibility additions, for help and documentation.
 pub fn help_command() -> clap::Command {
-    Cli::command()
+    Command::augment_subcommands(GlobalArgs::command())
+}
+
+fn with_compatibility(root: clap::Command) -> clap::Command {
+    compat::with_noop_flags(compat::with_docker_flag_syntax(root))
+}
+
+/// Adds the arguments or subcommands of one variant of [`Command`].
+type Augment = fn(clap::Command) -> clap::Command;
+
+/// The commands that are parsed without building the whole tree, which takes longer than the rest of `orca ps`.
+/// clap's `defer` is no alternative, because deferred flags cannot be given Docker's syntax.
+const FREQUENT_COMMANDS: [(&str, Augment); 13] = [
+    ("up", Up::augment_args),
+    ("down", Down::augment_args),
+    ("compose", compose::ComposeArgs::augment_args),
+    ("run", |run| container::run::RunArgs::augment_args(run).disable_help_flag(true).override_usage(RUN_USAGE)),
+    ("ps", container::ps::PsArgs::augment_args),
+    ("logs", container::logs::LogsArgs::augment_args),
+    ("exec", container::exec::ExecArgs::augment_args),
+    ("start", container::start::StartArgs::augment_args),
+    ("stop", container::stop::StopArgs::augment_args),
+    ("rm", container::remove::RemoveArgs::augment_args),
+    ("inspect", inspect::InspectArgs::augment_args),
+    ("images", image::ListArgs::augment_args),
+    ("service", |it| service::Command::augment_subcommands(it).subcommand_required(true).arg_required_else_help(true)),
+];
+
+/// Returns as much of [`command`] as is needed to parse `args`.
+fn command_for(args: &[OsString]) -> clap::Command {
+    let root = GlobalArgs::command();
+    let word = compat::word_after_flags(&root, args);
+    match FREQUENT_COMMANDS.into_iter().find(|(name, _)| word.as_deref() == Some(*name)) {
+        Some((name, augment)) => with_compatibility(root.subcommand(augment(clap::Command::new(name)))),
+        None => command(),
+    }
 }
 
 /// Parses the command line. On failure, prints the error and returns the exit code.
-fn parse_args() -> Result<Cli, u8> {
-    let args: Vec<std::ffi::OsString> = std::env::args_os().skip(1).collect();
-    let matches = compat::parse_args(command(), &args).map_err(|usage_error| {
+fn parse_args() -> Result<(GlobalArgs, Command), u8> {
+    let args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    let mut matches = compat::parse_args(command_for(&args), &args).map_err(|usage_error| {
         usage_error.print(help_command());
         usage_error.code
     })?;
@@ -286,7 +323,8 @@ fn parse_args() -> Result<Cli, u8> {
         );
         return Err(compat::BAD_FLAG);
     }
-    Cli::from_arg_matches(&matches).map_err(|error| {
+    let global = GlobalArgs::from_arg_matches_mut(&mut matches);
+    global.and_then(|global| Ok((global, Command::from_arg_matches_mut(&mut matches)?))).map_err(|error| {
         let _ = error.print();
         compat::BAD_FLAG
     })
@@ -294,11 +332,11 @@ fn parse_args() -> Result<Cli, u8> {
 
 /// Parses the command line, runs the command and reports any error.
 pub fn main() -> ExitCode {
-    let cli = match parse_args() {
-        Ok(cli) => cli,
+    let (global, command) = match parse_args() {
+        Ok(parsed) => parsed,
         Err(code) => return ExitCode::from(code),
     };
-    let Cli { host, context, config, log, tls, command, version: _ } = cli;
+    let GlobalArgs { host, context, config, log, tls, version: _ } = global;
     if let Some(directory) = &config {
         docker_config::set_directory(directory.clone());
     }
@@ -460,8 +498,34 @@ mod tests {
 
     #[test]
     fn run_passes_flags_after_image_to_the_container_command() {
-        let cli = Cli::try_parse_from(["orca", "run", "--rm", "-it", "-p", "80:80", "busybox", "ls", "-l", "--color"]);
-        let Command::Run(args) = cli.unwrap().command else { panic!("expected the run command") };
-        drop(args);
+        let args = ["orca", "run", "--rm", "-it", "-p", "80:80", "busybox", "ls", "-l", "--color"];
+        let matches = command().try_get_matches_from(args).unwrap();
+        assert!(matches!(Command::from_arg_matches(&matches), Ok(Command::Run(_))));
+    }
+
+    #[test]
+    fn frequent_commands_have_the_same_definition_as_in_the_whole_tree() {
+        let whole = command();
+        for (name, _) in FREQUENT_COMMANDS {
+            // Descriptions and their order appear only in help, which is rendered from the whole tree.
+            let definition = |root: &clap::Command| {
+                format!("{:?}", root.find_subcommand(name).unwrap().clone().about("").long_about("").display_order(0))
+            };
+            assert!(definition(&command_for(&[name.into()])) == definition(&whole), "{name}");
+        }
+    }
+
+    #[test]
+    fn only_the_word_after_the_global_flags_selects_a_partial_tree() {
+        let names = |line: &str| {
+            let root = command_for(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+            root.get_subcommands().map(|command| command.get_name().to_owned()).collect::<Vec<_>>()
+        };
+        for line in ["ps -a", "-c run ps", "--context=run --debug ps"] {
+            assert_eq!(names(line), ["ps"], "{line}");
+        }
+        for line in ["stack ps", "-c ps info", "--help ps", "pss"] {
+            assert!(names(line).len() > FREQUENT_COMMANDS.len(), "{line}");
+        }
     }
 }

@@ -72,10 +72,18 @@ fn subcommand_at(mut root: Command, path: &[String]) -> Command {
 /// # Errors
 /// Returns a [`UsageError`] if the arguments are invalid or request help or the version.
 pub fn parse_args(mut root: Command, args: &[OsString]) -> Result<ArgMatches, UsageError> {
-    let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let program = std::iter::once(OsString::from("orca"));
     let matches = root.try_get_matches_from_mut(program.chain(args.iter().cloned()));
-    matches.map_err(|error| usage_error(&root, &words, error))
+    matches.map_err(|error| usage_error(&root, &to_words(args), error))
+}
+
+/// Returns the first argument that is not a flag of `root`, the value of such a flag, or a subcommand.
+pub fn word_after_flags(root: &Command, args: &[OsString]) -> Option<String> {
+    walk(root, &to_words(args)).rest.first().cloned()
+}
+
+fn to_words(args: &[OsString]) -> Vec<String> {
+    args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect()
 }
 
 /// Flags that Docker accepts several times but Orca only once. A repetition is an error instead of overriding the first
@@ -94,8 +102,7 @@ pub fn with_docker_flag_syntax(command: Command) -> Command {
             _ => arg,
         }
     });
-    let names: Vec<String> = command.get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
-    names.into_iter().fold(command, |command, name| command.mut_subcommand(name, with_docker_flag_syntax))
+    command.mut_subcommands(with_docker_flag_syntax)
 }
 
 fn bool_flag(arg: Arg) -> Arg {

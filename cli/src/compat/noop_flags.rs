@@ -17,11 +17,12 @@ pub fn with_noop_flags(root: Command) -> Command {
     })
 }
 
-/// Adds `arg` to the subcommand at the space-separated `path`.
+/// Adds `arg` to the subcommand at the space-separated `path`, if the tree includes it.
 fn add_flag(command: Command, path: &str, arg: Arg) -> Command {
     let (name, rest) = path.split_once(' ').unwrap_or((path, ""));
     match name {
         "" => command.arg(arg),
+        name if command.find_subcommand(name).is_none() => command,
         name => command.mut_subcommand(name, |command| add_flag(command, rest, arg)),
     }
 }
