@@ -241,7 +241,7 @@ mod tests {
         assert!(identify(&state(Worker), &stranger, SESSION).unwrap_err().to_string().contains("another cluster"));
         // Anyone with access to a locked manager's disk has its agent key.
         let mut locked = state(Manager);
-        locked.nodes[&NODE].agent_key = vec![2];
+        locked.nodes.modify(NODE, |it| it.agent_key = vec![2]);
         let second = Peer { key: vec![2], ..peer(Manager) };
         assert_eq!(identify(&locked, &second, "/orca.swarm.v1.Raft/Append"), node(Worker));
         let mut left = state(Worker);
@@ -291,7 +291,7 @@ mod tests {
         assert!(!may_be_new_manager(&state, &manager, JOIN_RAFT));
         assert!(!may_be_new_manager(&state, &peer(NodeRole::Worker), append));
         assert!(!may_be_new_manager(&state, &Peer { cluster: ClusterId::from_random(8), ..manager.clone() }, append));
-        state.nodes[&NODE].manager = Some(model::RaftMember { raft: 1, address: String::new() });
+        state.nodes.modify(NODE, |it| it.manager = Some(model::RaftMember { raft: 1, address: String::new() }));
         assert!(is_from_known_leader(&state, &manager, append));
         assert!(is_from_known_leader(&state, &manager, "/orca.swarm.v1.Raft/AppendStream"));
         assert!(!is_from_known_leader(&state, &manager, "/orca.swarm.v1.Raft/PreVote"), "a candidate is not a leader");

@@ -17,7 +17,7 @@ impl Scenario {
         let (role, fresh) = (NodeRole::Worker, NodeId::from_random(fresh));
         let node = assign_id(self.world.state(), Join { role, key: &key, is_signed: true }, fresh).unwrap_or(fresh);
         if let Some(node) = requested.filter(|_| self.has_mutant(Mutant::JoinerChoosesId)) {
-            self.world.manager.state.nodes[&node].key = key;
+            self.world.manager.state.nodes.modify(node, |it| it.key = key);
             return node;
         }
         let (address, availability) = (String::new(), Availability::Active);
@@ -33,7 +33,7 @@ impl Scenario {
             return;
         };
         if self.has_mutant(Mutant::SharesMeshKeys) {
-            self.world.manager.state.nodes[&node].description.mesh = description.mesh;
+            self.world.manager.state.nodes.modify(node, |it| it.description.mesh = description.mesh);
         }
         let claims = description.claims.clone();
         self.write(Account::Descriptions(node), node, Command::RegisterNode { node, description });

@@ -266,11 +266,12 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
             images: None,
             mtu: None,
         };
-        let node = state.nodes.get_mut(&node(byte.into())).unwrap();
-        (node.key, node.description.mesh) = (vec![byte], Some(end));
+        state.nodes.modify(node(byte.into()), |node| {
+            (node.key, node.description.mesh) = (vec![byte], Some(end));
+        });
     }
     // Node 3 has left the cluster.
-    state.nodes.get_mut(&node(3)).unwrap().key.clear();
+    state.nodes.modify(node(3), |it| it.key.clear());
     let first = assignments(&state, node(1));
     assert_eq!(first.data_path_port, Some(2378));
     assert_eq!(first.peers, BTreeMap::from([(node(2), state.nodes[&node(2)].description.mesh.unwrap())]));
@@ -279,15 +280,16 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
     let [own, other] = [2, 1].map(|id| lan.leases[&node(id)][0].nth(5).unwrap());
     let attached = |network, at| StandaloneEndpoint { network, names: vec!["db".into()], addresses: vec![at] };
     let before = state.clone();
-    let second = state.nodes.get_mut(&node(2)).unwrap();
     let strange = attached(model::NetworkId::from_random(77), own);
-    second.description.attached = vec![attached(lan.id, own), attached(lan.id, other), strange];
+    state.nodes.modify(node(2), |it| {
+        it.description.attached = vec![attached(lan.id, own), attached(lan.id, other), strange];
+    });
     assert_eq!(assignments(&state, node(1)).peer_endpoints, BTreeMap::from([(node(2), vec![attached(lan.id, own)])]));
     assert!(assignments(&state, node(2)).peer_endpoints.is_empty(), "a node does not receive its own containers");
     let result = AffectedNodes::between(&before, &state);
     assert!(result.contains(node(1)) && !result.contains(node(3)));
     let before = state.clone();
-    state.nodes.get_mut(&node(2)).unwrap().state = model::NodeState::Down;
+    state.nodes.modify(node(2), |it| it.state = model::NodeState::Down);
     assert!(
         assignments(&state, node(1)).peer_endpoints.is_empty()
             && AffectedNodes::between(&before, &state).contains(node(1))

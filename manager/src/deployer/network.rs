@@ -73,7 +73,8 @@ fn check_attachment(attachment: &AttachmentSpec) -> Verdict {
 
 /// Rejects published ports that would receive the cluster's own traffic, or traffic to another machine.
 pub fn check_ports(state: &State, ports: &[PortSpec]) -> Verdict {
-    let managers = state.nodes.values().filter_map(|node| node.manager.as_ref()?.address.parse::<SocketAddr>().ok());
+    let managers =
+        state.nodes.raft_members().filter_map(|node| node.manager.as_ref()?.address.parse::<SocketAddr>().ok());
     let mut reserved: Vec<u16> = managers.map(|address| address.port()).collect();
     reserved.extend(state.cluster.iter().map(|cluster| cluster.data_path_port).chain([api::client::TLS_PORT]));
     for PortSpec { host_ip, published, choose_from, target: _, protocol: _, mode: _, name: _, snat: _ } in ports {

@@ -71,6 +71,8 @@ fn without_objects(state: &State, node: NodeId) -> State {
     let mut empty = State::default();
     let without_rules = |cluster: &model::Cluster| model::Cluster { firewall: Default::default(), ..cluster.clone() };
     empty.cluster = state.cluster.as_deref().map(without_rules).map(Into::into);
-    empty.nodes.extend(state.nodes.get(&node).map(|known| (node, known.clone())));
+    if let Some(known) = state.nodes.get(&node) {
+        empty.nodes.insert(node, known.clone());
+    }
     empty
 }

@@ -65,8 +65,7 @@ mod tests {
             state.nodes.insert(node.id, node);
         }
         assert!(!is_done(&state).unwrap(), "finishing would lock out the node that is down");
-        let late = state.nodes.get_mut(&NodeId::from_random(2)).unwrap();
-        late.key.clear();
+        state.nodes.modify(NodeId::from_random(2), |late| late.key.clear());
         assert!(is_done(&state).unwrap(), "a node that has left is ignored");
         state.cluster_mut().identity.as_mut().unwrap().next = None;
         assert!(!is_done(&state).unwrap());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use model::{Node, NodeId, NodeState, TaskId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -30,8 +31,6 @@ struct MonitorState {
     liveness: Liveness,
     /// The nodes as of the last check.
     nodes: OrdMap<NodeId, Node>,
-    /// Whether any node in `nodes` is down.
-    any_down: bool,
     /// Nodes that sent a heartbeat but are not marked ready yet.
     newly_alive: BTreeSet<NodeId>,
     /// Nodes that missed their deadline but are not marked down yet.
@@ -135,12 +134,13 @@ impl NodeMonitor {
         {
             inner.liveness.set_timeout(cluster.spec.heartbeat, now);
         }
-        if !inner.nodes.ptr_eq(&state.nodes) {
-            for node in state.nodes.values().filter(|node| node.state != NodeState::Unknown) {
+        let known = std::mem::replace(&mut inner.nodes, OrdMap::clone(&state.nodes));
+        for change in known.diff(&state.nodes) {
+            if let DiffItem::Add(_, node) | DiffItem::Update { new: (_, node), .. } = change
+                && node.state != NodeState::Unknown
+            {
                 liveness::step(&mut inner.liveness, Event::Known(node.id), now);
             }
-            inner.any_down = state.nodes.values().any(|node| node.state == NodeState::Down);
-            inner.nodes = state.nodes.clone();
         }
         let late = liveness::step(&mut inner.liveness, Event::Tick, now);
         inner.down.extend(late.into_iter().map(|Down(node)| node));
@@ -151,7 +151,7 @@ impl NodeMonitor {
         let ready = newly_alive.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Ready });
         let lost = down.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Down });
         let mut commands: Vec<Command> = ready.chain(lost).collect();
-        if commands.is_empty() && !inner.any_down {
+        if commands.is_empty() && state.nodes.down().next().is_none() {
             (inner.next_orphan_at, inner.orphaned_nodes) = Default::default();
             return commands;
         }

@@ -32,7 +32,7 @@ enum MembershipChange {
 
 /// Returns the changes that make the Raft membership match the state, in the order in which to try them.
 fn pending_changes(state: &State, members: &[Member], own: u64) -> Vec<MembershipChange> {
-    let managers = || state.nodes.values().filter_map(|node| Some((node, node.manager.as_ref()?)));
+    let managers = || state.nodes.raft_members().filter_map(|node| Some((node, node.manager.as_ref()?)));
     let is_manager = |node: &Node| node.spec.role == NodeRole::Manager;
     let member = |raft: u64| members.iter().find(|member| member.raft_id == raft);
     let joining =
@@ -73,7 +73,7 @@ pub fn check_demotion(state: &State, members: &[Member], node: NodeId) -> Result
     let counts = members.iter().any(|member| Some(member.raft_id) == raft && member.is_voter && member.is_reachable);
     let Some(leaving) = leaving.filter(|_| counts) else { return Ok(()) };
     let node_by_raft_id =
-        |raft: u64| state.nodes.values().find(|node| node.manager.as_ref().is_some_and(|it| it.raft == raft));
+        |raft: u64| state.nodes.raft_members().find(|node| node.manager.as_ref().is_some_and(|it| it.raft == raft));
     let stays = |node: &Node| node.id != leaving.id && node.spec.role == NodeRole::Manager;
     let unreachable = missing_for_quorum(members, |member| node_by_raft_id(member.raft_id).is_some_and(stays));
     if unreachable.is_empty() {
@@ -218,20 +218,20 @@ mod tests {
         let mut three =
             state(&[(1, 10, "a", NodeRole::Manager), (2, 20, "b", NodeRole::Manager), (3, 30, "c", NodeRole::Manager)]);
         let node = NodeId::from_random;
-        three.nodes[&node(3)].description.hostname = "web3".into();
+        three.nodes.modify(node(3), |it| it.description.hostname = "web3".into());
         let unreachable = Member { is_reachable: false, ..member(30, "c", true) };
         let mut members = [member(10, "a", true), member(20, "b", true), unreachable];
         let error = check_demotion(&three, &members, node(2)).unwrap_err().to_string();
         assert!(error.contains("web3") && error.contains("does not respond"), "{error}");
         assert!(check_demotion(&three, &members, node(1)).is_err(), "the leader counts like any other voter");
         assert!(check_demotion(&three, &members, node(3)).is_ok(), "an unreachable manager can be demoted");
-        three.nodes[&node(2)].spec.role = NodeRole::Worker;
+        three.nodes.modify(node(2), |it| it.spec.role = NodeRole::Worker);
         assert!(check_demotion(&three, &members, node(2)).is_err(), "a retry on the next leader gets the same error");
-        three.nodes[&node(2)].spec.role = NodeRole::Manager;
+        three.nodes.modify(node(2), |it| it.spec.role = NodeRole::Manager);
         // If only one manager remains, it is a quorum alone.
-        three.nodes[&node(3)].spec.role = NodeRole::Worker;
+        three.nodes.modify(node(3), |it| it.spec.role = NodeRole::Worker);
         assert!(check_demotion(&three, &members, node(2)).is_ok());
-        three.nodes[&node(3)].spec.role = NodeRole::Manager;
+        three.nodes.modify(node(3), |it| it.spec.role = NodeRole::Manager);
         members[2].is_reachable = true;
         assert!(check_demotion(&three, &members, node(2)).is_ok());
     }

@@ -90,7 +90,7 @@ pub fn orphan_tasks(state: &State, liveness: &Liveness, now: Duration) -> Orphan
     // Compute this lazily. While a node is down, this function runs after every change, and usually that node has no
     // tasks left.
     let mass_failure = LazyCell::new(|| detect_mass_failure(state, liveness, now));
-    for node in state.nodes.values().filter(|node| node.state == NodeState::Down) {
+    for node in state.nodes.down() {
         let silence = liveness.since_heartbeat(node.id, now);
         let lease = liveness.max_lease(now.saturating_sub(silence));
         for task in state.tasks_on(node.id).filter(|task| can_orphan(state, node, task)) {

@@ -13,6 +13,7 @@ mod dedup;
 mod ids;
 mod index;
 pub mod invariants;
+mod nodes;
 mod ring;
 mod routes;
 mod tasks;
@@ -38,6 +39,7 @@ pub use dedup::AppliedRequests;
 pub use ids::IdSource;
 use index::{Index, NameKey};
 pub use index::{Load, uses_routing_mesh};
+pub use nodes::Nodes;
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};
 pub use volumes::Volumes;
@@ -50,7 +52,7 @@ pub struct State {
     /// The cluster object, once it has been created. It is in an `Arc` so that its keys, firewall rules and removed
     /// nodes are not copied for every entry.
     pub cluster: Option<Arc<Cluster>>,
-    pub nodes: OrdMap<NodeId, Node>,
+    pub nodes: Nodes,
     pub services: OrdMap<ServiceId, Service>,
     pub tasks: Tasks,
     pub networks: OrdMap<NetworkId, Network>,
@@ -408,7 +410,7 @@ impl State {
 
     /// Returns the listen addresses of the cluster's managers.
     pub fn manager_addresses(&self) -> Vec<String> {
-        let managers = self.nodes.values().filter(|node| node.spec.role == model::NodeRole::Manager);
+        let managers = self.nodes.raft_members().filter(|node| node.spec.role == model::NodeRole::Manager);
         managers.filter_map(|node| node.manager.as_ref()).map(|manager| manager.address.clone()).collect()
     }
 }

@@ -91,7 +91,7 @@ impl Store {
         let state = self.snapshot();
         let is_unreachable =
             |node: &&model::Node| node.manager.as_ref().is_some_and(|manager| silent.contains(&manager.raft));
-        state.nodes.values().filter(is_unreachable).map(|node| node.id).collect()
+        state.nodes.raft_members().filter(is_unreachable).map(|node| node.id).collect()
     }
 
     /// Returns the ID of the cluster that the store belongs to.

@@ -31,6 +31,8 @@ pub enum Account {
 #[derive(Debug, Clone, Default)]
 pub struct Budgets {
     refilled_at: BTreeMap<Account, Duration>,
+    /// The number of accounts above which the refilled ones are dropped.
+    prune_above: usize,
 }
 
 impl Budgets {
@@ -39,8 +41,9 @@ impl Budgets {
     /// # Errors
     /// If the budget is used up, charges nothing and returns the time to wait before retrying.
     pub fn try_spend(&mut self, account: Account, bytes: usize, now: Duration) -> Result<(), Duration> {
-        if !self.refilled_at.contains_key(&account) {
+        if self.refilled_at.len() > self.prune_above {
             self.refilled_at.retain(|_, until| *until > now);
+            self.prune_above = 2 * self.refilled_at.len();
         }
         let until = self.refilled_at.entry(account).or_default();
         let wait = until.saturating_sub(now + BURST);

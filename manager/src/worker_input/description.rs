@@ -166,8 +166,8 @@ fn check_hostname(state: &State, node: NodeId, hostname: &str) -> Result<(), Rej
     if is_unchanged || hostname.len() < ID_PREFIX_MIN {
         return Ok(());
     }
-    match state.nodes.keys().find(|other| **other != node && other.to_string().starts_with(hostname)) {
-        Some(other) => Err(Rejection::Hostname { hostname: hostname.to_owned(), other: *other }),
+    match state.nodes.ids_with_prefix(hostname).find(|other| *other != node) {
+        Some(other) => Err(Rejection::Hostname { hostname: hostname.to_owned(), other }),
         None => Ok(()),
     }
 }
@@ -183,12 +183,13 @@ fn is_reachable(state: &State, endpoint: SocketAddr) -> bool {
     let address = endpoint.ip().to_canonical();
     let is_loopback = |text: &str| text.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback());
     let is_one_machine =
-        || state.nodes.values().filter_map(|node| node.manager.as_ref()).any(|it| is_loopback(&it.address));
+        || state.nodes.raft_members().filter_map(|node| node.manager.as_ref()).any(|it| is_loopback(&it.address));
     endpoint.port() != 0 && is_unicast(address) && (!address.is_loopback() || is_one_machine())
 }
 
 fn is_other_manager(state: &State, node: NodeId, endpoint: SocketAddr) -> bool {
-    let mut managers = state.nodes.values().filter(|other| other.id != node).filter_map(|other| other.manager.as_ref());
+    let mut managers =
+        state.nodes.raft_members().filter(|other| other.id != node).filter_map(|other| other.manager.as_ref());
     managers.any(|manager| manager.address.parse() == Ok(endpoint))
 }
 
@@ -199,13 +200,12 @@ pub(super) fn is_unicast(address: IpAddr) -> bool {
 /// Rejects `endpoint` if another ready node already uses it. A node's own recorded addresses are always accepted, so
 /// that an attacker cannot lock a node out by taking its endpoint during a restart.
 fn check_endpoint(state: &State, node: NodeId, endpoint: SocketAddr) -> Result<(), Rejection> {
-    let canonical = |at: SocketAddr| (at.ip().to_canonical(), at.port());
-    let holds =
-        |it: &Node| it.description.mesh.iter().flat_map(endpoints).any(|at| canonical(at) == canonical(endpoint));
-    if state.nodes.get(&node).is_some_and(|own| holds(own) || own.address.parse() == Ok(endpoint.ip())) {
+    let holders = || state.nodes.with_endpoint(endpoint);
+    let is_own_address = |own: &Node| own.address.parse() == Ok(endpoint.ip());
+    if state.nodes.get(&node).is_some_and(is_own_address) || holders().any(|it| it.id == node) {
         return Ok(());
     }
-    match state.nodes.values().find(|other| other.state == NodeState::Ready && holds(other)) {
+    match holders().find(|other| other.state == NodeState::Ready) {
         Some(holder) => Err(Rejection::EndpointInUse { endpoint, holder: holder.id }),
         None => Ok(()),
     }

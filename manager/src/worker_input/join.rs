@@ -35,7 +35,7 @@ pub struct Join<'a> {
 /// Returns [`Rejection::UnsignedKey`] for an unsigned request with a known key. Returns [`Rejection::TooManyNodes`]
 /// only for a worker token, so that managers can still be added.
 pub fn assign_id(state: &State, join: Join<'_>, fresh: NodeId) -> Result<NodeId, Rejection> {
-    let same_key = || state.nodes.values().filter(|node| node.key == join.key);
+    let same_key = || state.nodes.with_key(join.key);
     // A known key requires a signature. The public key alone proves nothing, because a node shows it to any client that
     // connects.
     if !join.is_signed && same_key().next().is_some() {
@@ -47,7 +47,7 @@ pub fn assign_id(state: &State, join: Join<'_>, fresh: NodeId) -> Result<NodeId,
     }
     let limits = [
         ("nodes", state.nodes.len(), NODES_MAX),
-        ("nodes that joined but never connected", state.nodes.values().filter(is_pending).count(), PENDING_MAX),
+        ("nodes that joined but never connected", state.nodes.pending(), PENDING_MAX),
     ];
     match limits.into_iter().find(|(_, count, limit)| count >= limit && join.role == NodeRole::Worker) {
         Some((what, _, limit)) => Err(Rejection::TooManyNodes { what, limit }),
@@ -76,7 +76,7 @@ pub fn validate_address(address: &str) -> Result<String, Rejection> {
 /// Same as [`validate_address`].
 pub fn validate_move(state: &State, node: &Node, address: &str) -> Result<Option<String>, Rejection> {
     let address = validate_address(address)?;
-    let is_taken = || state.nodes.values().any(|other| other.state == NodeState::Ready && other.address == address);
+    let is_taken = || state.nodes.with_address(&address).any(|other| other.state == NodeState::Ready);
     let stays = address.is_empty() || address == node.address || node.spec.role == NodeRole::Worker && is_taken();
     Ok((!stays).then_some(address))
 }

@@ -99,5 +99,5 @@ fn may_be_local(state: &State, address: IpAddr) -> bool {
     is_unicast(address)
         && !address.is_loopback()
         && !subnets.any(|subnet| subnet.contains(address))
-        && !state.nodes.values().any(|node| node.address == text)
+        && state.nodes.with_address(&text).next().is_none()
 }

@@ -175,7 +175,10 @@ fn worker_cannot_take_another_nodes_id_or_endpoint() {
     let moved = |world: &TestCluster, address| validate_move(&world.state, &world.state.nodes[&node(1)], address);
     assert_eq!((moved(&world, "192.0.2.2"), moved(&world, "192.0.2.9")), (Ok(None), Ok(Some("192.0.2.9".into()))));
     assert!(matches!(moved(&world, "\u{1b}"), Err(Rejection::Address { .. })));
-    world.state.nodes[&node(2)].manager = Some(model::RaftMember { raft: 1, address: "192.0.2.2:2377".into() });
+    world
+        .state
+        .nodes
+        .modify(node(2), |it| it.manager = Some(model::RaftMember { raft: 1, address: "192.0.2.2:2377".into() }));
     let mut sent = mesh(1, "192.0.2.1");
     sent.mesh.as_mut().unwrap().images = "192.0.2.2:2377".parse().ok();
     assert_eq!(check(&world, 1, sent), Ok(mesh(1, "192.0.2.1")));
@@ -251,7 +254,7 @@ fn workers_cannot_join_compose_project_networks() {
     world
         .up(Stack { networks: vec![attachable("local", ""), attachable("shared", "overlay")], ..stack([idle]) })
         .unwrap();
-    world.state.nodes.get_mut(&node(2)).unwrap().spec.role = NodeRole::Manager;
+    world.state.nodes.modify(node(2), |it| it.spec.role = NodeRole::Manager);
     world.reconcile();
     let nodes = |name| world.state.network_named(name).unwrap().leases.keys().copied().collect::<Vec<_>>();
     assert_eq!(nodes("local"), [node(2)]);

@@ -69,10 +69,10 @@ impl Draft<'_> {
     pub(super) fn check_mesh_key(&self, id: NodeId, description: &NodeDescription) -> Result<(), ApplyError> {
         // Managers below feature level 1 do not perform this check.
         let Some(end) = description.mesh.filter(|_| self.state.keeps_history()) else { return Ok(()) };
-        let has_it = |node: &&Node| {
-            node.id != id && !node.key.is_empty() && node.description.mesh.is_some_and(|other| other.key == end.key)
+        let is_other_member = |node: &&Node| node.id != id && !node.key.is_empty();
+        let Some(holder) = self.state.nodes.with_mesh_key(end.key).find(is_other_member).map(Node::name) else {
+            return Ok(());
         };
-        let Some(holder) = self.state.nodes.values().find(has_it).map(Node::name) else { return Ok(()) };
         let node = if description.hostname.is_empty() { id.to_string() } else { description.hostname.clone() };
         Err(ApplyError::DuplicateMeshKey { node, holder })
     }

@@ -329,7 +329,7 @@ impl From<State> for wire::State {
             format: FORMAT,
             version,
             cluster: cluster.as_deref().cloned().map(Into::into),
-            nodes: nodes.into_iter().map(|(_, node)| node.into()).collect(),
+            nodes: nodes.values().cloned().map(Into::into).collect(),
             services: services.into_iter().map(|(_, service)| service.into()).collect(),
             tasks: tasks.in_order().map(|task| Task::clone(task).into()).collect(),
             networks: networks.into_iter().map(|(_, network)| network.into()).collect(),

@@ -83,8 +83,9 @@ fn removed_node_is_blocked_until_its_certificates_expire() {
     let cluster = state.cluster_mut();
     (cluster.level, cluster.spec) = (api::feature_level::LEVEL, spec(90 * day));
     for number in [2, 3] {
-        let node = &mut state.nodes[&NodeId::from_random(number)];
-        (node.manager, node.spec.role) = (None, NodeRole::Worker);
+        state
+            .nodes
+            .modify(NodeId::from_random(number), |node| (node.manager, node.spec.role) = (None, NodeRole::Worker));
     }
     let mut at = |time, command| {
         apply(&mut state, &Entry::new(Timestamp(1).plus(time), vec![command])).unwrap();

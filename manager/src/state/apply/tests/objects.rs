@@ -75,7 +75,7 @@ fn apply_is_deterministic() {
 fn duplicate_wireguard_key_is_rejected() {
     let mut world = TestCluster::new(2);
     for id in 1..=2 {
-        world.state.nodes.get_mut(&node(id)).unwrap().key = vec![1];
+        world.state.nodes.modify(node(id), |it| it.key = vec![1]);
     }
     let register = |id, key| {
         let (key, address) = (MeshKey::new([key; 32]), [192, 0, 2, 1].into());

@@ -315,9 +315,9 @@ pub fn rebalance_state() -> State {
     spec.placement.platforms = vec!["linux/amd64".into()];
     state.put_service(Service { spec, rebalances: true, ..service });
     state.put_task(Task { fencing_token: Some(17), ..task() });
-    if let Some(node) = state.nodes.get_mut(&NODE) {
+    state.nodes.modify(NODE, |node| {
         node.description.volumes = ["data".to_owned()].into();
-    }
+    });
     state
 }
 
@@ -391,9 +391,9 @@ pub fn mesh_state() -> State {
         images: None,
         mtu: None,
     };
-    if let Some(node) = state.nodes.get_mut(&NODE) {
+    state.nodes.modify(NODE, |node| {
         node.description.mesh = Some(end);
-    }
+    });
     state
 }
 
@@ -494,10 +494,10 @@ pub fn service_state() -> State {
     let (previous, update) = (Some(Box::new(previous)), Some(update_status()));
     state.put_service(Service { spec, previous, update, ..service });
     state.put_task(Task { pinned_node: Some(NODE), ..task() });
-    if let Some(node) = state.nodes.get_mut(&NODE) {
+    state.nodes.modify(NODE, |node| {
         node.description.labels = labels();
         node.description.generic = [("gpu".to_owned(), 2)].into();
-    }
+    });
     state
 }
 
@@ -514,9 +514,9 @@ pub fn level_commands() -> Vec<Command> {
 pub fn level_state() -> State {
     let mut state = cluster_state();
     state.cluster_mut().level = 1;
-    if let Some(node) = state.nodes.get_mut(&NODE) {
+    state.nodes.modify(NODE, |node| {
         node.agent_key = vec![7, 8];
-    }
+    });
     state
 }
 
