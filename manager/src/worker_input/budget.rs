@@ -12,6 +12,8 @@ const PER_WRITE: Duration = Duration::from_millis(50);
 const PER_BYTE: Duration = Duration::from_micros(4);
 /// The time budget that an account may use in one burst, equal to 200 writes or 2.5 MB.
 const BURST: Duration = Duration::from_secs(10);
+/// How much faster [`Account::Joins`] refills, because the whole cluster shares it. The burst is also 200 writes.
+const JOIN_SPEEDUP: u32 = 10;
 
 /// The rate limit bucket that a write is charged to. A node has separate buckets, so that it can still reconnect after
 /// sending many updates.
@@ -46,11 +48,24 @@ impl Budgets {
             self.prune_above = 2 * self.refilled_at.len();
         }
         let until = self.refilled_at.entry(account).or_default();
-        let wait = until.saturating_sub(now + BURST);
+        let speedup = if account == Account::Joins { JOIN_SPEEDUP } else { 1 };
+        let wait = until.saturating_sub(now + BURST / speedup);
         if !wait.is_zero() {
             return Err(wait);
         }
-        *until = now.max(*until) + PER_WRITE + PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
+        *until = now.max(*until) + PER_WRITE / speedup + PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joins_have_a_burst_of_200_and_then_200_per_second() {
+        let mut budgets = Budgets::default();
+        let mut admitted = |now| (0..999).filter(|_| budgets.try_spend(Account::Joins, 0, now).is_ok()).count();
+        assert_eq!([0, 500].map(|millis| admitted(Duration::from_millis(millis))), [201, 100]);
     }
 }

@@ -30,7 +30,7 @@ const CLAIMS_MAX: usize = 256 << 10;
 /// that the holder of a join token cannot add gigabytes to the state.
 const FULL_SIZE_NODES: usize = 64;
 /// Maximum factor by which the list size limits shrink in a large cluster.
-const DIVISOR_MAX: usize = 16;
+const DIVISOR_MAX: usize = 64;
 // Maximum numbers of entries.
 const SUBNETS_MAX: usize = 1024;
 const IMAGES_MAX: usize = 64;

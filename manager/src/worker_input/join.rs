@@ -9,12 +9,10 @@ use super::text::sanitize_line;
 use crate::state::State;
 
 /// Maximum number of nodes in the cluster, including those that have left and were not removed.
-///
-/// Every session holds a copy of the peer list, so the leader's memory grows with the square of this number.
-const NODES_MAX: usize = 1_000;
+const NODES_MAX: usize = 10_000;
 /// Maximum number of pending nodes, which have a certificate but have never opened a session. A legitimate node is
 /// pending for about a second.
-const PENDING_MAX: usize = 256;
+const PENDING_MAX: usize = 1_000;
 
 /// A request with a valid join token.
 #[derive(Debug, Clone, Copy)]

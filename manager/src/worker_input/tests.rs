@@ -210,10 +210,8 @@ fn join_creates_new_node_unless_retried() {
     assert_eq!(join(&world, 1, false), Err(Rejection::UnsignedKey));
     world.apply([admit(node(3), 3)]);
     assert_eq!(join(&world, 3, true), Ok(node(3)));
-    for number in 100..355 {
-        world.apply([admit(node(number), 4)]);
-    }
-    assert!(matches!(join(&world, 5, true), Err(Rejection::TooManyNodes { limit: 256, .. })));
+    world.apply((100..1099).map(|number| admit(node(number), 4)));
+    assert!(matches!(join(&world, 5, true), Err(Rejection::TooManyNodes { limit: 1_000, .. })));
     assert_eq!(assign_id(&world.state, Join { role: NodeRole::Manager, key: &[5], is_signed: true }, fresh), Ok(fresh));
 }
 
