@@ -8,11 +8,13 @@ use api::dispatcher::agent_message::Message as FromAgent;
 use api::dispatcher::{Acknowledge, AgentMessage, Heartbeat, TaskReport};
 use model::{NodeDescription, NodeId, TaskId, TaskStatus};
 use prost::Message;
+use tokio::sync::mpsc::Permit;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
 use super::DispatcherState;
+use super::status_batcher::Report;
 use crate::assignment::Event;
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
@@ -23,8 +25,8 @@ use crate::worker_input::{Account, Sender, validate_description, validate_status
 /// Interval between attempts to write a node's description while the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Validated task statuses that are held back until the node's write rate limit allows them. Only the newest status of
-/// each task is kept.
+/// Validated task statuses that are held back until the rate limit and the status queue allow them. Only the newest
+/// status of each task is kept.
 type Pending = BTreeMap<TaskId, TaskStatus>;
 
 /// The receiving side of one node's session.
@@ -35,8 +37,8 @@ pub struct Inbound<'a> {
 }
 
 impl Inbound<'_> {
-    /// Handles messages until the stream ends. Heartbeats are read even while the node is throttled, so that it is not
-    /// marked down.
+    /// Handles messages until the stream ends. Heartbeats are read even while the node is throttled or the status queue
+    /// is full, so that the node is not marked down.
     pub async fn receive(
         &self,
         mut incoming: Streaming<AgentMessage>,
@@ -44,14 +46,16 @@ impl Inbound<'_> {
         record_event: &(impl Fn(Event) + Sync),
     ) -> Result<(), Status> {
         let mut pending = Pending::new();
-        let mut retry_at: Option<Instant> = None;
+        // The future outlives each iteration, so that a new message does not cost the session its place in the queue.
+        let mut room = std::pin::pin!(self.wait_for_room(None));
         loop {
-            if retry_at.is_none_or(|at| at <= Instant::now()) {
-                retry_at = self.flush(&mut pending).await?;
-            }
             let message = tokio::select! {
+                biased;
+                permit = &mut room, if !pending.is_empty() => {
+                    room.set(self.wait_for_room(self.flush(&mut pending, permit?)?));
+                    continue;
+                }
                 message = incoming.message() => message?,
-                () = tokio::time::sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => continue,
             };
             let Some(AgentMessage { message }) = message else { return Ok(()) };
             let state = self.shared.store.snapshot();
@@ -91,17 +95,21 @@ impl Inbound<'_> {
         }
     }
 
-    /// Queues the pending statuses for the log, or returns when to try again.
-    async fn flush(&self, pending: &mut Pending) -> Result<Option<Instant>, Status> {
-        if pending.is_empty() {
-            return Ok(None);
+    async fn wait_for_room(&self, not_before: Option<Instant>) -> Result<Permit<'_, Report>, Status> {
+        if let Some(at) = not_before {
+            tokio::time::sleep_until(at).await;
         }
+        self.shared.status_batcher.reserve().await.map_err(|error| to_status(&error))
+    }
+
+    /// Queues the pending statuses for the log, or returns when to try again.
+    fn flush(&self, pending: &mut Pending, permit: Permit<'_, Report>) -> Result<Option<Instant>, Status> {
         let size = |status: &TaskStatus| api::types::TaskStatus::from(status.clone()).encoded_len();
         if let Some(wait) = self.charge(Account::Statuses(self.node), || pending.values().map(size).sum())? {
             return Ok(Some(Instant::now() + wait));
         }
         let reports = std::mem::take(pending).into_iter().collect();
-        self.shared.status_batcher.send(self.node, reports).await.map_err(|error| to_status(&error))?;
+        permit.send((self.node, reports));
         Ok(None)
     }
 

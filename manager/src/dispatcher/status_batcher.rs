@@ -12,14 +12,15 @@ use crate::error::Error;
 use crate::state::Command;
 use crate::store::Store;
 
-/// Capacity of the queue of agent messages. A full queue applies backpressure to the agents' streams.
+/// Capacity of the queue of agent messages. While it is full, each session keeps its newest statuses.
 const QUEUE_CAPACITY: usize = 256;
 /// Soft limit on the number of status reports per log entry.
 const MAX_BATCH_SIZE: usize = 4096;
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-type Report = (NodeId, Vec<(TaskId, TaskStatus)>);
+/// One node's task statuses.
+pub type Report = (NodeId, Vec<(TaskId, TaskStatus)>);
 /// The newest status of each task, grouped by the reporting node.
 type Batch = BTreeMap<NodeId, BTreeMap<TaskId, TaskStatus>>;
 
@@ -37,10 +38,10 @@ impl StatusBatcher {
         Self { queue }
     }
 
-    /// Queues a node's reports, waiting while the queue is full.
-    pub async fn send(&self, node: NodeId, reports: Vec<(TaskId, TaskStatus)>) -> Result<(), Error> {
-        let sent = self.queue.send((node, reports)).await;
-        sent.map_err(|_| Error::Stopped { reason: "status reports are no longer accepted".into() })
+    /// Waits for room for one node's reports. Sessions get room in the order in which they asked.
+    pub async fn reserve(&self) -> Result<mpsc::Permit<'_, Report>, Error> {
+        let permit = self.queue.reserve().await;
+        permit.map_err(|_| Error::Stopped { reason: "status reports are no longer accepted".into() })
     }
 }
 
@@ -51,13 +52,13 @@ async fn run(store: Arc<Store>, mut queue: mpsc::Receiver<Report>) {
             () = store.stopped() => return,
         };
         let Some(first) = first else { return };
-        let mut batch = Batch::new();
+        let (mut batch, mut size) = (Batch::new(), first.1.len());
         merge(&mut batch, first);
-        while batch.values().map(BTreeMap::len).sum::<usize>() < MAX_BATCH_SIZE {
-            match queue.try_recv() {
-                Ok(report) => merge(&mut batch, report),
-                Err(_) => break,
-            }
+        while size < MAX_BATCH_SIZE
+            && let Ok(report) = queue.try_recv()
+        {
+            size += report.1.len();
+            merge(&mut batch, report);
         }
         propose(&store, &mut queue, batch).await;
     }
