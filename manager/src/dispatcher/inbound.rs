@@ -18,7 +18,6 @@ use super::status_batcher::Report;
 use crate::assignment::Event;
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
-use crate::state::Command;
 use crate::store::now;
 use crate::worker_input::{Account, Sender, validate_description, validate_status};
 
@@ -144,8 +143,8 @@ impl Inbound<'_> {
         if let Some(wait) = self.charge(Account::Descriptions(node), size)? {
             return Ok(Some(wait));
         }
-        match self.shared.store.propose(vec![Command::RegisterNode { node, description }]).await {
-            Ok(_) => Ok(None),
+        match self.shared.registrar.register(&self.shared.store, node, description).await {
+            Ok(()) => Ok(None),
             Err(error) if error.is_full_disk() => {
                 tracing::warn!(%node, %error, retry_in = ?RETRY_INTERVAL, "failed to write the node description, will retry");
                 Ok(Some(RETRY_INTERVAL))

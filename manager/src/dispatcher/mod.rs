@@ -6,6 +6,7 @@
 //! - `status_batcher`: batches all agents' task statuses into one log entry
 //! - `acks`: tracks the acknowledgements that task shutdowns wait for
 //! - `canary`: stores the request counts of canary releases
+//! - `registrar`: writes node descriptions that have changed
 //! - `inbound`: validates and throttles messages from an agent
 //! - `outbound`: encodes assignments in the form that an agent supports
 
@@ -13,6 +14,7 @@ mod acks;
 mod canary;
 mod inbound;
 mod outbound;
+mod registrar;
 mod session;
 mod sessions;
 mod status_batcher;
@@ -47,6 +49,7 @@ struct DispatcherState {
     status_batcher: StatusBatcher,
     node_proxy: Arc<NodeProxy>,
     throttle: Throttle,
+    registrar: registrar::Registrar,
     canaries: canary::CanaryReports,
 }
 
@@ -68,6 +71,7 @@ impl DispatcherApi {
             status_batcher,
             node_proxy,
             throttle: Throttle::default(),
+            registrar: registrar::Registrar::default(),
             canaries: canary::CanaryReports::default(),
         });
         let notifier = shared.clone();

@@ -28,7 +28,7 @@ use crate::authz::Caller;
 use crate::grpc_status::to_status;
 use crate::liveness;
 use crate::raft::Leadership;
-use crate::state::{Command, State};
+use crate::state::State;
 use crate::worker_input::{Sender, validate_description};
 
 /// The stream of messages sent to an agent.
@@ -72,9 +72,12 @@ pub async fn open(
     shared.sessions.release(&shared.sessions.register(node));
     // The current feature level determines which fields of the node description are stored.
     let level = feature_level_in(&shared.store.snapshot());
-    let register = Command::RegisterNode { node, description: description.clone() };
-    let unsaved_description = match shared.store.propose(vec![register]).await {
-        Ok(_) => None,
+    // The write may be slow. A node that is not ready must wait for it, because its stored description is out of date.
+    if shared.store.snapshot().nodes.get(&node).is_some_and(|known| known.state == NodeState::Ready) {
+        shared.nodes.record_heartbeat(node);
+    }
+    let unsaved_description = match shared.registrar.register(&shared.store, node, description.clone()).await {
+        Ok(()) => None,
         // Keep the session of an already registered node when the disk is full. Otherwise the node would be marked
         // down.
         Err(error) if error.is_full_disk() && shared.store.snapshot().nodes.contains_key(&node) => Some(description),
