@@ -23,3 +23,8 @@ pub fn bits256() -> Result<[u8; 32]> {
     fill(&mut bytes)?;
     Ok(bytes)
 }
+
+/// Returns a random number for spreading retries, or zero if the kernel has none.
+pub fn jitter() -> u16 {
+    bits128().unwrap_or_default() as u16
+}

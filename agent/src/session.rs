@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::dispatcher::agent_message::Message as ToManager;
-use api::dispatcher::dispatcher_client::DispatcherClient;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{
     Acknowledge, AgentMessage, CanaryReport, ClusterView, DialRequest, Lease, ManagerMessage, TaskReport,
@@ -21,14 +20,13 @@ use api::dispatcher::{
 use api::tables::AssignmentReceiver;
 use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
 
 use crate::containers::ContainerManager;
 use crate::managers::ManagerEndpoints;
 use crate::mounts::Volumes;
 use crate::network::NetworkController;
 use crate::proxy::ProxySupervisor;
-use crate::{Error, Result};
+use crate::{Error, Result, random};
 use backoff::Backoff;
 use protocol::{QUEUE_CAPACITY, await_handshake, send, send_heartbeats, session_error};
 pub use reverse_tunnel::ReverseTunnel;
@@ -169,7 +167,7 @@ impl Session {
             if self.submitted.has_changed().is_err() {
                 return; // The agent has shut down.
             }
-            tokio::time::sleep(attempts.failed(managers.count())).await;
+            tokio::time::sleep(attempts.failed(managers.count(), random::jitter())).await;
         }
     }
 
@@ -188,9 +186,6 @@ impl Session {
     ) -> Result<()> {
         let failures = attempts.failures;
         let channel = managers.connect(failures, attempts.connect_timeout()).await?;
-        let mut client = DispatcherClient::new(channel)
-            .max_decoding_message_size(api::client::MESSAGE_MAX)
-            .max_encoding_message_size(api::client::MESSAGE_MAX);
         let (outgoing, messages) = mpsc::channel(QUEUE_CAPACITY);
         let mut mesh = self.mesh.clone();
         let subnets = self.subnets(BTreeMap::new()).await;
@@ -198,8 +193,8 @@ impl Session {
         let last_sent = NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
         let node = managers.node.unwrap_or(self.local_id);
         send(&outgoing, protocol::hello(node, last_sent.clone(), receiver.start_session())).await?;
-        let mut incoming = match client.session(ReceiverStream::new(messages)).await {
-            Ok(incoming) => incoming.into_inner(),
+        let mut incoming = match protocol::open(channel, messages, attempts).await {
+            Ok(incoming) => incoming,
             Err(status) => return Err(self.handle_rejection(status).await),
         };
         let period = await_handshake(&mut incoming).await?;

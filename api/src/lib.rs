@@ -26,6 +26,7 @@ pub mod identity;
 pub mod listener;
 mod network_requests;
 pub mod overload;
+pub mod reconnect;
 pub mod rejected_setting;
 pub mod remote;
 pub mod removal;

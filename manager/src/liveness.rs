@@ -4,7 +4,49 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::{ClusterSpec, NodeId};
+use model::{ClusterSpec, NodeId, Timestamp};
+
+use crate::state::State;
+
+/// The timeouts that depend on the size of the cluster (ADR 75).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Timing {
+    /// How long a node may go without a heartbeat. Also the duration of a lease.
+    pub heartbeat_timeout: Duration,
+    /// See [`api::reconnect`].
+    pub reconnect_window: Duration,
+}
+
+impl Timing {
+    /// Returns the cluster's current timeouts. Nodes that are down count, so that an outage does not shorten them.
+    pub fn of(state: &State) -> Self {
+        Self::for_size(state, state.nodes.len() - state.nodes.pending())
+    }
+
+    fn for_size(state: &State, nodes: usize) -> Self {
+        // There are few steps, because every agent reconnects at each.
+        let (timeout_min, window) = match nodes {
+            // A leader of an older release would not wait for the longer leases.
+            _ if !state.has_feature_level(2) => (0, 0),
+            0..=250 => (0, 0),
+            251..=2_000 => (15, 2),
+            _ => (30, 5),
+        };
+        let configured = state.cluster.as_ref().map_or_else(ClusterSpec::default, |cluster| cluster.spec).heartbeat;
+        Self {
+            heartbeat_timeout: configured.max(Duration::from_secs(timeout_min)),
+            reconnect_window: Duration::from_secs(window),
+        }
+    }
+}
+
+/// Returns the longest lease from an earlier leader that a node may still hold at `wall`.
+pub fn longest_lease(state: &State, wall: Timestamp) -> Duration {
+    let Some(cluster) = &state.cluster else { return Timing::of(state).heartbeat_timeout };
+    // The cluster may just have been larger. Removals stay on record for days.
+    let largest = Timing::for_size(state, state.nodes.len() + cluster.removed.len());
+    cluster.longest_lease(wall).max(largest.heartbeat_timeout)
+}
 
 /// The number of heartbeats that an agent sends per timeout period.
 const HEARTBEATS_PER_TIMEOUT: u32 = 3;
@@ -36,6 +78,10 @@ pub struct Liveness {
     old_leases_expire_at: Duration,
     /// When the timeout was last shortened. Until then, agents sent heartbeats at a longer interval.
     shortened_at: Duration,
+    /// The longest timeout of this term. Changing the timeout repeatedly cannot postpone a deadline beyond it.
+    longest_timeout: Duration,
+    /// When deadlines last restarted because the leader had stalled.
+    resumed_at: Duration,
     last_heartbeat: BTreeMap<NodeId, Duration>,
     /// The nodes that are not down, oldest heartbeat first.
     order: BTreeSet<(Duration, NodeId)>,
@@ -50,6 +96,8 @@ impl Default for Liveness {
             timeout: ClusterSpec::default().heartbeat,
             old_leases_expire_at,
             shortened_at,
+            longest_timeout: ClusterSpec::default().heartbeat,
+            resumed_at: Duration::ZERO,
             last_heartbeat,
             order,
             hung,
@@ -64,6 +112,9 @@ pub enum Event {
     Known(NodeId),
     /// The node opened a session or sent a message.
     Heartbeat(NodeId),
+    /// The leader runs the check that [`Liveness::next_check`] planned for `due`. If it is late, heartbeats may be
+    /// waiting unread, so all deadlines restart. That happens at most once while any node stays silent.
+    Woke { due: Duration },
     /// Time has passed.
     Tick,
 }
@@ -84,11 +135,18 @@ pub fn step(liveness: &mut Liveness, event: Event, now: Duration) -> Vec<Down> {
             liveness.order.insert((now, node));
             Vec::new()
         }
+        Event::Woke { due } => {
+            let has_stalled = now.saturating_sub(due) > heartbeat_interval(liveness.timeout) / 2;
+            if has_stalled && liveness.order.first().is_some_and(|(at, _)| *at >= liveness.resumed_at) {
+                liveness.resumed_at = now;
+            }
+            Vec::new()
+        }
         Event::Tick => {
-            let is_late = |(at, _): &(Duration, NodeId)| liveness.shortened_at.max(*at) + liveness.timeout <= now;
             let mut late = Vec::new();
-            while let Some((at, node)) = liveness.order.first().copied().filter(is_late) {
-                liveness.order.remove(&(at, node));
+            while liveness.next_deadline().is_some_and(|at| at <= now)
+                && let Some((_, node)) = liveness.order.pop_first()
+            {
                 late.push(Down(node));
             }
             late
@@ -109,6 +167,14 @@ impl Liveness {
             self.shortened_at = now;
         }
         self.timeout = timeout;
+        self.longest_timeout = self.longest_timeout.max(timeout);
+    }
+
+    /// Records a lease. A session may see a longer timeout in the state before [`Self::set_timeout`] is called.
+    pub fn record_lease(&mut self, duration: Duration, now: Duration) {
+        if duration > self.timeout {
+            self.old_leases_expire_at = self.old_leases_expire_at.max(now + duration);
+        }
     }
 
     /// Returns the longest lease that a node may hold, given the time of its last heartbeat. The lease is measured from
@@ -129,7 +195,16 @@ impl Liveness {
 
     /// Returns the nearest heartbeat deadline.
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.order.first().map(|(at, _)| self.shortened_at.max(*at) + self.timeout)
+        let since = self.order.first()?.0.max(self.resumed_at);
+        Some((self.shortened_at.max(since) + self.timeout).min(since + self.longest_timeout))
+    }
+
+    /// Returns when to check the deadlines next. One check comes a heartbeat interval early, so that any stall that
+    /// could make a healthy node miss its deadline delays a check noticeably.
+    pub fn next_check(&self, now: Duration) -> Option<Duration> {
+        let deadline = self.next_deadline()?;
+        let early = deadline.saturating_sub(heartbeat_interval(self.timeout));
+        Some(if early > now { early } else { deadline })
     }
 
     /// Returns the time since the node's last heartbeat. Time before this leader's term is not counted.
@@ -140,6 +215,8 @@ impl Liveness {
 
 #[cfg(test)]
 mod tests {
+    use model::{Cluster, ClusterId, Meta, Node, NodeState};
+
     use super::*;
 
     #[test]
@@ -158,6 +235,41 @@ mod tests {
         );
         step(&mut liveness, Event::Heartbeat(node), Duration::from_secs(100));
         assert_eq!(step(&mut liveness, Event::Tick, Duration::from_secs(105)), [Down(node)]);
+    }
+
+    #[test]
+    fn repeated_timeout_changes_do_not_postpone_a_deadline() {
+        let (mut liveness, seconds) = (Liveness::default(), Duration::from_secs);
+        step(&mut liveness, Event::Heartbeat(NodeId::from_random(1)), seconds(0));
+        for now in 1..15 {
+            liveness.set_timeout(seconds(15), seconds(now));
+            liveness.set_timeout(seconds(5), seconds(now));
+        }
+        assert_eq!(liveness.next_deadline(), Some(seconds(15)));
+        liveness.record_lease(seconds(30), seconds(20));
+        assert_eq!(liveness.max_lease(seconds(20)), seconds(30));
+    }
+
+    #[test]
+    fn timeout_follows_cluster_size_and_leases_outlast_a_removal() {
+        let (mut state, id) = (State::default(), NodeId::from_random);
+        state.cluster = Some(Cluster::new(ClusterId::from_random(1), Meta::default(), Vec::new()).into());
+        let timeout = |state: &State| Timing::of(state).heartbeat_timeout.as_secs();
+        for node in (1..=251).map(id) {
+            state.nodes.insert(node, Node::new(node, Meta::default(), Default::default(), NodeState::Down));
+        }
+        state.cluster_mut().level = 1;
+        assert_eq!(timeout(&state), 5);
+        state.cluster_mut().level = 2;
+        assert_eq!(timeout(&state), 15);
+        state.nodes.modify(id(1), |node| node.state = NodeState::Unknown);
+        assert_eq!(timeout(&state), 5);
+        state.nodes.remove(&id(1));
+        state.cluster_mut().removed.insert(id(1), Timestamp(9));
+        assert_eq!((timeout(&state), longest_lease(&state, Timestamp(1)).as_secs()), (5, 15));
+        assert_eq!(Timing::for_size(&state, usize::MAX).heartbeat_timeout.as_secs(), 30);
+        state.cluster_mut().spec.heartbeat = Duration::from_secs(60);
+        assert_eq!(Timing::for_size(&state, usize::MAX).heartbeat_timeout.as_secs(), 60);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Initial delay before reconnecting. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// Maximum timeout for connecting to a remote manager.
+/// Maximum timeout for connecting to a remote manager, unless the reconnect window is longer.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The connect timeout as a multiple of the current backoff delay. Early timeouts are short, so that this node can try
 /// another manager before it is marked down if one manager hangs.
@@ -18,6 +18,10 @@ pub struct Backoff {
     pub failures: usize,
     /// The number of times that the delay has doubled since the last accepted session.
     doublings: u32,
+    /// The reconnect window (ADR 75), which is zero in a small cluster.
+    pub window: Duration,
+    /// Whether the latest attempt opened a session.
+    had_session: bool,
 }
 
 impl Backoff {
@@ -25,24 +29,34 @@ impl Backoff {
         model::backoff::exponential(BACKOFF_MIN, BACKOFF_MAX, self.doublings)
     }
 
-    /// Returns the timeout for the next connection attempt.
+    /// Returns the timeout for the next connection attempt. It is also that connection's keepalive timeout.
     pub fn connect_timeout(self) -> Duration {
-        (self.delay() * CONNECT_FACTOR).min(CONNECT_TIMEOUT)
+        (self.delay() * CONNECT_FACTOR).min(CONNECT_TIMEOUT).max(self.window)
+    }
+
+    /// Adopts the reconnect window in a refusal, if there is one. The node then continues with a random manager, so
+    /// that the managers of a large cluster share its connections.
+    pub fn refused(&mut self, window: Option<Duration>, random: u16) {
+        if let Some(window) = window {
+            *self = Self { window, failures: random.into(), ..Self::default() };
+        }
     }
 
     /// Resets the delay after a manager has accepted the session.
     pub fn succeeded(&mut self) {
-        self.doublings = 0;
+        (self.doublings, self.had_session) = (0, true);
     }
 
     /// Records a failed attempt or an ended session, and returns the delay before the next attempt. The delay doubles
-    /// only after each of the `managers` has been tried.
-    pub fn failed(&mut self, managers: usize) -> Duration {
+    /// only after each of the `managers` has been tried. Sessions tend to end together, so the first delay after one
+    /// includes a `random` share of the reconnect window.
+    pub fn failed(&mut self, managers: usize, random: u16) -> Duration {
         self.failures += 1;
         if self.failures.is_multiple_of(managers.max(1)) {
             self.doublings = self.doublings.saturating_add(1);
         }
-        self.delay()
+        let window = if std::mem::take(&mut self.had_session) { self.window } else { Duration::ZERO };
+        self.delay() + window * u32::from(random) / u32::from(u16::MAX)
     }
 }
 
@@ -50,12 +64,23 @@ impl Backoff {
 mod tests {
     use super::*;
 
+    #[test]
+    fn agent_adopts_the_window_and_spreads_only_its_first_retry() {
+        let (mut attempts, window) = (Backoff::default(), Duration::from_secs(5));
+        attempts.refused(Some(window), 30);
+        attempts.refused(None, 7);
+        assert_eq!((attempts.failures, attempts.connect_timeout()), (30, window));
+        attempts.succeeded();
+        assert_eq!(attempts.failed(3, u16::MAX / 5), BACKOFF_MIN + window / 5);
+        assert_eq!(attempts.failed(3, u16::MAX), BACKOFF_MIN);
+    }
+
     /// `docs/guides/cluster.md` promises that a partitioned node retries at least every five seconds.
     #[test]
     fn retries_within_five_seconds_after_long_partition() {
         let (mut attempts, mut elapsed) = (Backoff::default(), Duration::ZERO);
         while elapsed < Duration::from_secs(3600) {
-            let took = attempts.connect_timeout() + attempts.failed(3);
+            let took = attempts.connect_timeout() + attempts.failed(3, u16::MAX);
             assert!(took <= Duration::from_secs(5), "{attempts:?}");
             elapsed += took;
         }

@@ -8,7 +8,10 @@ use api::dispatcher::{AgentMessage, Heartbeat, Hello, ManagerMessage, SessionAcc
 use api::version::{SESSION, Versions};
 use model::{NodeDescription, NodeId};
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
 
+use super::backoff::Backoff;
 use crate::{Error, Result, clock};
 
 /// Number of outgoing messages that can be queued for the manager.
@@ -27,6 +30,23 @@ pub fn hello(node: NodeId, description: NodeDescription, table_digests: Vec<u8>)
         supports_tables: true,
         table_digests,
     })
+}
+
+/// Requests a session, and returns the manager's messages.
+///
+/// # Errors
+/// Returns the manager's refusal. If that has a reconnect window, `attempts` adopts it.
+pub async fn open(
+    channel: Channel,
+    messages: mpsc::Receiver<AgentMessage>,
+    attempts: &mut Backoff,
+) -> tonic::Result<tonic::Streaming<ManagerMessage>> {
+    let mut request = tonic::Request::new(ReceiverStream::new(messages));
+    api::reconnect::set_window(request.metadata_mut(), attempts.window);
+    let response = api::client::dispatcher_client(channel).session(request).await;
+    response
+        .map(tonic::Response::into_inner)
+        .inspect_err(|refusal| attempts.refused(api::reconnect::window(refusal.metadata()), crate::random::jitter()))
 }
 
 /// Waits for the manager to accept the session, and returns the interval between heartbeats.

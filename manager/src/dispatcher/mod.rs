@@ -23,10 +23,12 @@ use std::sync::Arc;
 
 use api::dispatcher::dispatcher_server::Dispatcher;
 use api::dispatcher::{AgentMessage, TunnelData};
+use model::NodeRole;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::authz::Caller;
 use crate::leader::NodeMonitor;
+use crate::liveness::Timing;
 use crate::node_proxy::{NodeProxy, TunnelStream};
 use crate::store::Store;
 use crate::throttle::Throttle;
@@ -87,6 +89,9 @@ impl Dispatcher for DispatcherApi {
 
     async fn session(&self, request: Request<Streaming<AgentMessage>>) -> Result<Response<ManagerStream>, Status> {
         let caller = request.extensions().get().copied().unwrap_or(Caller::Local);
+        if matches!(caller, Caller::Node { role: NodeRole::Worker, .. }) {
+            api::reconnect::check(request.metadata(), Timing::of(&self.shared.store.snapshot()).reconnect_window)?;
+        }
         session::open(self.shared.clone(), caller, request.into_inner()).await.map(Response::new)
     }
 

@@ -26,7 +26,7 @@ use super::sessions::ChangeSignal;
 use crate::assignment::{AssignmentTracker, Event};
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
-use crate::liveness;
+use crate::liveness::{self, Timing};
 use crate::raft::Leadership;
 use crate::state::State;
 use crate::worker_input::{Sender, validate_description};
@@ -182,7 +182,7 @@ async fn send(
     record_event: &(impl Fn(Event) + Sync),
 ) -> Option<Status> {
     let mut progress = shared.acks.watch();
-    let heartbeat_timeout = heartbeat_timeout_in(&shared.store.snapshot());
+    let timing @ Timing { heartbeat_timeout, .. } = Timing::of(&shared.store.snapshot());
     let welcome = SessionAccepted {
         protocol: agent.protocol,
         cluster: shared.store.cluster().to_string(),
@@ -208,7 +208,7 @@ async fn send(
                 tracker.update(state, tables, node, due, |next| recheck_at = shared.acks.delay_shutdowns(state, next))
             });
         let Some((state, own)) = updated else { return Some(superseded()) };
-        if let Some(end) = termination_reason(&state, node, heartbeat_timeout) {
+        if let Some(end) = termination_reason(&state, node, timing) {
             return Some(end);
         }
         if level.is_some_and(|level| feature_level_in(&state) > Some(level)) {
@@ -272,11 +272,9 @@ async fn send(
 /// the leader, because another node may already be running those tasks.
 fn may_have_lease(shared: &DispatcherState, state: &State, node: NodeId) -> bool {
     let is_ready = state.nodes.get(&node).is_some_and(|node| node.state == NodeState::Ready);
-    is_ready && shared.nodes.may_have_lease(node) && shared.store.raft().is_confirmed()
-}
-
-fn heartbeat_timeout_in(state: &State) -> Duration {
-    state.cluster.as_ref().map_or_else(|| model::ClusterSpec::default().heartbeat, |cluster| cluster.spec.heartbeat)
+    is_ready
+        && shared.nodes.may_have_lease(node, Timing::of(state).heartbeat_timeout)
+        && shared.store.raft().is_confirmed()
 }
 
 fn feature_level_in(state: &State) -> Option<u32> {
@@ -284,13 +282,12 @@ fn feature_level_in(state: &State) -> Option<u32> {
 }
 
 /// Returns the status to end the session with if the node is no longer a member or the heartbeat timeout has changed.
-fn termination_reason(state: &State, node: NodeId, heartbeat_timeout: Duration) -> Option<Status> {
+fn termination_reason(state: &State, node: NodeId, timing: Timing) -> Option<Status> {
     let is_initialized = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
     if is_initialized && state.nodes.get(&node).is_none_or(|node| node.key.is_empty()) {
         return Some(Status::permission_denied("this node was removed from the cluster, or has left it"));
     }
-    (heartbeat_timeout_in(state) != heartbeat_timeout)
-        .then(|| Status::unavailable("the heartbeat interval has changed"))
+    (Timing::of(state) != timing).then(|| Status::unavailable("the heartbeat interval has changed"))
 }
 
 /// Returns the cluster information that a node needs, or `None` before `swarm init`.

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::backoff::Backoff;
 use super::hang_probe::{self, HangProbes};
 use crate::error::Error;
-use crate::liveness::{self, Down, Event, Liveness};
+use crate::liveness::{self, Down, Event, Liveness, Timing};
 use crate::orchestrator::orphaned::{self, DelayReason, OrphanDelay};
 use crate::state::{Command, Entry, State, apply};
 use crate::store::{self, Store};
@@ -35,6 +35,8 @@ struct MonitorState {
     newly_alive: BTreeSet<NodeId>,
     /// Nodes that missed their deadline but are not marked down yet.
     down: BTreeSet<NodeId>,
+    /// When the deadlines are to be checked next.
+    next_check_at: Option<Duration>,
     /// The next time at which a task on a down node may be orphaned.
     next_orphan_at: Option<Duration>,
     /// Nodes whose tasks the last check decided to orphan. That decision may not be in the state yet.
@@ -69,6 +71,7 @@ impl NodeMonitor {
             if let Some(hung) = probes.probe(store).await {
                 self.inner.lock().liveness.set_hung(hung);
             }
+            self.detect_stall();
             if let Err(error) = self.reconcile(store).await {
                 backoff.wait("failed to update node states", &error).await;
                 if error.is_full_disk() {
@@ -89,9 +92,7 @@ impl NodeMonitor {
     /// granted as the timeout.
     fn start_term(&self, state: &State, wall: Timestamp) {
         let alive = std::mem::take(&mut *self.inner.lock()).newly_alive;
-        if let Some(cluster) = &state.cluster {
-            self.inner.lock().liveness.set_timeout(cluster.longest_lease(wall), self.start.elapsed());
-        }
+        self.inner.lock().liveness.set_timeout(liveness::longest_lease(state, wall), self.start.elapsed());
         for node in alive {
             self.record_heartbeat(node);
         }
@@ -103,6 +104,13 @@ impl NodeMonitor {
         let mut inner = self.inner.lock();
         for node in std::mem::take(&mut inner.down) {
             liveness::step(&mut inner.liveness, Event::Heartbeat(node), now);
+        }
+    }
+
+    fn detect_stall(&self) {
+        let mut inner = self.inner.lock();
+        if let Some(due) = inner.next_check_at {
+            liveness::step(&mut inner.liveness, Event::Woke { due }, self.start.elapsed());
         }
     }
 
@@ -129,10 +137,9 @@ impl NodeMonitor {
     fn pending_commands(&self, state: &State) -> Vec<Command> {
         let now = self.start.elapsed();
         let mut inner = self.inner.lock();
-        if let Some(cluster) =
-            state.cluster.as_ref().filter(|cluster| cluster.spec.heartbeat != inner.liveness.timeout())
-        {
-            inner.liveness.set_timeout(cluster.spec.heartbeat, now);
+        let timeout = Timing::of(state).heartbeat_timeout;
+        if timeout != inner.liveness.timeout() {
+            inner.liveness.set_timeout(timeout, now);
         }
         let known = std::mem::replace(&mut inner.nodes, OrdMap::clone(&state.nodes));
         for change in known.diff(&state.nodes) {
@@ -143,6 +150,7 @@ impl NodeMonitor {
             }
         }
         let late = liveness::step(&mut inner.liveness, Event::Tick, now);
+        inner.next_check_at = inner.liveness.next_check(now);
         inner.down.extend(late.into_iter().map(|Down(node)| node));
         let is = |node: &NodeId, wanted: NodeState| state.nodes.get(node).is_none_or(|node| node.state == wanted);
         let MonitorState { newly_alive, down, .. } = &mut *inner;
@@ -176,9 +184,11 @@ impl NodeMonitor {
 
     /// Returns whether a node that just sent a heartbeat may run singleton tasks. Returns `false` if the last check
     /// decided to orphan the node's tasks. That can happen to a live node if the leader was stalled and had not read
-    /// its heartbeats yet.
-    pub fn may_have_lease(&self, node: NodeId) -> bool {
-        !self.inner.lock().orphaned_nodes.contains(&node)
+    /// its heartbeats yet. `duration` is the length of the lease.
+    pub fn may_have_lease(&self, node: NodeId, duration: Duration) -> bool {
+        let mut inner = self.inner.lock();
+        inner.liveness.record_lease(duration, self.start.elapsed());
+        !inner.orphaned_nodes.contains(&node)
     }
 
     /// Returns why each task on a down node has not been orphaned yet. Only the leader has this information.
@@ -190,7 +200,7 @@ impl NodeMonitor {
     async fn next_deadline(&self) {
         let next = {
             let inner = self.inner.lock();
-            inner.liveness.next_deadline().into_iter().chain(inner.next_orphan_at).min()
+            inner.next_check_at.into_iter().chain(inner.next_orphan_at).min()
         };
         match next {
             // Add a millisecond to be sure that the deadline has passed.

@@ -31,7 +31,7 @@ use counters::SharedCounters;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Number of nodes that join at the same time. Managers limit the nodes that have joined but never connected.
-const CONCURRENT_JOINS: usize = 8;
+const CONCURRENT_JOINS: usize = 64;
 
 // Use a single thread, to leave the CPUs to the cluster under test.
 #[tokio::main(flavor = "current_thread")]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use agent::random::jitter;
 use agent::session::backoff::Backoff;
 use agent::session::protocol::{self, send};
 use agent::session::{ReverseTunnel, outgoing};
@@ -13,7 +14,6 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::service::Routes;
 
@@ -62,7 +62,7 @@ impl Stub {
                 counters.retries += 1;
                 counters.last_error = error.to_string();
             }
-            tokio::time::sleep(self.backoff.failed(self.member.managers.count())).await;
+            tokio::time::sleep(self.backoff.failed(self.member.managers.count(), jitter())).await;
         }
     }
 
@@ -71,8 +71,7 @@ impl Stub {
         let (queue, messages) = mpsc::channel(protocol::QUEUE_CAPACITY);
         send(&queue, protocol::hello(self.member.node, self.member.description.clone(), self.tables.start_session()))
             .await?;
-        let mut client = api::client::dispatcher_client(channel);
-        let mut incoming = client.session(ReceiverStream::new(messages)).await?.into_inner();
+        let mut incoming = protocol::open(channel, messages, &mut self.backoff).await?;
         let period = protocol::await_handshake(&mut incoming).await?;
         self.backoff.succeeded();
         self.starting = None;
