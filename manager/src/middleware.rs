@@ -2,6 +2,7 @@
 //! leader-only requests to the leader together with the original caller's identity.
 
 mod in_flight;
+mod leader_channel;
 mod leader_contact;
 mod quorum;
 mod scope;
@@ -25,7 +26,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::service::Routes;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower_service::Service;
 
@@ -57,8 +57,6 @@ const OVERLOADED_AFTER_FAILURE: &str =
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a leader change before retrying the request on a leader that did not respond.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Timeout for connecting to the leader.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The caller's name for the audit log. The daemon that accepts a command adds it as a request extension.
 #[derive(Debug, Clone)]
@@ -89,7 +87,7 @@ struct ProxyState {
     /// The TLS configuration for calling other managers, or `None` before `swarm init`.
     tls: watch::Receiver<Option<Arc<ClientConfig>>>,
     /// The cached connection to the leader, with the leader's address.
-    leader: Mutex<Option<(String, Channel)>>,
+    leader: Mutex<Option<leader_channel::LeaderChannel>>,
 }
 
 impl AuthProxyLayer {
@@ -427,33 +425,6 @@ impl AuthProxyLayer {
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| failure(error.to_string()))?;
         let reply = channel.call(request).await.map_err(|error| failure(error.to_string()))?;
         Ok(node_proxy::wrap_leader_response(reply, leader, channel))
-    }
-
-    fn clear_leader_channel(&self) {
-        *self.shared.leader.lock() = None;
-    }
-
-    async fn channel(&self, leader: &str) -> Result<Channel, Status> {
-        {
-            let known = self.shared.leader.lock();
-            if let Some((address, channel)) = &*known
-                && address == leader
-            {
-                return Ok(channel.clone());
-            }
-        }
-        let channel = self.connect(leader).await?;
-        let mut known = self.shared.leader.lock();
-        *known = Some((leader.to_owned(), channel.clone()));
-        Ok(channel)
-    }
-
-    async fn connect(&self, leader: &str) -> Result<Channel, Status> {
-        let tls = self.shared.tls.borrow().clone();
-        let tls = tls.ok_or_else(|| Status::unavailable("this manager has no certificate yet"))?;
-        let address = leader.parse().map_err(|_| Status::internal(format!("invalid manager address {leader:?}")))?;
-        let channel = api::remote::connect_manager(address, tls, CONNECT_TIMEOUT).await;
-        channel.map_err(|error| Status::unavailable(error.to_string()))
     }
 }
 

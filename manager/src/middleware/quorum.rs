@@ -6,7 +6,7 @@ use api::remote::ClientConfig;
 use model::{Node, RaftMember};
 use tonic::Status;
 
-use super::CONNECT_TIMEOUT;
+use super::leader_channel::CONNECT_TIMEOUT;
 use crate::store::Store;
 
 /// Connects to every other manager. Returns an error that names the missing ones if no majority responds.
