@@ -185,7 +185,7 @@ async fn dial(
     let timed_out = |_| {
         let reason = format!(
             "no response within {} s: check that the port is correct and open in the firewall",
-            timeout.as_secs()
+            timeout.as_secs_f32()
         );
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     };

@@ -358,6 +358,10 @@ impl AuthProxyLayer {
                         Denial::Removed { node } if state.cluster.iter().any(|it| it.removed.contains_key(&node)) => {
                             api::removal::with_notice(denial.into(), node)
                         }
+                        // Without a record of the removal, the node may just have joined.
+                        Denial::Removed { node } if authz::requires_leader(path) && !store.is_leader() => {
+                            Status::unavailable(format!("this manager does not know node {node} yet: try another one"))
+                        }
                         denial => denial.into(),
                     }
                 })
