@@ -38,7 +38,7 @@ struct PendingUpgrade {
 /// Runs the daemon until it is stopped by a signal or a reset. After an upgrade request, replaces this process with the
 /// new binary. Containers, published ports and DNS keep working after the daemon exits.
 ///
-/// Requires root. Sets the process's umask, installs signal handlers and starts a Tokio runtime.
+/// Requires root. Sets the process's umask and file limit, installs signal handlers and starts a Tokio runtime.
 ///
 /// # Errors
 /// Fails if a component cannot start, or if one of the API servers exits.
@@ -46,6 +46,7 @@ pub fn run(config: Config) -> Result<()> {
     // Set the umask to 022 instead of inheriting it. With a umask of 0, any user could connect to a socket between its
     // bind(2) and chmod(2). With 077, non-root users in a container could not access its root directory.
     rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+    agent::open_files::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(worker_threads()).enable_all().build();
     let runtime = runtime.map_err(failed("run"))?;
     let data_dir = config.data_dir.clone();

@@ -219,7 +219,7 @@ fn memory_limit(spec: &ContainerSpec, host: &HostInfo) -> Result<Option<oci_spec
     Ok(Some(memory.build()?))
 }
 
-/// Returns the process's rlimits. Limits that the spec does not set are inherited from the daemon.
+/// Returns the process's rlimits. Limits that the spec does not set are those with which the daemon started.
 pub fn rlimits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
     let limit = |(name, limit): (&String, &model::Ulimit)| {
         let kind = kind(name).ok_or_else(|| invalid_spec(Setting::Ulimit, name, "unknown ulimit name"))?;
@@ -234,7 +234,11 @@ pub fn rlimits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
         }
         Ok(PosixRlimitBuilder::default().typ(kind).soft(soft).hard(hard).build()?)
     };
-    spec.ulimits.iter().map(limit).collect()
+    let mut ulimits = spec.ulimits.clone();
+    if let Some(original) = crate::open_files::original() {
+        ulimits.entry("nofile".into()).or_insert(original);
+    }
+    ulimits.iter().map(limit).collect()
 }
 
 fn kind(name: &str) -> Option<PosixRlimitType> {

@@ -43,6 +43,7 @@ pub(crate) fn exec(next: &Path, program: &Path) -> Error {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
+    agent::open_files::restore();
     let source = command.arg0(name).arg("changeover").args([next, program]).args(args).exec();
     Error::Failed { action: "switch to the new binary", source: source.into() }
 }
