@@ -89,6 +89,17 @@ fn host_belongs_to_one_stack() {
 }
 
 #[test]
+fn stalled_leader_marks_only_the_dead_node_down() {
+    use chaos_tests::stalls::{Bug, run};
+
+    let errors = |bug| Vec::from_iter((0..1000).filter_map(|seed| run(seed, bug).err()));
+    assert_eq!(errors(None), [""; 0]);
+    for (bug, symptom) in [(Bug::IgnoresStalls, "healthy node"), (Bug::ExcusesEveryStall, "dead node")] {
+        assert!(errors(Some(bug)).iter().any(|error| error.contains(symptom)), "{bug:?} was not detected");
+    }
+}
+
+#[test]
 fn removed_node_stops_the_clusters_tasks_also_after_a_reboot() {
     let run = |seed, mutant| chaos_tests::simulate_removal(RunConfig { seed, nodes: Some(3), mutant }).err();
     assert_no_failures(parallel_filter_map(60, |seed| run(seed, None)));

@@ -295,3 +295,20 @@ fn default_seccomp_profile_denies_namespaces_in_clone() {
     node.ok(&["run", "-d", "--name", "cached", "-v", &mount, "busybox", "sleep", "1000"]);
     assert_eq!(node.ok(&["exec", "cached", "sh", "-c", "/clone; echo $?"]), format!("{EPERM}\n"));
 }
+
+#[test]
+fn daemon_raises_its_file_limit_but_not_that_of_containers() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (mut node, dir) = (Node::prepare(&[]), tempfile::tempdir().unwrap());
+    let wrapper = dir.path().join("orca");
+    let script = format!("#!/bin/sh\nulimit -n 1000; ulimit -Sn 500; exec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_orca"));
+    std::fs::write(&wrapper, script).unwrap();
+    std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).unwrap();
+    node.start_daemon_from(wrapper.to_str().unwrap());
+    let node = node.with_busybox();
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.daemon_pid())).unwrap();
+    let soft = limits.lines().find_map(|line| line.strip_prefix("Max open files")?.split_whitespace().next());
+    assert_eq!(soft, Some("1000"));
+    assert_eq!(node.ok(&["run", "--rm", "busybox", "sh", "-c", "ulimit -n; ulimit -Hn"]), "500\n1000\n");
+}
