@@ -56,9 +56,6 @@ class StubCluster:
         self.managers, self.killed, self.services, self.tasks = [], [], [], 0
 
     def __enter__(self):
-        # The daemons inherit this limit. Like their systemd unit, allow more than the default of 1,024 open files.
-        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         first = self.start_daemon()
         first.run("swarm", "init", "--advertise-addr", first.address)
         self.managers.append(first)
@@ -100,7 +97,7 @@ class StubCluster:
 
     def grow(self, nodes):
         """Joins stub agents until the cluster has `nodes` nodes, including the managers."""
-        files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
         if nodes > files // 2:
             raise Failed(f"a manager needs {2 * nodes} open files for {nodes} nodes; raise `ulimit -Hn`")
         while (missing := nodes - MANAGERS - self.stubs.count) > 0:

@@ -12,22 +12,29 @@ from .swarm import wait_for_write
 TASKS_PER_NODE = 20
 UPDATE_PARALLELISM = 10
 SETTLE_SECONDS, IDLE_SECONDS = 3, 10
-# The default time without a heartbeat after which a node is marked down, in seconds.
-NODE_TIMEOUT = 5
+# The phases that PHASES can select. `join` and `converge` always run.
+OPTIONAL_PHASES = ("idle", "lists", "rolling", "failover", "catch_up", "overload")
 CONCURRENT_STARTS = 50
 
 
 class Suite(SingleHostSuite):
     def cluster(self):
-        """Runs every phase on one cluster of each size in NODES."""
-        sizes, workload = os.environ.get("NODES", "100").replace(",", " ").split(), os.environ.get("WORKLOAD", "plain")
+        """Runs the phases on one cluster of each size in NODES."""
+        sizes, workload = words("NODES", "100 1000 5000"), os.environ.get("WORKLOAD", "plain")
+        selected = words("PHASES", " ".join(OPTIONAL_PHASES))
+        if not set(selected) <= {"join", "converge", *OPTIONAL_PHASES}:
+            raise Failed(f"PHASES must list some of join, converge, {', '.join(OPTIONAL_PHASES)}")
+        if {"failover", "overload"} <= set(selected):
+            # Both kill a manager, so the first one must be replaced.
+            selected.append("catch_up")
+        phases = ["join", "converge", *(phase for phase in OPTIONAL_PHASES if phase in selected)]
         if not all(size.isdigit() and int(size) > MANAGERS for size in sizes):
             raise Failed(f"NODES must list numbers above {MANAGERS}")
         for nodes in map(int, sizes):
             with StubCluster(self.sandbox, self.archive, self.orca_binary) as cluster:
                 run = Run(cluster, nodes, workload)
-                for phase in run.phases():
-                    yield f"{nodes} {workload} {phase.__name__}", run.measure(phase)
+                for phase in phases:
+                    yield f"{nodes} {workload} {phase}", run.measure(getattr(run, phase))
 
     def containers(self):
         """Time and memory to run 1,000 real containers on one node."""
@@ -49,6 +56,10 @@ class Suite(SingleHostSuite):
             "ps_ms": latency(node, "ps"),
             "remove_s": seconds(node.remove_all),
         }
+
+
+def words(variable, default):
+    return (os.environ.get(variable) or default).replace(",", " ").split()
 
 
 def since(begin):
@@ -75,9 +86,6 @@ class Run:
     def __init__(self, cluster, nodes, workload):
         self.cluster, self.stubs, self.nodes, self.workload = cluster, cluster.stubs, nodes, workload
 
-    def phases(self):
-        return [self.join, self.converge, self.idle, self.lists, self.rolling, self.failover, self.catch_up, self.overload]
-
     def measure(self, phase):
         """Runs a phase, and adds the fields that all phases have."""
         cluster = self.cluster
@@ -103,7 +111,7 @@ class Run:
         return int(self.cluster.managers[0].metrics()["orca_raft_term"])
 
     def join(self):
-        """Time until all nodes have a session. Managers admit 20 workers per second after the first 200."""
+        """Time until all nodes have a session. Managers admit 200 workers per second after the first 200."""
         return {"s": seconds(self.cluster.grow, self.nodes)}
 
     def converge(self):
@@ -160,17 +168,18 @@ class Run:
 
         cluster.wait_for("the agents to reconnect", have_reconnected)
         reconnect = since(begin)
-        # Healthy nodes can still miss a deadline. Waiting for the old leader also proves that the count works.
-        time.sleep(NODE_TIMEOUT)
+        # All deadlines start at the election, so any node that is late is marked down along with the old leader.
         cluster.wait_for("the old leader to be marked down", lambda: cluster.marked_down()[leader.name])
+        times = {"write_s": write, "reconnect_s": reconnect, "detect_s": since(begin)}
         cluster.wait_for_tasks()
         replaced = self.stubs.counters()["started"] - started
-        return {"write_s": write, "reconnect_s": reconnect, "tasks_replaced": replaced, "target_wrongly_down": 0}
+        return times | {"tasks_replaced": replaced, "target_wrongly_down": 0}
 
     def catch_up(self):
         """Time until a new manager, which replaces the killed one, has the state and a vote."""
         leader = self.cluster.leader()
-        leader.run("node", "demote", self.cluster.killed[-1].name)
+        for killed in self.cluster.killed:
+            leader.run("node", "demote", killed.name)
         node, has_snapshot = self.cluster.start_daemon(), leader.metrics()["orca_raft_snapshot_index"] > 0
         return {"s": seconds(self.cluster.join_manager, node), "leader_has_snapshot": has_snapshot}
 
