@@ -2,7 +2,7 @@
 
 import os
 
-from .measure import ratios, spread, timed
+from .measure import compare, spread, timed
 from .sandbox import without_hybrid
 
 STAGES = 10
@@ -43,12 +43,12 @@ def scratch(orca, archive):
     timed([*buildah, "bud", "-q", "-t", "busybox", root], environment)
     # `--jobs=0` builds stages in parallel, as Orca does.
     build = [*buildah, "bud", "-q", "--pull-never", "--no-cache", "--jobs=0", "--net=host", "-t", "built"]
-    ours, plain, layered = [], [], []
-    for _ in range(COLD):
-        ours.append(timed([*orca.client, "build", "-q", "--no-cache", "-t", "built", source], orca.environment).wall_ms)
-        with without_hybrid():
-            plain.append(timed([*build, source], environment).wall_ms)
-            layered.append(timed([*build, "--layers", source], environment).wall_ms)
+    commands = {
+        "orca": ([*orca.client, "build", "-q", "--no-cache", "-t", "built", source], orca.environment),
+        "buildah": ([*build, source], environment),
+        "buildah_layers": ([*build, "--layers", source], environment),
+    }
+    with without_hybrid():
+        results = compare(commands, lambda name: {"ms": timed(*commands[name]).wall_ms}, COLD)
     orca.run("rmi", "-f", "built")
-    metrics = {"orca_ms": spread(ours), "buildah_ms": spread(plain), "buildah_layers_ms": spread(layered)}
-    return {**metrics, **ratios(ours, plain), "ratio_layers": ratios(ours, layered)["ratio_median"]}
+    return results

@@ -96,7 +96,7 @@ def change(dashboard, cluster, leader):
         begin = time.time() * 1000
         leader.run("service", "scale", "--detach", f"{cluster.services[0]}={REPLICAS + added}")
         samples.append(dashboard.browser.receive()["at"] - begin)
-    return {"ms": spread(samples) | {"max": rounded(max(samples))}, "target_ms": 1000}
+    return {"ms": spread(samples), "target_ms": 1000}
 
 
 def pages(dashboard, cluster, leader, closed):

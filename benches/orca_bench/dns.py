@@ -2,12 +2,12 @@
 
 import json
 
-from .measure import rounded
+from .measure import compare
 from .hosts import run
 from .ports import inspect
 
-ROUNDS = 4
-SECONDS = 2
+ROUNDS = 5
+SECONDS = 0.5
 RATE = 10_000
 
 
@@ -26,14 +26,12 @@ def measure(orca, docker, load):
     def query(engine, pace):
         return json.loads(run(clients[engine], load, "dns", "127.0.0.11:53", "web", pace, SECONDS))
 
-    results = {}
-    for name, pace in [("one_at_a_time", 1), ("sixteen_at_a_time", 16)]:
-        rounds = [{engine: query(engine, pace)["per_s"] for engine in clients} for _ in range(ROUNDS)]
-        ours, theirs = (max(rates[engine] for rates in rounds) for engine in clients)
-        results[name] = {"orca": rounded(ours), "docker": rounded(theirs), "ratio": rounded(ours / theirs)}
-    for engine in clients:
-        report = min((query(engine, f"{RATE}/s") for _ in range(ROUNDS)), key=lambda report: report["p99_us"])
-        results[f"{engine}_at_{RATE}"] = {key: rounded(value) for key, value in report.items() if value}
+    def sample(engine):
+        paced = query(engine, f"{RATE}/s")
+        rates = {"one_at_a_time": query(engine, 1)["per_s"], "sixteen_at_a_time": query(engine, 16)["per_s"]}
+        return rates | {"p50_us": paced["p50_us"], "p99_us": paced["p99_us"]}
+
+    results = compare(clients, sample, ROUNDS)
     for engine in (orca, docker):
         engine.remove_all()
         engine.run("network", "rm", "names")

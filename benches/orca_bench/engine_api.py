@@ -4,7 +4,7 @@ import socket
 import subprocess
 import time
 
-from .measure import Failed, pss_mib, ratios, rounded, spread, timed
+from .measure import Failed, compare, pss_mib, rounded, timed
 
 CONTAINERS = 500
 EVENT_STREAMS = 1000
@@ -41,12 +41,10 @@ def event_streams_mib(orca, path):
 
 def measure(orca, docker):
     """Returns the times of both daemons in alternating pairs, and the memory of Orca's idle event streams."""
-    sockets = (orca.run_dir / "orca.sock", docker.dir / "docker.sock")
+    sockets = {"orca": orca.run_dir / "orca.sock", "docker": docker.dir / "docker.sock"}
 
-    def compare(pairs, target, sample):
-        # The first pair warms the caches.
-        ours, theirs = zip(*[[sample(path) for path in sockets] for _ in range(pairs + 1)][1:])
-        return {"pairs": pairs, "orca_ms": spread(ours), "docker_ms": spread(theirs), **ratios(ours, theirs), "target": target}
+    def times(rounds, target, sample):
+        return {**compare(sockets, lambda name: {"ms": sample(sockets[name])}, rounds, warm_up=True), "target": target}
 
     def cli(*args):
         return lambda path: timed([*docker.client, "-H", f"unix://{path}", *args], docker.environment).wall_ms
@@ -57,18 +55,18 @@ def measure(orca, docker):
         subprocess.run(argv, input=bytes(STREAM_MIB << 20), env=docker.environment, check=True, capture_output=True)
         return (time.perf_counter() - begin) * 1000
 
-    results = {"event_streams_mib": event_streams_mib(orca, sockets[0]), "event_streams_target_mib": 20}
-    results["run_rm"] = compare(20, 0.25, cli("run", "--rm", "busybox", "true"))
+    results = {"event_streams_mib": event_streams_mib(orca, sockets["orca"]), "event_streams_target_mib": 20}
+    results["run_rm"] = times(20, 0.25, cli("run", "--rm", "busybox", "true"))
     output = ["dd", "if=/dev/zero", "bs=1M", f"count={STREAM_MIB}"]
-    results["attach"] = compare(5, 1, cli("run", "--rm", "--log-driver=none", "--network=none", "busybox", *output))
+    results["attach"] = times(5, 1, cli("run", "--rm", "--log-driver=none", "--network=none", "busybox", *output))
     for engine in (orca, docker):
         engine.run("run", "-d", "--name=idle", "busybox", "sleep", "1000")
-    results["exec_stdout"] = compare(5, 1, cli("exec", "idle", *output))
-    results["exec_stdin"] = compare(5, 1, stdin_ms)
+    results["exec_stdout"] = times(5, 1, cli("exec", "idle", *output))
+    results["exec_stdin"] = times(5, 1, stdin_ms)
     for engine in (orca, docker):
         for _ in range(CONTAINERS - 1):
             engine.run("create", "--label=app=web", "-p", "80", "busybox", "true")
-    results["list"] = compare(20, 0.5, list_ms)
+    results["list"] = times(20, 0.5, list_ms)
     for engine in (orca, docker):
         engine.remove_all()
     return results

@@ -75,12 +75,15 @@ class Engine(Client):
             )
         try:
             with timeout(TIMEOUT, f"{self.name}'s daemon to respond"):
-                while self.try_run("ps").returncode != 0:
+                while not self.responds():
                     if self.daemon.poll() is not None:
                         raise Failed(f"{self.name}'s daemon exited")
                     time.sleep(0.05)
         except Failed as error:
             raise Failed(f"{error}\n{self.log_tail()}") from None
+
+    def responds(self):
+        return self.try_run("ps").returncode == 0
 
     def stop(self):
         """Removes the containers and stops the daemon, killing it after a timeout."""
@@ -242,6 +245,10 @@ class Node:
 
     def join_switch(self, switch, number):
         self.address = switch.plug(number, self.daemon.pid)
+
+    def write_argv(self):
+        """Returns a command that changes the cluster's state without starting a container."""
+        return [*self.client, "service", "create", "--detach", "--replicas", "0", *self.create_flags, "busybox", "true"]
 
     def crash(self):
         """Kills the daemons and leaves the containers running."""

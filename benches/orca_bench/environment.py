@@ -10,10 +10,10 @@ from . import peers
 from .sandbox import CGROUPS
 
 VERSION_COMMANDS = {
-    "Docker": [peers.DOCKER / "bin/dockerd", "--version"],
-    "crun": ["crun", "--version"],
+    "runc": ["runc", "--version"],
     "buildah": ["buildah", "--version"],
-    "wireguard-go": ["wireguard-go", "--version"],
+    "nginx": ["sh", "-c", "/usr/sbin/nginx -v 2>&1"],
+    "rsync": ["rsync", "--version"],
 }
 
 
@@ -38,5 +38,5 @@ def describe(orca):
         "memory_gib": round(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30), 1),
         "kernel": os.uname().release,
         "cgroup": 2 if (CGROUPS / "cgroup.controllers").exists() else 1,
-        "versions": {name: version(argv) for name, argv in commands.items()},
+        "versions": {name: version(argv) for name, argv in commands.items()} | peers.versions(),
     }

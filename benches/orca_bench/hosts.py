@@ -64,8 +64,8 @@ def serve_iperf(sandbox, pid, port=5201):
 
 
 def iperf(pid, address, *options, port=5201, size=None):
-    """Transfers `size` bytes, or for two seconds, and returns iperf3's summary."""
-    limit = ["--bytes", size] if size else ["--time", 2]
+    """Transfers `size` bytes, or for one second, and returns iperf3's summary."""
+    limit = ["--bytes", size] if size else ["--time", 1]
     argv = ["iperf3", "--json", *limit, "--client", address, "--port", port, *options]
     report = json.loads(run(pid, *argv))
     if "error" in report:

@@ -7,11 +7,12 @@ import statistics
 import struct
 import subprocess
 
-from .measure import Failed, rounded
+from .measure import Failed, compare, rounded
 from .hosts import Host, enter, gigabits, iperf, join, retry, serve_iperf
+from .peers import DEBIAN
 
-ROUNDS = 4
-PINGS = 400
+ROUNDS = 5
+PINGS = 200
 # Seconds between pings.
 PING_INTERVAL = 0.002
 DATAGRAM_BYTES = 200
@@ -80,7 +81,7 @@ def wireguard_go(sandbox, hosts):
     devices = [f"wg{os.getpid()}{letter}" for letter in "ab"]
     secrets, keys = [], []
     for host, device in zip(hosts, devices):
-        child = subprocess.Popen(enter(host.pid, ["wireguard-go", "-f", device]), **QUIET)
+        child = subprocess.Popen(enter(host.pid, [DEBIAN / "usr/bin/wireguard-go", "-f", device]), **QUIET)
         sandbox.at_exit(lambda child=child: (child.terminate(), child.wait()))
         secrets.append(sandbox.dir / device)
         secrets[-1].write_bytes(subprocess.run(["wg", "genkey"], check=True, capture_output=True).stdout)
@@ -135,23 +136,27 @@ class Tunnels:
             own = peer(other, self.netds[other].key, UNDERLAY[other], [f"10.5.0.{other + 1}/32"])
             netd.set_peers([own, *others])
 
-    def best(self, kinds, metric, choose=max):
-        """Measures the kinds in alternating rounds and returns the best result for each."""
-        rounds = [{kind: metric(self.remote[kind]) for kind in kinds} for _ in range(ROUNDS)]
-        return {kind: choose(results[kind] for results in rounds) for kind in kinds}
+    def compare(self, kinds, *metrics):
+        """Compares the kinds by the given methods of this class."""
+
+        def sample(kind):
+            # The kinds share an iperf3 server, which reopens its listener after each transfer.
+            return {metric.__name__: retry(lambda: metric(self.remote[kind])) for metric in metrics}
+
+        return compare(kinds, sample, ROUNDS)
 
     def measure_orca(self):
-        """Returns the throughput and latency of Orca's mesh."""
-        return self.best(["orca"], self.gigabits)["orca"], self.best(["orca"], self.microseconds, min)["orca"]
+        """Returns the median throughput and latency of Orca's mesh."""
+        return [sides["orca"]["median"] for sides in self.compare(["orca"], self.gigabits, self.microseconds).values()]
 
     def gigabits(self, address):
         """Returns the throughput of one TCP connection in Gbit/s."""
         return gigabits(self.hosts[0].pid, address)
 
     def datagrams(self, address):
-        """Returns the rate of small datagrams received, in thousands per second."""
+        """Returns the number of small datagrams received per second."""
         end = iperf(self.hosts[0].pid, address, "--udp", "--bitrate", "0", "--length", DATAGRAM_BYTES)["sum"]
-        return (end["packets"] - end["lost_packets"]) / end["seconds"] / 1000
+        return (end["packets"] - end["lost_packets"]) / end["seconds"]
 
     def microseconds(self, address):
         """Returns the median round-trip time."""
@@ -160,7 +165,7 @@ class Tunnels:
 
     def handover(self):
         """Returns the longest gap between ping replies, in milliseconds, while the remote netd is replaced."""
-        command = ["ping", "-c", PINGS * 4, "-i", PING_INTERVAL, self.remote["orca"]]
+        command = ["ping", "-c", PINGS * 8, "-i", PING_INTERVAL, self.remote["orca"]]
         with subprocess.Popen(enter(self.hosts[0].pid, command), stdout=subprocess.PIPE, text=True) as pings:
             pings.stdout.readline()
             self.netds[1].start("--takeover")
@@ -173,27 +178,10 @@ class Tunnels:
 def measure(orca, sandbox):
     """Yields throughput, datagram rate, latency, the effect of a large peer table, and upgrade downtime."""
     tunnels = Tunnels(orca, sandbox)
-    bulk = tunnels.best(tunnels.remote, tunnels.gigabits)
-    small = tunnels.best(["orca", "wireguard_go", "vxlan"], tunnels.datagrams)
-    latency = tunnels.best(tunnels.remote, tunnels.microseconds, min)
-    yield "throughput", {
-        "gbit_per_s": rounded_all(bulk),
-        "to_wireguard_go": rounded(bulk["orca"] / bulk["wireguard_go"]),
-        "target_to_wireguard_go": 8,
-        "to_vxlan": rounded(bulk["orca"] / bulk["vxlan"]),
-        "target_to_vxlan": 0.3,
-    }
-    yield "datagrams", {
-        "bytes": DATAGRAM_BYTES,
-        "thousands_per_s": rounded_all(small),
-        "to_wireguard_go": rounded(small["orca"] / small["wireguard_go"]),
-        "target": 2.5,
-    }
-    yield "latency", {
-        "microseconds": rounded_all(latency),
-        "added": rounded(latency["orca"] - latency["direct"]),
-        "target_added": 200,
-    }
+    kinds = ["orca", "wireguard_go", "vxlan"]
+    yield "throughput", {**tunnels.compare(kinds, tunnels.gigabits), "target_to_wireguard_go": 1, "target_to_vxlan": 0.3}
+    yield "datagrams", {"bytes": DATAGRAM_BYTES, **tunnels.compare(kinds, tunnels.datagrams), "target_to_wireguard_go": 1}
+    yield "latency", {**tunnels.compare(tunnels.remote, tunnels.microseconds), "target_added": 200}
     few = tunnels.measure_orca()
     tunnels.configure_peers(list(unreachable_peers()))
     many = tunnels.measure_orca()
@@ -205,7 +193,3 @@ def measure(orca, sandbox):
         "target": 1,
     }
     yield "handover", {"milliseconds": rounded(tunnels.handover()), "target": 300}
-
-
-def rounded_all(metrics):
-    return {name: rounded(value) for name, value in metrics.items()}

@@ -8,21 +8,20 @@ import os
 import re
 import resource
 import shutil
-import statistics
 import subprocess
 import sys
 import time
 from pathlib import Path
 
-from . import environment
-from .measure import Failed, pss_mib, rounded, spread, timeout
+from . import peers
+from .measure import Failed, compare, pss_mib, spread, timeout
 from .sandbox import busybox
 
 HOST = "bench.localhost"
 # The HTTP and HTTPS ports of each proxy.
 PORTS = {"orca": (80, 443), "nginx": (8001, 8441), "traefik": (8002, 8442), "caddy": (8003, 8443)}
-ROUNDS = 3
-SECONDS = 3
+ROUNDS = 5
+SECONDS = 1
 CONNECTIONS = 64
 IDLE_CONNECTIONS = 10_000
 ROUTES = 1_000
@@ -91,15 +90,6 @@ sys.stdin.read()
 """
 
 
-def install_peers():
-    """Installs Traefik and Caddy from conda-forge, and returns the directory of their binaries."""
-    prefix = Path(os.environ.get("COMPAT_CACHE", Path(__file__).resolve().parents[2] / "target/compat")) / "proxies"
-    if not (prefix / "bin/caddy").exists():
-        argv = ["micromamba", "create", "-q", "-y", "-p", prefix, "-c", "conda-forge", "traefik=3", "caddy=2"]
-        subprocess.run(argv, check=True, stdout=subprocess.DEVNULL)
-    return prefix / "bin"
-
-
 class Site:
     """A routed nginx service on an Orca node."""
 
@@ -151,12 +141,12 @@ class Site:
                 time.sleep(0.1)
 
     def start_peers(self):
-        """Starts the other proxies and returns their versions."""
+        """Starts the other proxies."""
         addresses = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
         values = {"dir": self.dir, "host": HOST, "backend": self.orca.run("inspect", "-f", addresses, "proxy-web-1").strip()}
         for name, template in {"nginx.conf": NGINX, "routes.yml": TRAEFIK, "Caddyfile": CADDY}.items():
             (self.dir / name).write_text(template % values)
-        programs = install_peers()
+        programs = peers.CONDA / "bin"
         listeners = ["--entrypoints.http.address=:8002", "--entrypoints.https.address=:8442"]
         commands = {
             "nginx": ["/usr/sbin/nginx", "-e", "stderr", "-c", self.dir / "nginx.conf"],
@@ -168,8 +158,6 @@ class Site:
             process = subprocess.Popen([*self.enter, *argv], **quiet)
             self.sandbox.at_exit(lambda process=process: (process.terminate(), process.wait()))
             self.wait_for(name)
-        versions = {name: environment.version([programs / name, "version"]) for name in ("traefik", "caddy")}
-        return versions | {"nginx": environment.version(["sh", "-c", "/usr/sbin/nginx -v 2>&1"])}
 
     def request_rate(self, name, protocol):
         """Returns the requests per second of one round. Raises Failed if any request fails."""
@@ -213,14 +201,12 @@ class Site:
 
 
 def measure(orca, sandbox):
-    """Yields the request rates, as medians of alternating rounds, and then Orca's memory and reconfiguration time."""
+    """Yields the request rates, and then Orca's memory and reconfiguration time."""
     site = Site(orca, sandbox)
     idle = site.memory_mib()
-    versions = site.start_peers()
+    site.start_peers()
     for protocol in ("http", "https", "h2"):
-        rounds = [{name: site.request_rate(name, protocol) for name in PORTS} for _ in range(ROUNDS)]
-        medians = {name: rounded(statistics.median(rates[name] for rates in rounds)) for name in PORTS}
-        yield protocol, {"requests_per_s": medians, "rounds": ROUNDS, "versions": versions}
+        yield protocol, compare(PORTS, lambda name: {"requests_per_s": site.request_rate(name, protocol)}, ROUNDS)
     held = {scheme: site.idle_connections_mib(scheme) for scheme in ("http", "https")}
     yield "memory", {"idle_mib": idle, "target_idle_mib": 10, "connections_mib": held, "target_connections_mib": 200}
     yield "routes", {"routes": ROUTES, "change_ms": spread([site.route_change_ms(n) for n in range(5)]), "target_ms": 100}

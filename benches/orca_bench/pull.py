@@ -6,10 +6,10 @@ import threading
 import time
 from pathlib import Path
 
-from .measure import Failed, ratios, rounded, spread, timeout
+from .measure import Failed, compare, rounded, timeout
 from .hosts import READY_TIMEOUT
 
-SIZE, LAYERS, RUNS = 200 << 20, 4, 4
+SIZE, LAYERS, ROUNDS = 200 << 20, 4, 5
 ADDRESS = "127.0.0.1:5000"
 IMAGE = f"{ADDRESS}/big:1"
 
@@ -87,21 +87,17 @@ def pull(orca, docker):
     for engine in (orca, docker):
         registry(engine, data)
     orca.run("push", "-q", image(orca, IMAGE))
-    costs = {orca.name: [], docker.name: []}
-    for _ in range(RUNS):
-        for engine in (orca, docker):
-            engine.try_run("rmi", "-f", IMAGE)
-            if engine is orca:
-                engine.run("builder", "prune", "-af")
-            os.sync()
-            costs[engine.name].append(engine.timed("pull", "-q", IMAGE))
+
+    def sample(engine):
+        engine.try_run("rmi", "-f", IMAGE)
+        if engine is orca:
+            engine.run("builder", "prune", "-af")
+        os.sync()
+        return engine.timed("pull", "-q", IMAGE)._asdict()
+
+    results = compare([orca, docker], sample, ROUNDS)
     # Memory is sampled in a separate pull, because sampling would distort the timings.
     orca.try_run("rmi", "-f", IMAGE)
     watch = UnpackMemory(orca.sandbox)
     orca.run("pull", "-q", IMAGE)
-    peak_memory = watch.stop()
-    results = {}
-    for field in ("wall_ms", "cpu_ms"):
-        ours, theirs = ([getattr(cost, field) for cost in costs[engine.name]] for engine in (orca, docker))
-        results[field] = {"orca": spread(ours), "docker": spread(theirs), **ratios(ours, theirs)}
-    return {**results, "unpack_mib": peak_memory}
+    return {**results, "unpack_mib": watch.stop()}

@@ -107,6 +107,11 @@ class Sandbox:
         """Registers a top-level cgroup for removal from every hierarchy."""
         self.cgroups.add(name)
 
+    def claim_cgroup(self, name):
+        """Registers a top-level cgroup whose name is fixed by a peer, unless the host's copy of that peer created it."""
+        if not cgroup_dirs([name]):
+            self.register_cgroup(name)
+
     def kill_processes(self):
         """Kills everything that runs in the sandbox."""
 

@@ -1,15 +1,17 @@
 """Compares Orca's shim with crun. Both run a prepared bundle whose root is an overlay mount."""
 
+import itertools
 import json
 import os
 import shutil
 import subprocess
 from pathlib import Path
 
-from .measure import Failed, ratios, spread, timed
+from . import peers
+from .measure import Failed, compare, timed
 from .sandbox import busybox, without_hybrid
 
-PAIRS = 30
+ROUNDS = 30
 TARGET = 1.5
 PROFILE = Path(__file__).resolve().parents[2] / "agent/data/seccomp.json"
 
@@ -26,27 +28,21 @@ def measure(sandbox, orca):
     """Measures the CPU time to create, start, wait for and delete a container that runs `true`."""
     lower = busybox(sandbox.dir / "shim-lower")
     with without_hybrid():
-        plain = compare(sandbox, lower, orca, None)
-        filtered = compare(sandbox, lower, orca, seccomp())
+        plain = compare_runtimes(sandbox, lower, orca, None)
+        filtered = compare_runtimes(sandbox, lower, orca, seccomp())
     # Creating a container reads the host's mount table, and Orca reads it more often than crun.
     mounts = len(Path("/proc/self/mountinfo").read_text().splitlines())
-    return {"pairs": PAIRS, "host_mounts": mounts, **plain, "target": TARGET, "with_seccomp_profile": filtered}
+    return {"host_mounts": mounts, **plain, "target": TARGET, "with_seccomp_profile": filtered}
 
 
-def compare(sandbox, lower, orca, profile):
-    """Runs alternating pairs with the given seccomp profile, or without one if `profile` is None."""
-    competitors = ((orca, run_shim), ("crun", run_crun))
-    pairs = [[run(sandbox, lower, pair, profile, *runner) for runner in competitors] for pair in range(PAIRS + 1)]
-    # The first pair warms the page cache.
-    ours, theirs = zip(*pairs[1:])
-    cpu = [[cost.cpu_ms for cost in costs] for costs in (ours, theirs)]
-    wall = [[cost.wall_ms for cost in costs] for costs in (ours, theirs)]
-    return {
-        "shim_cpu_ms": spread(cpu[0]),
-        "crun_cpu_ms": spread(cpu[1]),
-        **ratios(*cpu),
-        "wall_ratio_median": ratios(*wall)["ratio_median"],
-    }
+def compare_runtimes(sandbox, lower, orca, profile):
+    """Compares the runtimes with the given seccomp profile, or without one if `profile` is None."""
+    runners, numbers = {"orca": (orca, run_shim), "crun": (peers.CONDA / "bin/crun", run_crun)}, itertools.count()
+
+    def sample(name):
+        return run(sandbox, lower, next(numbers), profile, *runners[name])._asdict()
+
+    return compare(runners, sample, ROUNDS, warm_up=True)
 
 
 def run(sandbox, lower, number, profile, program, runner):

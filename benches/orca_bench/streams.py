@@ -4,39 +4,41 @@ import os
 import subprocess
 import time
 
-from .measure import Failed, rounded
+from .measure import Failed, compare
 from .hosts import Host, gigabits, join
 
 STREAM_BYTES = 1 << 30
-ROUNDS = 3
+ROUNDS = 5
 CONTAINERS = 200
 WATCHED_SECONDS = 20
 PORT = 8080
 
 
-def exec_rate(engine, directory):
-    """Returns the best throughput through `exec`, in MB/s."""
+def exec_rate(engines, directory):
+    """Compares the throughput through `exec`, in MB/s."""
     # Reading a sparse file needs no disk I/O.
     source = directory / "stream"
     with source.open("wb") as file:
         file.truncate(STREAM_BYTES)
-    name = engine.run("run", "-d", "-v", f"{source}:/stream", "busybox", "sleep", "10000").strip()
-    into, out = [], []
-    for _ in range(ROUNDS):
+    for engine in engines:
+        engine.run("run", "-d", "--name=stream", "-v", f"{source}:/stream", "busybox", "sleep", "10000")
+
+    def sample(engine):
         with source.open("rb") as file:
-            into.append(_seconds(engine, file, ["exec", "-i", name, "cat"]))
-        out.append(_seconds(engine, subprocess.DEVNULL, ["exec", name, "cat", "/stream"]))
-    engine.remove_all()
+            return {
+                # `cat` echoes its input, so this case transfers data in both directions.
+                "both_ways_mb_per_s": _rate(engine, file, ["exec", "-i", "stream", "cat"]),
+                "out_mb_per_s": _rate(engine, subprocess.DEVNULL, ["exec", "stream", "cat", "/stream"]),
+            }
+
+    results = compare(engines, sample, ROUNDS)
+    for engine in engines:
+        engine.remove_all()
     source.unlink()
-    # `cat` echoes its input, so that case transfers data in both directions.
-    return {"both_ways_mb_per_s": _rate(into), "out_mb_per_s": _rate(out)}
+    return results
 
 
-def _rate(seconds):
-    return rounded(STREAM_BYTES / 1e6 / min(seconds))
-
-
-def _seconds(engine, stdin, argv):
+def _rate(engine, stdin, argv):
     begin = time.perf_counter()
     child = subprocess.Popen([*engine.client, *argv], env=engine.environment, stdin=stdin, stdout=subprocess.PIPE)
     count = 0
@@ -45,7 +47,7 @@ def _seconds(engine, stdin, argv):
         count += got
     if child.wait() != 0 or count != STREAM_BYTES:
         raise Failed(f"`{engine.name} {' '.join(argv)}` wrote {count} bytes and exited with {child.returncode}")
-    return time.perf_counter() - begin
+    return STREAM_BYTES / 1e6 / (time.perf_counter() - begin)
 
 
 def watch_cost(engine):
@@ -121,13 +123,13 @@ while True:
 """
 CLIENT_SCRIPT = f"""
 import socket, time
-end, count = time.monotonic() + 4, 0
+end, count = time.monotonic() + 1, 0
 while time.monotonic() < end:
     connection = socket.create_connection(("{Peer.ENGINE_ADDRESS}", {PORT}))
     connection.recv(1)
     connection.close()
     count += 1
-print(count / 4)
+print(count)
 """
 
 
@@ -143,17 +145,12 @@ def port_rate(engines):
         ("gbit_per_s", throughput, ["iperf3", "--server", "--port", str(PORT)]),
         ("connections_per_s", connections, ["python3", "-c", SERVER_SCRIPT]),
     ]:
-        best = {}
         for engine in engines:
             serve(engine, *server)
-        peers = [(engine.name, Peer(engine)) for engine in engines]
-        for _ in range(ROUNDS):
-            for engine, peer in peers:
-                best[engine] = max(best.get(engine, 0), metric(peer))
-        for _, peer in peers:
+        peers = {engine: Peer(engine) for engine in engines}
+        results |= compare(engines, lambda engine: {name: metric(peers[engine])}, ROUNDS)
+        for peer in peers.values():
             peer.close()
         for engine in engines:
             engine.remove_all()
-        ours, theirs = best["orca"], best["docker"]
-        results[name] = {"orca": rounded(ours), "docker": rounded(theirs), "ratio": rounded(ours / theirs)}
     return results

@@ -7,13 +7,12 @@ import itertools
 import os
 import re
 import shutil
-import statistics
 import threading
 import time
 from pathlib import Path
 
 from . import hosts
-from .measure import Failed, rounded, timed
+from .measure import Failed, round_count, rounded, spread, summarize, timed
 
 MEGABYTES = int(os.environ.get("VOLUME_MB", 1000))
 ROUNDS = 5
@@ -117,18 +116,17 @@ def measure(sandbox, cluster):
         Path(f"/proc/{node.daemon.pid}/clear_refs").write_text("5")
     before = {node: peak_rss_mib(node) for node in nodes}
     rounds = []
-    for _ in range(ROUNDS):
+    for _ in range(round_count(ROUNDS)):
         copies = [rsync.seconds(source, target, over_ssh) for over_ssh in (True, False)]
         rounds.append((*copies, *move(manager, target)))
         source, target = target, source
-    ssh, daemon, orca, downtime = map(statistics.median, zip(*rounds))
+    ssh, daemon, orca, downtime = zip(*rounds)
     seconds = {"orca": orca, "rsync_ssh": ssh, "rsync_daemon": daemon}
     return {
         "mb": MEGABYTES,
-        "mb_per_s": {name: rounded(MEGABYTES / value) for name, value in seconds.items()},
-        "rate_ratio": {"rsync_ssh": rounded(ssh / orca), "rsync_daemon": rounded(daemon / orca)},
+        **summarize({name: [{"mb_per_s": MEGABYTES / value} for value in values] for name, values in seconds.items()}),
         "peak_rss_growth_mib": [rounded(peak_rss_mib(node) - before[node]) for node in nodes],
-        "downtime_s": {"median": rounded(downtime), "max": rounded(max(sample[-1] for sample in rounds))},
+        "downtime_s": spread(downtime),
         "target_rate_ratio": 0.8,
         "target_mib": 64,
         "target_downtime_s": 2,

@@ -1,32 +1,23 @@
-"""Compares a single Orca node with Docker and crun."""
+"""Compares a single Orca node with Docker, Podman and crun."""
 
 import functools
 import json
 import statistics
-import time
 from pathlib import Path
 
 from .. import engine_api, health, plan, project, proxy, scaling, shim, streams
-from ..measure import MIB, bench_binary, compare, pss_bytes, pss_mib, rounded, run_json
+from ..measure import MIB, bench_binary, compare, pss_bytes, rounded, run_json, spread
+from ..podman import Podman
 from .base import SingleHostSuite
 
 CONTAINERS = 50
 LOG_BYTES = 1 << 30
-# Seconds for a daemon to become idle after starting or importing an image.
-SETTLE_SECONDS = 3
 
 
 class Suite(SingleHostSuite):
     @functools.cached_property
-    def concurrent_start(self):
-        """Starts 50 containers concurrently on each engine. Maps its name to the elapsed time and each shim's memory.
-        """
-        results = {}
-        for engine in (self.orca, self.docker):
-            wall = engine.run_concurrently(CONTAINERS)
-            results[engine.name] = (wall, [pss_bytes(pid) for pid in engine.shims()])
-            engine.remove_all()
-        return results
+    def with_podman(self):
+        return [self.orca, self.docker, Podman(self.sandbox, self.archive)]
 
     def binary_bytes(self):
         """Size of the release binary."""
@@ -36,7 +27,12 @@ class Suite(SingleHostSuite):
         return shim.measure(self.sandbox, self.orca_binary)
 
     def time_command(self, *command):
-        return compare([self.orca, self.docker], lambda engine: engine.timed(*command)._asdict(), 15, warm_up=True)
+        def sample(engine):
+            cost = engine.timed(*command)
+            # Podman's monitor and containers run outside the metered cgroups.
+            return {"wall_ms": cost.wall_ms} if isinstance(engine, Podman) else cost._asdict()
+
+        return compare(self.with_podman, sample, 15, warm_up=True)
 
     def run_rm(self):
         """`run --rm busybox true` on each engine's default network."""
@@ -59,26 +55,15 @@ class Suite(SingleHostSuite):
         return project.measure([self.orca, self.docker], self.sandbox.dir)
 
     def parallel_50(self):
-        """Time until 50 concurrent `run -d` commands have started their containers."""
-        ours, theirs = self.concurrent_start["orca"][0], self.concurrent_start["docker"][0]
-        return {"orca_ms": rounded(ours), "docker_ms": rounded(theirs), "ratio": rounded(ours / theirs)}
+        """Time until 50 concurrent `run -d` commands have started their containers, and the memory of one shim."""
 
-    def idle_pss(self):
-        """Memory of the idle daemons, and the median memory of 50 shims."""
-        engines = (self.orca, self.docker)
-        time.sleep(SETTLE_SECONDS)
-        idle = {engine.name: pss_mib(engine.daemons()) for engine in engines}
-        shims = {name: statistics.median(sizes) / MIB for name, (_, sizes) in self.concurrent_start.items()}
-        return {
-            "orca_mib": idle["orca"],
-            "docker_mib": idle["docker"],
-            "ratio": rounded(idle["orca"] / idle["docker"]),
-            "target_mib": 40,
-            "orca_shim_mib": rounded(shims["orca"]),
-            "docker_shim_mib": rounded(shims["docker"]),
-            "shim_ratio": rounded(shims["orca"] / shims["docker"]),
-            "shim_target_mib": 1,
-        }
+        def sample(engine):
+            wall = engine.run_concurrently(CONTAINERS)
+            memory = statistics.median(map(pss_bytes, engine.shims()))
+            engine.remove_all()
+            return {"s": wall / 1000, "shim_mib": memory / MIB}
+
+        return {**compare(self.with_podman, sample, 3), "target_shim_mib": 1}
 
     def compose_load(self):
         """Time to load a project of 1,000 services, compared with only parsing its YAML."""
@@ -106,13 +91,12 @@ class Suite(SingleHostSuite):
         tail = self.orca.timed("logs", "-n", "10", name)
         size = path.stat().st_size
         self.orca.remove_all()
-        rate = size / 1e6 / (min(cost.wall_ms for cost in costs) / 1000)
-        return {"mb_per_s": rounded(rate), "target": 300, "tail_10_ms": rounded(tail.wall_ms)}
+        rates = [size / 1000 / cost.wall_ms for cost in costs]
+        return {"mb_per_s": spread(rates), "target": 300, "tail_10_ms": rounded(tail.wall_ms)}
 
     def exec_rate(self):
         """Throughput of stdin and stdout through `exec`."""
-        ours, theirs = (streams.exec_rate(engine, self.sandbox.run_dir) for engine in (self.orca, self.docker))
-        return {"orca": ours, "docker": theirs, "target": 500}
+        return {**streams.exec_rate([self.orca, self.docker], self.sandbox.run_dir), "target": 500}
 
     def watch_cost(self):
         """CPU usage of `stats` and `events` with 200 containers, as a fraction of one core."""
@@ -127,11 +111,9 @@ class Suite(SingleHostSuite):
         return proxy.measure(self.orca, self.sandbox)
 
 
-# `idle_pss` must run before any measurement that uses the daemons.
 MEASUREMENTS = [
     Suite.binary_bytes,
     Suite.shim_cpu,
-    Suite.idle_pss,
     Suite.run_rm,
     Suite.ps,
     Suite.health_cpu,

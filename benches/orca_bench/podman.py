@@ -1,0 +1,73 @@
+"""Runs Podman with its default runtime, crun, in separate namespaces and directories."""
+
+import os
+from pathlib import Path
+
+from . import peers
+from .engines import PRIVATE_RUN, START, Engine
+
+# The benchmarks do not require systemd, so Podman uses neither its cgroup manager nor its journal.
+CONFIGURATION = """[containers]
+log_driver = "k8s-file"
+seccomp_profile = "{prefix}/share/containers/seccomp.json"
+# By default, Podman raises the limits, which fails without CAP_SYS_RESOURCE.
+default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
+[network]
+network_backend = "netavark"
+firewall_driver = "nftables"
+network_config_dir = "{dir}/networks"
+[engine]
+runtime = "{prefix}/bin/crun"
+conmon_path = ["{prefix}/bin/conmon"]
+helper_binaries_dir = ["{prefix}/lib/podman"]
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+"""
+STORAGE = """[storage]
+driver = "overlay"
+graphroot = "{dir}/data"
+runroot = "/run/containers/storage"
+"""
+
+
+class Podman(Engine):
+    """Podman has no daemon, so a sleeping process holds the namespaces that each command enters."""
+
+    name = "podman"
+    # Podman keeps its locks in /dev/shm and a cache in /var/lib. crun rejects a hybrid cgroup layout.
+    start_script = (
+        "umount -q /sys/fs/cgroup/unified; mount -t tmpfs tmpfs /dev/shm && mount -t tmpfs tmpfs /var/lib && "
+        + PRIVATE_RUN
+        + START
+    )
+
+    @property
+    def client(self):
+        return ["nsenter", "--net", "--mount", f"--target={self.daemon.pid}", peers.CONDA / "bin/podman"]
+
+    def variables(self):
+        return {
+            "CONTAINERS_CONF": str(self.dir / "containers.conf"),
+            "CONTAINERS_STORAGE_CONF": str(self.dir / "storage.conf"),
+            "PATH": f"{peers.CONDA}/bin:{os.environ['PATH']}",
+        }
+
+    def daemon_argv(self):
+        return ["sleep", "infinity"]
+
+    def start(self):
+        self.sandbox.claim_cgroup("libpod_parent")
+        for name, template in {"containers.conf": CONFIGURATION, "storage.conf": STORAGE}.items():
+            (self.dir / name).write_text(template.format(prefix=peers.CONDA, dir=self.dir))
+        super().start()
+
+    def responds(self):
+        # Until `sleep` runs, a command would see the host's /run.
+        return Path(f"/proc/{self.daemon.pid}/comm").read_text() == "sleep\n"
+
+    def remove_all(self):
+        self.run("rm", "--all", "--force", "--time=0")
+
+    @staticmethod
+    def is_shim(argv):
+        return Path(argv[0]).name == "conmon"
