@@ -12,6 +12,7 @@ TEST_PACKAGES := apache2-utils bind9-dnsutils bsdutils busybox-static conntrack 
 	iperf3 iproute2 iptables iputils-ping jq nftables openssh-client openssl pebble python3 runc skopeo tcpdump util-linux
 EXTERNAL_PACKAGES := apparmor binutils buildah cpio debootstrap kmod nfs-kernel-server qemu-system-x86 secilc \
 	user-mode-linux wireguard-go wireguard-tools
+BENCH_PACKAGES := debian-archive-keyring nghttp2-client nginx-light wireguard-tools wrk
 BROWSER_PACKAGES := busybox-static chromium curl fonts-dejavu-core fonts-inter iproute2 nftables procps util-linux
 
 PREFIX ?= /usr/local
@@ -20,7 +21,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check test test-external test-clients record-docker test-all sim sim-scale \
-	test-dashboard screenshots fuzz mutate bench bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
+	test-dashboard screenshots fuzz mutate bench bench-engine bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -52,7 +53,7 @@ demo-down: ## Remove the example application
 	$(QUICK_ORCA) down -f examples/hello/compose.yml -v
 
 check: web-check ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
-	@scripts/need $(BUILD_PACKAGES)
+	@scripts/need $(BUILD_PACKAGES) python3
 	@$(CLIPPY) scripts/test check $(ARGS)
 
 test: web-check ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
@@ -104,24 +105,28 @@ mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_
 # the same as in `make build`, so they are not compiled again.
 BUILD_BENCHES := cargo build --release --locked -q -p orca -p orca-benches
 
-bench: build ## Benchmark one node against Docker and crun (needs root): make bench [ARGS="run_rm parallel_50"]
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) docker.io nghttp2-client nginx-light wrk
+bench: build ## Compare with Docker, Podman, Nomad and others, and update the tables in the docs (needs root): make bench [ROUNDS=n]
+	@scripts/need $(TEST_PACKAGES) $(BENCH_PACKAGES)
+	@benches/headline $(ORCA)
+
+bench-engine: build ## Benchmark one node against Docker, Podman and crun (needs root): make bench-engine [ARGS="run_rm ps"]
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(BENCH_PACKAGES)
 	$(if $(filter compose_load,$(or $(ARGS),compose_load)),$(BUILD_BENCHES) --bin compose_load)
 	@benches/run engine $(ORCA) $(ARGS)
 
 bench-net: build ## Benchmark networking against wireguard-go, VXLAN and Docker (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) $(BENCH_PACKAGES)
 	$(BUILD_BENCHES) --bin net_apply --bin net_load
 	@benches/run net $(ORCA) $(ARGS)
 
-bench-swarm: build ## Benchmark a cluster against Docker Swarm (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io openssh-server rsync chromium
+bench-swarm: build ## Benchmark a cluster against Docker Swarm and Nomad (needs root)
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) $(BENCH_PACKAGES) openssh-server rsync chromium
 	@scripts/web tools
 	$(BUILD_BENCHES) --bin commits --bin stub_agents
 	@benches/run swarm $(ORCA) $(ARGS)
 
 bench-images: build ## Benchmark builds, pulls and image distribution (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) docker.io
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) $(BENCH_PACKAGES)
 	cargo build --locked -q -p chaos-tests --bin cluster
 	@benches/run images $(ORCA) $(ARGS)
 

@@ -93,14 +93,14 @@ sys.stdin.read()
 class Site:
     """A routed nginx service on an Orca node."""
 
-    def __init__(self, orca, sandbox):
+    def __init__(self, orca, sandbox, name):
         self.orca, self.sandbox = orca, sandbox
-        self.dir = sandbox.dir / "proxy"
+        self.dir = sandbox.dir / name / "proxy"
         self.enter = ["nsenter", f"--net=/proc/{orca.daemon.pid}/ns/net"]
         self.import_image()
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key.pem"]
-        name = ["-subj", f"/CN={HOST}", "-addext", f"subjectAltName=DNS:{HOST}"]
-        self.run("openssl", "req", "-x509", *key, *name, "-out", "cert.pem")
+        subject = ["-subj", f"/CN={HOST}", "-addext", f"subjectAltName=DNS:{HOST}"]
+        self.run("openssl", "req", "-x509", *key, *subject, "-out", "cert.pem")
         # The benchmark has a private mount namespace.
         (self.dir / "hosts").write_text(f"127.0.0.1 localhost {HOST}\n")
         self.run("mount", "--bind", "hosts", "/etc/hosts")
@@ -200,13 +200,19 @@ class Site:
         return (time.perf_counter() - begin) * 1000
 
 
-def measure(orca, sandbox):
-    """Yields the request rates, and then Orca's memory and reconfiguration time."""
-    site = Site(orca, sandbox)
-    idle = site.memory_mib()
+def rates(orca, sandbox):
+    """Yields the request rates of all proxies for each protocol."""
+    site = Site(orca, sandbox, "rates")
     site.start_peers()
     for protocol in ("http", "https", "h2"):
         yield protocol, compare(PORTS, lambda name: {"requests_per_s": site.request_rate(name, protocol)}, ROUNDS)
+    orca.run("down", "-f", site.dir / "compose.yml")
+
+
+def cost(orca, sandbox):
+    """Yields the memory and the reconfiguration time of Orca's proxy."""
+    site = Site(orca, sandbox, "cost")
+    idle = site.memory_mib()
     held = {scheme: site.idle_connections_mib(scheme) for scheme in ("http", "https")}
     yield "memory", {"idle_mib": idle, "target_idle_mib": 10, "connections_mib": held, "target_connections_mib": 200}
     yield "routes", {"routes": ROUTES, "change_ms": spread([site.route_change_ms(n) for n in range(5)]), "target_ms": 100}

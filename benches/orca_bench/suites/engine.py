@@ -107,8 +107,12 @@ class Suite(SingleHostSuite):
         return {**streams.port_rate([self.orca, self.docker]), "target": 0.95}
 
     def proxy(self):
-        """Request rate of the HTTP proxy against nginx, Traefik and Caddy, and its memory."""
-        return proxy.measure(self.orca, self.sandbox)
+        """Request rate of the HTTP proxy against nginx, Traefik and Caddy."""
+        return proxy.rates(self.orca, self.sandbox)
+
+    def proxy_cost(self):
+        """Memory of the HTTP proxy, and the time to change 1,000 routes."""
+        return proxy.cost(self.orca, self.sandbox)
 
 
 MEASUREMENTS = [
@@ -127,5 +131,6 @@ MEASUREMENTS = [
     Suite.exec_rate,
     Suite.watch_cost,
     Suite.port_rate,
+    Suite.proxy_cost,
     Suite.proxy,
 ]

@@ -1,0 +1,158 @@
+"""Lists the published measurements, and decides whether Orca is ahead in each comparison."""
+
+from typing import NamedTuple
+
+# Medians that differ by less than this fraction count as equal, however small their spread is.
+NOISE = 0.05
+AHEAD, BEHIND, EQUAL = "ahead", "behind", "within the noise"
+PEERS = {
+    "docker": "Docker",
+    "podman": "Podman",
+    "swarm": "Swarm",
+    "nomad": "Nomad",
+    "crun": "crun",
+    "wireguard_go": "wireguard-go",
+    "vxlan": "unencrypted VXLAN",
+    "nginx": "nginx",
+    "traefik": "Traefik",
+    "caddy": "Caddy",
+    "buildah": "buildah",
+    "rsync_ssh": "rsync over SSH",
+    "rsync_daemon": "unencrypted rsync",
+}
+
+
+class Metric(NamedTuple):
+    line: str
+    # The field of the line. A dot selects a nested key.
+    path: str
+    label: str
+    unit: str
+    # The field that holds the target. In a comparison, the target is a share of Docker's or Swarm's result.
+    target: str = ""
+
+
+COMPARISONS = [
+    Metric("run_rm", "wall_ms", "Run and remove a container", "ms", "target"),
+    Metric("up_down", "up_ms", "Start a project of 10 services", "ms", "target_up"),
+    Metric("up_down", "down_ms", "Remove a project of 10 services", "ms", "target_down"),
+    Metric("create", "s", "Start a service of 50 replicas", "s", "target"),
+    Metric("ps", "wall_ms", "List containers on an empty node", "ms", "target"),
+    Metric("health_cpu", "cpu_ms", "CPU time per health check", "ms", "target"),
+    Metric("parallel_50", "s", "Start 50 containers concurrently", "s"),
+    Metric("engine_api", "run_rm.ms", "Run a container with the Docker CLI", "ms"),
+    Metric("shim_cpu", "cpu_ms", "Runtime CPU time per container", "ms"),
+    Metric("parallel_50", "shim_mib", "Memory per container shim", "MiB"),
+    Metric("idle_pss", "mib", "Memory of an idle one-node cluster", "MiB"),
+    Metric("idle", "percent", "CPU usage of an idle manager", "% of a core"),
+    Metric("job", "ms", "Run a job", "ms"),
+    Metric("rolling", "s", "Update 20 replicas", "s"),
+    Metric("leader_loss", "s", "Recover from leader failure", "s"),
+    Metric("worker_loss", "s", "Replace a worker, equal timeouts", "s"),
+    Metric("commits", "per_s_64", "Write to the cluster, 64 clients", "writes/s"),
+    Metric("volume_move", "mb_per_s", "Move a volume", "MB/s"),
+    Metric("build_scratch", "ms", "Build without a cache", "ms"),
+    Metric("pull", "wall_ms", "Pull a 200 MB image", "ms"),
+    Metric("exec_rate", "out_mb_per_s", "Stream output from exec", "MB/s"),
+    Metric("names", "one_at_a_time", "Resolve a container name", "queries/s"),
+    Metric("port_rate", "gbit_per_s", "Transfer through a published port", "Gbit/s"),
+    Metric("port_rate", "connections_per_s", "Connect to a published port", "conn/s"),
+    Metric("mesh throughput", "gigabits", "Transfer between nodes", "Gbit/s"),
+    Metric("mesh datagrams", "datagrams", "Send small packets between nodes", "packets/s"),
+    Metric("mesh latency", "microseconds", "Ping between nodes", "µs"),
+    Metric("proxy http", "requests_per_s", "Proxy HTTP/1.1", "req/s"),
+    Metric("proxy https", "requests_per_s", "Proxy HTTP/1.1 with TLS", "req/s"),
+    Metric("proxy h2", "requests_per_s", "Proxy HTTP/2", "req/s"),
+]
+STANDALONE = [
+    Metric("binary_bytes", "bytes", "Binary size", "bytes", "target"),
+    Metric("logs_rate", "mb_per_s", "Read container logs", "MB/s", "target"),
+    Metric("plan", "stack_ms", "Plan a stack of 500 services", "ms", "target_ms"),
+    Metric("build_warm", "wall_ms", "Build 40 cached steps", "ms", "target_ms"),
+    Metric("endpoint_change", "all_ms", "Propagate an endpoint change to 5 nodes", "ms", "target_ms"),
+    Metric("proxy_cost memory", "idle_mib", "Proxy: idle memory", "MiB", "target_idle_mib"),
+    Metric("proxy_cost memory", "connections_mib.http", "Proxy: 10,000 idle connections", "MiB", "target_connections_mib"),
+    Metric("proxy_cost memory", "connections_mib.https", "Proxy: the same with TLS", "MiB", "target_connections_mib"),
+    Metric("proxy_cost routes", "change_ms", "Proxy: change 1,000 routes, including `orca up`", "ms", "target_ms"),
+    Metric("dashboard load", "usable_ms", "Dashboard: load 100 nodes and 5,000 tasks", "ms", "target_ms"),
+    Metric("dashboard change", "ms", "Dashboard: show a change", "ms", "target_ms"),
+    Metric("dashboard pages", "added_percent", "Dashboard: CPU added to the leader", "% of a core", "target_percent"),
+    Metric("dashboard logs", "lag_ms", "Dashboard: log delay at 10,000 lines per second", "ms"),
+]
+# Here, `line` is a phase of `cluster`.
+CLUSTER = [
+    Metric("converge", "tasks", "Tasks", ""),
+    Metric("join", "s", "Join all nodes", "s"),
+    Metric("converge", "s", "Start all tasks", "s", "target_s"),
+    Metric("idle", "mib.leader", "Memory of the idle leader", "MiB", "target_mib"),
+    Metric("idle", "percent.leader", "CPU usage of the idle leader", "% of a core"),
+    Metric("lists", "service_ls_ms", "`service ls`", "ms"),
+    Metric("lists", "service_ps_ms", "`service ps`", "ms"),
+    Metric("rolling", "s", "Update 100 replicas", "s"),
+    Metric("failover", "write_s", "Failover: first write", "s"),
+    Metric("failover", "reconnect_s", "Failover: all agents reconnected", "s"),
+    Metric("failover", "detect_s", "Failover: old leader marked down", "s"),
+    Metric("failover", "wrongly_down", "Failover: healthy nodes marked down", "", "target_wrongly_down"),
+    Metric("catch_up", "s", "Add a manager", "s"),
+    Metric("overload", "not_retryable", "Overload: errors that are not retryable", ""),
+    Metric("overload", "lost", "Overload: acknowledged writes lost", ""),
+]
+CONTAINERS = [
+    Metric("containers", "running", "Real containers on one node", ""),
+    Metric("containers", "start_s", "Start them, 50 at a time", "s"),
+    Metric("containers", "daemons_mib", "Memory of the daemons", "MiB"),
+    Metric("containers", "shims_mib", "Memory of all shims", "MiB"),
+    Metric("containers", "idle_percent", "Idle CPU usage", "% of a core"),
+    Metric("containers", "ps_ms", "`ps`", "ms"),
+    Metric("containers", "restart_s", "Restart the daemon", "s"),
+    Metric("containers", "remove_s", "Remove them", "s"),
+]
+
+
+class Comparison(NamedTuple):
+    metric: Metric
+    peer: str
+    ours: dict
+    theirs: dict
+    target: float | None
+    run: dict
+
+    @property
+    def share(self):
+        """Orca's cost as a fraction of the peer's. Rates are inverted, to give the time for the same work."""
+        ratio = self.ours["median"] / self.theirs["median"]
+        return 1 / ratio if is_rate(self.metric.unit) else ratio
+
+    @property
+    def verdict(self):
+        overlaps = self.ours["q1"] <= self.theirs["q3"] and self.theirs["q1"] <= self.ours["q3"]
+        if overlaps or abs(self.share - 1) < NOISE:
+            return EQUAL
+        return AHEAD if self.share < 1 else BEHIND
+
+
+def is_rate(unit):
+    return unit.endswith("/s")
+
+
+def percent(share):
+    return f"{share:.1%}" if share < 0.2 else f"{share:,.0%}"
+
+
+def field(record, path):
+    for key in path.split("."):
+        record = record.get(key) if isinstance(record, dict) else None
+    return record
+
+
+def comparisons(results):
+    """Returns one `Comparison` for each measured metric and peer."""
+    found = []
+    for metric in COMPARISONS:
+        record, run = results.get(metric.line, ({}, None))
+        sides = field(record, metric.path) or {}
+        for side, peer in PEERS.items():
+            if side in sides:
+                target = record.get(metric.target) if side in ("docker", "swarm") else None
+                found.append(Comparison(metric, peer, sides["orca"], sides[side], target, run))
+    return found
