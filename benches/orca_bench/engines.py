@@ -20,6 +20,7 @@ SETTLE_SECONDS = 0.1
 START = 'echo $$ >"$1" && hostname "$2" && ip link set lo up && shift 2 && exec "$@"'
 # dockerd writes to /run/docker and /run/containerd regardless of its configured directories.
 PRIVATE_RUN = "mount -t tmpfs tmpfs /run && "
+NEW_NAMESPACES = ("unshare", "--net", "--uts", "--mount", "--propagation", "private")
 
 
 class Client:
@@ -64,10 +65,9 @@ class Engine(Client):
         self.start()
         self.run("import", archive, "busybox")
 
-    def start(self):
-        """Starts the daemon and waits until it responds."""
+    def start(self, namespaces=NEW_NAMESPACES):
+        """Starts the daemon under the command `namespaces`, and waits until it responds."""
         self.log = self.dir / "daemon.log"
-        namespaces = ["unshare", "--net", "--uts", "--mount", "--propagation", "private"]
         argv = [*namespaces, "sh", "-c", self.start_script, "sh", self.meter.procs, self.name, *self.daemon_argv()]
         with self.log.open("wb") as log:
             self.daemon = subprocess.Popen(
@@ -175,6 +175,17 @@ class Orca(Engine):
 
     def daemon_argv(self):
         return [*self.client, "daemon", "--data-dir", self.dir / "data", "--run-dir", self.run_dir]
+
+    def restart(self):
+        """Kills the daemon and starts another in the same namespaces."""
+        with contextlib.ExitStack() as files:
+            nsenter = ["nsenter"]
+            for flag, name in (("--net", "net"), ("--uts", "uts"), ("--mount", "mnt")):
+                namespace = files.enter_context(open(f"/proc/{self.daemon.pid}/ns/{name}", "rb"))
+                nsenter.append(f"{flag}=/proc/{os.getpid()}/fd/{namespace.fileno()}")
+            self.daemon.kill()
+            self.daemon.wait()
+            self.start(nsenter)
 
     def meter_containers(self):
         """Adds the containers' parent cgroup to the CPU meter. Starts a container to find that cgroup."""

@@ -54,12 +54,26 @@ class Suite(SingleHostSuite):
             "daemons_mib": pss_mib(node.daemons()),
             "shims_mib": pss_mib(node.shims()),
             "ps_ms": latency(node, "ps"),
+            "restart_s": restart(node),
             "remove_s": seconds(node.remove_all),
         }
 
 
 def words(variable, default):
     return (os.environ.get(variable) or default).replace(",", " ").split()
+
+
+def restart(node):
+    """Returns the seconds from killing the daemon until a new container has reached one of the running containers."""
+    containers = sorted(node.running())
+    inspect = ["inspect", "--format", "{{.NetworkSettings.Networks.bridge.IPAddress}} {{.State.Pid}}", *containers]
+    before, begin = node.run(*inspect), time.perf_counter()
+    node.restart()
+    node.run("run", "--rm", "busybox", "ping", "-c", "1", before.split()[0])
+    elapsed = since(begin)
+    if node.run(*inspect) != before:
+        raise Failed("restarting the daemon changed the address or process of a container")
+    return elapsed
 
 
 def since(begin):
