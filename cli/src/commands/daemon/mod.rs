@@ -113,7 +113,8 @@ impl DaemonArgs {
 
 /// Returns the first daemon startup flag given to `orca daemon upgrade`, where such flags have no effect.
 pub fn unused_startup_flag(matches: &clap::ArgMatches) -> Option<String> {
-    let daemon = matches.subcommand_matches("daemon").filter(|daemon| daemon.subcommand_name() == Some("upgrade"))?;
+    let (_, daemon) =
+        matches.subcommand().filter(|(name, args)| *name == "daemon" && args.subcommand_name() == Some("upgrade"))?;
     let flags = DaemonArgs::augment_args(clap::Command::new("daemon"));
     let is_given = |id: &str| daemon.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
     let given = flags.get_arguments().find(|flag| is_given(flag.get_id().as_str()))?;
