@@ -52,7 +52,11 @@ def main():
             peers.install()
         except Failed as error:
             sys.exit(f"bench: {error}")
-    if (busy := cpu_utilization()) > 10:
+    # The kernel may still be removing the namespaces of the previous suite.
+    for _ in range(3):
+        if (busy := cpu_utilization()) <= 10:
+            break
+    else:
         print(f"bench: warning: the CPUs are already {busy}% busy, so results will be unreliable", file=sys.stderr)
     emit(suite, "environment", environment.describe(orca) | {"busy_percent": busy})
     failed = False

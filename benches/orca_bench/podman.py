@@ -1,6 +1,7 @@
 """Runs Podman with its default runtime, crun, in separate namespaces and directories."""
 
 import os
+import shutil
 from pathlib import Path
 
 from . import peers
@@ -49,6 +50,7 @@ class Podman(Engine):
         return {
             "CONTAINERS_CONF": str(self.dir / "containers.conf"),
             "CONTAINERS_STORAGE_CONF": str(self.dir / "storage.conf"),
+            "HOME": str(self.dir),
             "PATH": f"{peers.CONDA}/bin:{os.environ['PATH']}",
         }
 
@@ -59,6 +61,8 @@ class Podman(Engine):
         self.sandbox.claim_cgroup("libpod_parent")
         for name, template in {"containers.conf": CONFIGURATION, "storage.conf": STORAGE}.items():
             (self.dir / name).write_text(template.format(prefix=peers.CONDA, dir=self.dir))
+        # Importing an image needs a signature policy, which the host may not have.
+        shutil.copytree(peers.CONDA / "etc/containers", self.dir / ".config/containers")
         super().start()
 
     def responds(self):

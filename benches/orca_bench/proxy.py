@@ -104,6 +104,7 @@ class Site:
         # The benchmark has a private mount namespace.
         (self.dir / "hosts").write_text(f"127.0.0.1 localhost {HOST}\n")
         self.run("mount", "--bind", "hosts", "/etc/hosts")
+        sandbox.at_exit(lambda: subprocess.run(["umount", "--lazy", "/etc/hosts"], check=True))
         self.deploy([])
         self.wait_for("orca")
 
