@@ -28,7 +28,7 @@ pub struct AffectedNodes {
     tasks: Vec<(NodeId, TaskId)>,
     /// The changed leases, sorted by node.
     leases: Vec<(NodeId, NetworkId)>,
-    /// The nodes whose own tasks, leases, volume moves or node object changed.
+    /// The nodes whose own tasks, leases, volume moves or node object changed, and the managers if a peer changed.
     direct: BTreeSet<NodeId>,
     /// The networks whose lease holders are all affected.
     networks: BTreeSet<NetworkId>,
@@ -138,7 +138,7 @@ impl AffectedNodes {
         }
     }
 
-    /// Returns whether the change is about `node` itself, rather than only about data that it shares with other nodes.
+    /// Returns whether `node` needs the change at once. Other affected nodes can receive it in a later batch.
     pub fn is_direct(&self, node: NodeId) -> bool {
         self.direct.contains(&node)
     }
@@ -199,6 +199,8 @@ impl AffectedNodes {
         if old.and_then(peer) != new.and_then(peer) {
             self.all_nodes = true;
             self.tables.insert(TableId::of_peer(node.id));
+            // Managers serve images only to the peers that they know, and a new node may need one at once.
+            self.direct.extend(state.nodes.raft_members().map(|manager| manager.id));
         }
         // The cluster view lists the managers.
         let manager = |node: &Node| Some((node.manager.clone()?, node.spec.role));
