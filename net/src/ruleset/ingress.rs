@@ -57,8 +57,11 @@ impl IngressRules {
             remote.extend(ports.iter().map(|(protocol, port, zone)| ((*protocol, *port, *address), *zone)));
         }
         let is_remote = |address: &IpAddr| of_family(address) && ingress.remote_backends.contains_key(address);
-        let at =
-            |zone: ConntrackZone| remote.iter().filter(move |(_, at)| **at == zone).map(|((.., address), _)| *address);
+        let mut by_zone: BTreeMap<ConntrackZone, Vec<IpAddr>> = BTreeMap::new();
+        for ((.., address), zone) in &remote {
+            by_zone.entry(*zone).or_default().push(*address);
+        }
+        let at = |zone: ConntrackZone| by_zone.get(&zone).into_iter().flatten().copied();
         let nodes = mesh.peers.iter().map(|peer| (peer.endpoint.ip(), peer.zone)).filter(|(node, _)| of_family(node));
         // The plan no longer records which port a draining backend served, so include all ports.
         let drains = plan.draining.iter().any(is_remote);
