@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::{IpSubnet, Network, NetworkId, NodeId, Service, Task};
+use model::{IpSubnet, Network, NetworkId, NetworkMode, NodeId, Service, Task};
 
 use super::endpoints::fixed_addresses;
 use crate::dirty_set::DirtySet;
@@ -110,16 +110,14 @@ fn may_hold_lease(state: &State, network: &Network, node: NodeId) -> bool {
     if network.spec.name == BRIDGE {
         return false;
     }
+    let is_attached =
+        |mode: &NetworkMode| mode.attachments().iter().any(|on| !on.local && on.network == network.spec.name);
     let is_pinned = |service: &Service| {
-        !service.removing
-            && service.spec.placement.node == Some(node)
-            && service.spec.network.attachments().iter().any(|it| !it.local && it.network == network.spec.name)
+        !service.removing && service.spec.placement.node == Some(node) && is_attached(&service.spec.network)
     };
     !state.is_worker(node)
         || state.may_attach(network, node)
-        || state
-            .tasks_on(node)
-            .any(|task| task.needs_networks() && task_networks(state, task).any(|id| id == network.id))
+        || state.tasks_on(node).any(|task| task.needs_networks() && is_attached(&task.spec.network))
         || state.services_on(&network.spec.name).any(is_pinned)
 }
 
