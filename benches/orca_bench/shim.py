@@ -56,14 +56,17 @@ def run(sandbox, lower, number, profile, program, runner):
     try:
         cgroup = f"/{sandbox.prefix}/shim-{number}"
         (bundle / "config.json").write_text(json.dumps(configuration(root, cgroup, profile)))
-        return runner(program, bundle, cgroup, sandbox.run_dir / "state")
+        # Each runtime has its own directory, in which it caches compiled seccomp filters between runs.
+        state = sandbox.run_dir / runner.__name__
+        state.mkdir(exist_ok=True)
+        return runner(program, bundle, cgroup, state)
     finally:
         subprocess.run(["umount", root], check=True)
         shutil.rmtree(bundle)
 
 
 def run_shim(orca, bundle, cgroup, state):
-    """Runs the bundle with `orca shim`, with logging enabled as it is under the daemon."""
+    """Runs the bundle with `orca shim`, with logging and the filter cache enabled as they are under the daemon."""
     spec = {
         "version": 1,
         "container_id": "0" * 64,
@@ -71,7 +74,8 @@ def run_shim(orca, bundle, cgroup, state):
         "snapshot": None,
         "log": {"driver": "json-file", "path": str(bundle / "container.log"), "max_size": 0, "max_files": 1},
         "cgroup": cgroup,
-        "state_dir": str(state),
+        "state_dir": str(state / "container"),
+        "seccomp_cache": str(state),
         "start_immediately": True,
     }
     (bundle / "shim.json").write_text(json.dumps(spec))
