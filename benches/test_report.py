@@ -5,7 +5,7 @@ import os
 import unittest
 from unittest import mock
 
-from orca_bench import measure, report
+from orca_bench import cli, measure, report
 from orca_bench.report import rows, store, tables
 
 MACHINE = {"cpu": "CPU", "cores": 2, "memory_gib": 4, "kernel": "6", "cgroup": 2, "versions": {}, "busy_percent": 0}
@@ -77,6 +77,15 @@ class Tests(unittest.TestCase):
         result = measure.compare(["orca", "docker"], sample, 9, warm_up=True)["ms"]["orca"]
         self.assertEqual("".join(order), "ododdood")
         self.assertEqual(result, {"median": 6, "q1": 3, "q3": 7, "min": 3, "max": 7, "rounds": 3})
+
+    @mock.patch.object(cli, "Sandbox", mock.MagicMock)
+    @mock.patch.dict(cli.SUITES, engine=mock.Mock(Suite=lambda _, sandbox: sandbox))
+    def test_measurements_share_a_sandbox_until_one_fails(self):
+        with mock.patch.object(cli, "run_measurement", side_effect=[True, False, True]) as run_measurement:
+            self.assertFalse(cli.run_suite("engine", None, ["ps", "health_cpu", "up_down"]))
+        first, failed, last = (call.args[2] for call in run_measurement.call_args_list)
+        self.assertIs(first, failed)
+        self.assertIsNot(failed, last)
 
 
 if __name__ == "__main__":

@@ -34,6 +34,34 @@ def emit(suite, name, fields):
         print(line, file=file)
 
 
+def run_measurement(suite, name, state):
+    """Emits the results of one measurement, and returns whether it succeeded."""
+    try:
+        with timeout(MEASUREMENT_TIMEOUT, f"{name} to finish"):
+            results = measurements_of(suite)[name](state)
+            for part, fields in [("", results)] if isinstance(results, dict) else results:
+                emit(suite, f"{name} {part}".strip(), fields)
+    except (Failed, OSError, subprocess.SubprocessError) as error:
+        print(f"bench: {name}: {error}", file=sys.stderr)
+        emit(suite, name, {"failed": True})
+        return False
+    return True
+
+
+def run_suite(suite, orca, names):
+    """Runs the measurements, and returns whether all succeeded."""
+    pending, succeeded = list(names), True
+    while pending:
+        with Sandbox() as sandbox:
+            state = SUITES[suite].Suite(orca, sandbox)
+            while pending:
+                if not run_measurement(suite, pending.pop(0), state):
+                    # Start new engines, because the containers that are left would distort the next results.
+                    succeeded = False
+                    break
+    return succeeded
+
+
 def main():
     if len(sys.argv) < 3 or sys.argv[1] not in SUITES:
         sys.exit(usage())
@@ -59,17 +87,4 @@ def main():
     else:
         print(f"bench: warning: the CPUs are already {busy}% busy, so results will be unreliable", file=sys.stderr)
     emit(suite, "environment", environment.describe(orca) | {"busy_percent": busy})
-    failed = False
-    with Sandbox() as sandbox:
-        state = SUITES[suite].Suite(orca, sandbox)
-        for name in selected or measurements:
-            try:
-                with timeout(MEASUREMENT_TIMEOUT, f"{name} to finish"):
-                    results = measurements[name](state)
-                    for part, fields in [("", results)] if isinstance(results, dict) else results:
-                        emit(suite, f"{name} {part}".strip(), fields)
-            except (Failed, OSError, subprocess.SubprocessError) as error:
-                print(f"bench: {name}: {error}", file=sys.stderr)
-                emit(suite, name, {"failed": True})
-                failed = True
-    sys.exit(1 if failed else 0)
+    sys.exit(0 if run_suite(suite, orca, selected or measurements) else 1)
