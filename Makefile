@@ -21,7 +21,7 @@ PREFIX ?= /usr/local
 CLIPPY := RUSTC_WORKSPACE_WRAPPER=$(shell clippy-driver --version >/dev/null 2>&1 && command -v clippy-driver)
 
 .PHONY: help web web-check build install dist quick demo demo-down check test test-external test-clients record-docker test-all sim sim-scale \
-	test-dashboard screenshots fuzz mutate bench bench-engine bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
+	test-dashboard screenshots fuzz mutate bench-peers bench bench-engine bench-net bench-swarm bench-images bench-scale leaks partition faults chaos man deny
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
@@ -105,28 +105,33 @@ mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_
 # the same as in `make build`, so they are not compiled again.
 BUILD_BENCHES := cargo build --release --locked -q -p orca -p orca-benches
 
-bench: build ## Compare with Docker, Podman, Nomad and others, and update the tables in the docs (needs root): make bench [ROUNDS=n]
-	@scripts/need $(TEST_PACKAGES) $(BENCH_PACKAGES)
+# This comes before `build`, so that a missing prerequisite is reported without a long wait.
+bench-peers:
+	@scripts/need $(BENCH_PACKAGES)
+	@benches/install-peers "$${COMPAT_CACHE:-target/compat}"
+
+bench: bench-peers build ## Compare with Docker, Podman, Nomad and others, and update the tables in the docs (needs root): make bench [ROUNDS=n]
+	@scripts/need $(TEST_PACKAGES)
 	@benches/headline $(ORCA)
 
-bench-engine: build ## Benchmark one node against Docker, Podman and crun (needs root): make bench-engine [ARGS="run_rm ps"]
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(BENCH_PACKAGES)
+bench-engine: bench-peers build ## Benchmark one node against Docker, Podman and crun (needs root): make bench-engine [ARGS="run_rm ps"]
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(if $(filter compose_load,$(or $(ARGS),compose_load)),$(BUILD_BENCHES) --bin compose_load)
 	@benches/run engine $(ORCA) $(ARGS)
 
-bench-net: build ## Benchmark networking against wireguard-go, VXLAN and Docker (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) $(BENCH_PACKAGES)
+bench-net: bench-peers build ## Benchmark networking against wireguard-go, VXLAN and Docker (needs root)
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	$(BUILD_BENCHES) --bin net_apply --bin net_load
 	@benches/run net $(ORCA) $(ARGS)
 
-bench-swarm: build ## Benchmark a cluster against Docker Swarm and Nomad (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) $(BENCH_PACKAGES) openssh-server rsync chromium
+bench-swarm: bench-peers build ## Benchmark a cluster against Docker Swarm and Nomad (needs root)
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) openssh-server rsync chromium
 	@scripts/web tools
 	$(BUILD_BENCHES) --bin commits --bin stub_agents
 	@benches/run swarm $(ORCA) $(ARGS)
 
-bench-images: build ## Benchmark builds, pulls and image distribution (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) $(BENCH_PACKAGES)
+bench-images: bench-peers build ## Benchmark builds, pulls and image distribution (needs root)
+	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	cargo build --locked -q -p chaos-tests --bin cluster
 	@benches/run images $(ORCA) $(ARGS)
 

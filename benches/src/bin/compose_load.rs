@@ -1,6 +1,6 @@
 //! Benchmarks loading a large project against a plain YAML parse of the same text. Prints one line of JSON.
 //!
-//! `make bench ARGS=compose_load`
+//! `make bench-engine ARGS=compose_load`
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
