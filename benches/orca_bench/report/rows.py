@@ -48,7 +48,7 @@ COMPARISONS = [
     Metric("idle", "percent", "CPU usage of an idle manager", "% of a core"),
     Metric("job", "ms", "Run a job", "ms"),
     Metric("rolling", "s", "Update 20 replicas", "s"),
-    Metric("leader_loss", "s", "Recover from leader failure", "s"),
+    Metric("leader_loss", "s", "Replace a leader, default timeouts", "s"),
     Metric("worker_loss", "s", "Replace a worker, equal timeouts", "s"),
     Metric("commits", "per_s_64", "Write to the cluster, 64 clients", "writes/s"),
     Metric("volume_move", "mb_per_s", "Move a volume", "MB/s"),
