@@ -245,7 +245,7 @@ mod tests {
         let second = Peer { key: vec![2], ..peer(Manager) };
         assert_eq!(identify(&locked, &second, "/orca.swarm.v1.Raft/Append"), node(Worker));
         let mut left = state(Worker);
-        left.nodes[&NODE].key.clear();
+        left.nodes.modify(NODE, |it| it.key.clear());
         assert!(identify(&left, &peer(Worker), SESSION).unwrap_err().to_string().contains("has left"));
     }
 
@@ -266,7 +266,7 @@ mod tests {
     fn new_manager_accepts_leader_while_state_predates_swarm_init() {
         let append = "/orca.swarm.v1.Raft/Append";
         let mut early = state(NodeRole::Manager);
-        early.nodes[&NODE].key.clear();
+        early.nodes.modify(NODE, |it| it.key.clear());
         assert!(identify(&early, &peer(NodeRole::Manager), append).is_ok());
         assert!(identify(&early, &peer(NodeRole::Worker), append).is_err());
         assert!(identify(&early, &peer(NodeRole::Manager), SESSION).is_err());

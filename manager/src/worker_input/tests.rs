@@ -337,10 +337,9 @@ fn state_and_assignment_size_stay_bounded_with_many_workers() {
     let mut template = world.state.nodes[&node(2)].clone();
     template.description.attached =
         vec![StandaloneEndpoint { network: id, names: vec!["n".repeat(200)], addresses: vec![address] }; 100];
-    world
-        .state
-        .nodes
-        .extend((3..=256).map(|number| (node(number), model::Node { id: node(number), ..template.clone() })));
+    for id in (3..=256).map(node) {
+        world.state.nodes.insert(id, model::Node { id, ..template.clone() });
+    }
     assert_eq!(stored(&world, id), 3);
     let neighbours = assignments(&world.state, node(1)).peer_endpoints;
     assert_eq!(neighbours.len(), 254, "every node keeps a share");

@@ -230,7 +230,9 @@ fn set_subnet(projects: &mut LocalState, subnet: &str) {
 fn approved_import_is_validated_like_a_deploy() {
     let honest = TestCluster::standalone(shop_with_secret()).state.projects();
     let mut world = with_bank();
-    world.state.nodes[&node(1)].description.subnets.insert("192.168.7.0/24".parse().unwrap(), "device eth0".into());
+    world.state.nodes.modify(node(1), |it| {
+        it.description.subnets.insert("192.168.7.0/24".parse().unwrap(), "device eth0".into());
+    });
     let assert_rejected = |expected: &str, change: &dyn Fn(&mut LocalState)| {
         let mut projects = honest.clone();
         change(&mut projects);
