@@ -75,14 +75,17 @@ pub async fn create(
     Ok((StatusCode::CREATED, Json(SwarmObjectCreated { id, warnings })))
 }
 
+/// Returns whether the managers allocate a VIP or a port for the service. The default bridge has no VIPs.
+fn needs_endpoint(spec: &model::ServiceSpec) -> bool {
+    let has_network = spec.network.attachments().iter().any(|on| on.network != "bridge");
+    let needs_ports = !spec.ports.is_empty() && spec.mode.slots() != Some(0);
+    needs_ports || has_network && spec.endpoint_mode == EndpointMode::Vip
+}
+
 /// Waits until a new service has its VIPs and ports. The allocation changes the service's version, which would fail an
 /// update that follows immediately.
 async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
-    let is_pending = |model::Service { spec, endpoint, .. }: &model::Service| {
-        let needs_vip = spec.endpoint_mode == EndpointMode::Vip && !spec.network.attachments().is_empty();
-        let needs_ports = !spec.ports.is_empty() && spec.mode.slots() != Some(0);
-        (needs_vip || needs_ports) && *endpoint == model::Endpoint::default()
-    };
+    let is_pending = |it: &model::Service| needs_endpoint(&it.spec) && it.endpoint == model::Endpoint::default();
     let request = WatchStackRequest { stack: String::new(), services: vec![id], deltas: true };
     let mut updates = engine.control.watch_stack(request).await?.into_inner();
     while let Some(update) = updates.message().await? {
@@ -208,5 +211,21 @@ async fn resolve_network(engine: &mut Engine, target: &str, networks: &[Network]
             "The network {name} cannot be used with services. Only networks scoped to the swarm can be used, such as \
              those created with the overlay driver."
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{AttachmentSpec, NetworkMode};
+
+    use super::*;
+
+    #[test]
+    fn creation_waits_for_no_vip_on_the_default_bridge() {
+        for (name, expected) in [("bridge", false), ("backend", true)] {
+            let network = NetworkMode::Networks(vec![AttachmentSpec { network: name.into(), ..Default::default() }]);
+            let spec = model::ServiceSpec { network, endpoint_mode: EndpointMode::Vip, ..Default::default() };
+            assert_eq!(needs_endpoint(&spec), expected, "{name}");
+        }
     }
 }
