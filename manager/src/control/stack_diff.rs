@@ -1,6 +1,6 @@
 //! Computes the messages of `WatchStack` from consecutive states. Pure.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use api::control::{ListNetworksRequest, StackDelta, StackState};
@@ -35,7 +35,12 @@ pub struct StackDiff {
 }
 
 impl StackDiff {
-    pub fn new(target: WatchTarget, deltas: bool) -> Self {
+    pub fn new(mut target: WatchTarget, deltas: bool) -> Self {
+        if let WatchTarget::Services(ids) = &mut target {
+            // Each repetition would send all tasks of the service again.
+            let mut seen = BTreeSet::new();
+            ids.retain(|id| seen.insert(*id));
+        }
         let (services, networks, tasks, unsent_tasks) = Default::default();
         Self { target, deltas, version: None, services, networks, tasks, unsent_tasks, has_unsent_services: false }
     }
@@ -124,6 +129,16 @@ mod tests {
             Some([message.services.len(), message.tasks.len(), message.waiting.len(), delta.removed_tasks.len()])
         });
         sizes.collect()
+    }
+
+    #[test]
+    fn service_that_is_named_twice_is_sent_once() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([rolling("web", |_| ())])).unwrap();
+        world.finish();
+        let mut diff = StackDiff::new(WatchTarget::Services(vec![world.service("web").id; 2]), true);
+        assert_eq!(sizes(&mut diff, &world), [[1, 1, 0, 0]]);
+        assert!(sizes(&mut diff, &world).is_empty());
     }
 
     #[test]
