@@ -10,6 +10,7 @@ use std::time::Duration;
 use model::{Assignments, ContainerPhase, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 
 use super::{AffectedNodes, routes};
+use crate::liveness::Timing;
 use crate::state::State;
 
 /// How long a task's shutdown waits for nodes to acknowledge that they no longer route to it. Later shutdowns do not
@@ -193,7 +194,7 @@ impl DrainBarrier {
         let mut recheck_at: Option<Duration> = None;
         for task in ending {
             let Some(service) = state.services.get(&task.service) else { continue };
-            let new = PendingShutdown { version: state.version, deadline: now + DRAIN_TIMEOUT, released: false };
+            let new = PendingShutdown { version: state.version, deadline: now + drain_timeout(state), released: false };
             let end = *self.shutdowns.entry(task.id).or_insert(new);
             if !end.released && self.must_wait(state, service, end, now) {
                 Arc::make_mut(task).desired = TaskState::Running;
@@ -204,6 +205,12 @@ impl DrainBarrier {
         }
         recheck_at
     }
+}
+
+/// Returns [`DRAIN_TIMEOUT`] plus the time that a healthy worker of a large cluster may need to replace a failed
+/// manager: two keepalive periods and the reconnect window, which are equally long.
+fn drain_timeout(state: &State) -> Duration {
+    DRAIN_TIMEOUT + 3 * Timing::of(state).reconnect_window
 }
 
 /// Returns whether the task may be a backend of a load balancer.
@@ -290,6 +297,20 @@ mod tests {
             }
             assert_eq!((result.0, wakeups), (true, expected_wakeups), "{order:?}");
         }
+    }
+
+    #[test]
+    fn shutdown_in_a_large_cluster_outlasts_the_reconnects_after_a_failover() {
+        let (mut world, _) = stopping_task();
+        world.state.cluster_mut().level = 2;
+        for id in (4..=2001).map(node) {
+            world
+                .state
+                .nodes
+                .insert(id, model::Node::new(id, Default::default(), Default::default(), NodeState::Ready));
+        }
+        let mut new_leader = DrainBarrier::default();
+        assert_eq!([0, 15, 20].map(|now| poll_shutdown(&world, &mut new_leader, now).0), [false, false, true]);
     }
 
     #[test]
