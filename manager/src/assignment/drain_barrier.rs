@@ -222,13 +222,16 @@ fn may_be_backend(state: &State, task: &Task) -> bool {
 }
 
 /// Returns the nodes that load-balance the service: all nodes if it has an ingress port or routes, otherwise the nodes
-/// on its networks.
+/// on its networks and those that publish its other ports.
 fn balancing_nodes<'a>(state: &'a State, service: &'a Service) -> Box<dyn Iterator<Item = NodeId> + 'a> {
     if routes::is_balanced_everywhere(service) {
         return Box::new(state.nodes.keys().copied());
     }
     let networks = service.spec.network.attachments().iter().filter_map(|on| state.network_of(on));
-    Box::new(networks.flat_map(|network| network.leases.keys().copied()))
+    // These nodes have a lease anyway, unless the service is on the default bridge.
+    let hosts = state.tasks_of(service.id).take_while(|_| !service.endpoint.ports.is_empty());
+    let hosts = hosts.filter(|task| !task.status.state.is_terminal()).filter_map(|task| task.node);
+    Box::new(networks.flat_map(|network| network.leases.keys().copied()).chain(hosts))
 }
 
 #[cfg(test)]
@@ -311,6 +314,18 @@ mod tests {
         }
         let mut new_leader = DrainBarrier::default();
         assert_eq!([0, 15, 20].map(|now| poll_shutdown(&world, &mut new_leader, now).0), [false, false, true]);
+    }
+
+    #[test]
+    fn host_port_on_the_default_bridge_is_drained_by_its_node() {
+        let mut world = TestCluster::new(2);
+        let bridge = model::AttachmentSpec { network: crate::state::BRIDGE.into(), ..Default::default() };
+        let network = model::NetworkMode::Networks(vec![bridge]);
+        let ports = vec![model::PortSpec { mode: model::PublishMode::Host, ..port(Some(80)) }];
+        world.up(stack([model::ServiceSpec { network, ports, ..rolling("web", |_| ()) }])).unwrap();
+        world.finish();
+        let nodes = Vec::from_iter(balancing_nodes(&world.state, world.service("web")));
+        assert_eq!(nodes, [world.task("web").node.unwrap()]);
     }
 
     #[test]
