@@ -128,7 +128,8 @@ impl ProjectState {
 
     /// Returns the tasks of a service without scanning those of the other services.
     pub fn service_tasks(&self, service: ServiceId) -> &[Task] {
-        let position = |id: ServiceId| self.services.iter().position(|service| service.id == id);
+        // An older manager repeats a service that the request names twice. Its last position orders the tasks.
+        let position = |id: ServiceId| self.services.iter().rposition(|service| service.id == id);
         let wanted = position(service);
         let rest = &self.tasks[self.tasks.partition_point(|task| position(task.service) < wanted)..];
         &rest[..rest.partition_point(|task| task.service == service)]
