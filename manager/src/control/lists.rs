@@ -1,4 +1,4 @@
-//! Filters the lists of tasks, services and nodes, and splits them into pages. Pure.
+//! Filters the lists of tasks, services and nodes, and splits them into pages.
 //!
 //! A page token names the last object of the previous page, so the managers keep no state between pages.
 
