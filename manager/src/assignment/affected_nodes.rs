@@ -138,7 +138,7 @@ impl AffectedNodes {
         }
     }
 
-    /// Returns whether `node` needs the change at once. Other affected nodes can receive it in a later batch.
+    /// Returns whether `node` needs the change immediately. Other affected nodes can receive it in a later batch.
     pub fn is_direct(&self, node: NodeId) -> bool {
         self.direct.contains(&node)
     }
@@ -199,7 +199,7 @@ impl AffectedNodes {
         if old.and_then(peer) != new.and_then(peer) {
             self.all_nodes = true;
             self.tables.insert(TableId::of_peer(node.id));
-            // Managers serve images only to the peers that they know, and a new node may need one at once.
+            // Managers serve images only to the peers that they know, and a new node may need one immediately.
             self.direct.extend(state.nodes.raft_members().map(|manager| manager.id));
         }
         // The cluster view lists the managers.

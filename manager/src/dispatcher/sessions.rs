@@ -62,7 +62,7 @@ pub struct SessionHandle {
     pub changed: ChangeSignal,
 }
 
-/// Tells a session that its node's assignments may have changed. It holds the interval after the session's previous
+/// Signals that a node's assignments may have changed. It holds the interval after the session's previous
 /// update at which the most urgent change is due.
 pub struct ChangeSignal(watch::Receiver<Option<Duration>>);
 
