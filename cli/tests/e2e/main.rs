@@ -16,6 +16,7 @@ mod cluster;
 mod cluster_addresses;
 mod cluster_conditions;
 mod cluster_faults;
+mod cluster_growth;
 mod cluster_identity;
 mod cluster_images;
 mod cluster_managers;
