@@ -281,7 +281,7 @@ fn with_compatibility(root: clap::Command) -> clap::Command {
 type Augment = fn(clap::Command) -> clap::Command;
 
 /// The commands that are parsed without building the whole tree, which takes longer than the rest of `orca ps`.
-/// clap's `defer` is no alternative, because deferred flags cannot be given Docker's syntax.
+/// clap's `defer` does not work here, because deferred flags cannot be given Docker's syntax.
 const FREQUENT_COMMANDS: [(&str, Augment); 13] = [
     ("up", Up::augment_args),
     ("down", Down::augment_args),

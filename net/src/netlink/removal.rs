@@ -1,6 +1,6 @@
 //! Deletes interfaces without waiting for the kernel to free them.
 //!
-//! `RTM_DELLINK` removes an interface at once, but then blocks for about 25 ms in `rcu_barrier`, however many
+//! `RTM_DELLINK` removes an interface immediately, but then blocks for about 25 ms in `rcu_barrier`, however many
 //! interfaces it has deleted. They are therefore deleted as one group, and another thread does the waiting.
 
 use std::hash::{BuildHasher, RandomState};
