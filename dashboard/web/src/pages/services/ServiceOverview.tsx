@@ -49,9 +49,7 @@ export function ServiceOverview({ service }: { service: ServiceDetail }) {
 }
 
 function Details({ service }: { service: ServiceDetail }) {
-  const { rollout } = service;
-  // The managers also allocate a VIP on the default bridge, but no node serves it.
-  const virtualIps = service.virtualIps.filter(({ network }) => network !== "bridge");
+  const { rollout, virtualIps } = service;
   const digest = service.imageReference.split("@sha256:")[1];
   return (
     <Card title="Details">
