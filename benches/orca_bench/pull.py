@@ -20,7 +20,8 @@ def files(directory):
     for path in sorted(Path("/usr/lib").rglob("*")):
         if total >= SIZE:
             return directory
-        if path.is_file() and not path.is_symlink():
+        # A file as large as a layer could leave the next layer empty.
+        if path.is_file() and not path.is_symlink() and path.stat().st_size < SIZE // LAYERS:
             layer = total * LAYERS // SIZE
             copy = directory / f"layer{layer}" / path.relative_to("/usr/lib")
             copy.parent.mkdir(parents=True, exist_ok=True)
