@@ -46,7 +46,7 @@ pub async fn prune(client: &mut Connection, mut request: PruneVolumesRequest) ->
 }
 
 /// Returns the replica slots of a service. The volumes of these slots must not be pruned, because the service's next
-/// containers will use them. Returns `None` if the service is being removed.
+/// containers will use them.
 fn volume_slots(service: model::Service) -> VolumeSlots {
     // A global service has no slots and runs one task per node.
     let replicas = service.slots.highest(service.spec.mode.slots().unwrap_or(1));
