@@ -278,7 +278,7 @@ impl ContainerManagerInner {
         let volumes = self.share_volumes(id).await;
         let attach = self.take_attach_hook(id);
         let started = match self.namespace_owners(&record) {
-            Ok(peers) => self.executor.start(&record, peers, generation, attach).await,
+            Ok(peers) => self.executor.start(&record, peers, generation, self.db.checkpoint(), attach).await,
             Err(error) => Err(error.into()),
         };
         match started {

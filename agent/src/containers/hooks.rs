@@ -39,6 +39,8 @@ impl ContainerManagerInner {
 
     async fn run_hook(&self, id: ContainerId, phase: HookPhase, index: u32, hook: &Hook) -> HookResult {
         let what = format!("{phase} hook {} ({})", index + 1, hook.command.join(" "));
+        // Otherwise a restarted daemon could run the earlier hooks again.
+        self.db.checkpoint().await;
         let limit = self.hook_timeout(id, phase);
         let Ok(ended) = tokio::time::timeout(limit, self.exec_hook(id, hook)).await else {
             return HookResult::Failed(format!("{what} timed out after {limit:?}"));

@@ -244,7 +244,8 @@ impl ContainerManager {
         let options = StopOptions { signal: signal.map(signal::parse).transpose()?, grace: timeout };
         let progress = self.shared.state.lock().get(id)?.progress.subscribe();
         self.shared.dispatch(id, Event::Stop(options));
-        wait::stopped(progress).await;
+        // Otherwise a restarted daemon could apply the restart policy.
+        tokio::join!(wait::stopped(progress), self.shared.db.checkpoint());
         Ok(())
     }
 

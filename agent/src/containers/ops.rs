@@ -63,19 +63,23 @@ impl ContainerManager {
         // The state may have changed since the check above. The state machine handles that.
         if signal == signal::KILL {
             self.shared.dispatch(id, Event::Stop(StopOptions::KILL));
-            let ended = tokio::time::timeout(KILL_TIMEOUT, wait::exited(progress, before)).await;
+            let exited = tokio::time::timeout(KILL_TIMEOUT, wait::exited(progress, before));
+            let (ended, ()) = tokio::join!(exited, self.shared.db.checkpoint());
             return ended.map_err(|_| Error::Unkillable { id: id.short(), limit: KILL_TIMEOUT });
         }
         if terminates {
             self.shared.dispatch(id, Event::UserSignaled);
         }
-        if waits {
-            return Ok(());
+        if !waits {
+            // Emit the event first, so that it precedes the `die` event that the signal may cause.
+            self.shared.emit_event(id, "kill", &[("signal", signal.to_string())]);
+            self.shared.executor.signal(id, signal).await?;
         }
-        // Emit the event first, so that it precedes the `die` event that the signal may cause.
-        self.shared.emit_event(id, "kill", &[("signal", signal.to_string())]);
-        self.shared.executor.signal(id, signal).await?;
-        if thaws { self.unpause(id).await } else { Ok(()) }
+        if thaws {
+            self.unpause(id).await?;
+        }
+        self.shared.db.checkpoint().await;
+        Ok(())
     }
 
     /// Pauses all processes in a container.

@@ -1,9 +1,9 @@
 //! The agent's database, which stores containers, volumes and the latest assignments from the managers.
 //!
 //! A single thread performs all writes. An awaited write is on disk when it is acknowledged. Other writes are delayed
-//! by a few milliseconds so that later writes share their fsync: a container that starts, exits and is removed
-//! immediately costs two fsyncs. If the daemon is killed before a write, the next daemon recovers the state from shims
-//! and directories.
+//! by a few milliseconds so that later writes share their fsync. If the daemon is killed before such a write, the next
+//! daemon recovers the state from shims and directories. State that cannot be recovered in this way needs a
+//! [`Db::checkpoint`].
 
 mod assignments;
 mod codec;
@@ -161,6 +161,15 @@ impl Db {
     /// Returns [`Error::Database`] if a write fails.
     pub async fn flush(&self) -> Result<()> {
         self.writer.flush().await
+    }
+
+    /// Waits until all queued writes are on disk or have failed. Call this before an effect that a restarted daemon
+    /// must not repeat or undo.
+    ///
+    /// Failures are not returned, because a full disk must not keep containers from stopping or restarting. The writer
+    /// thread logs them and retries.
+    pub async fn checkpoint(&self) {
+        let _ = self.writer.flush().await;
     }
 }
 

@@ -58,7 +58,8 @@ impl Executor {
     /// Starts a run of a container.
     ///
     /// First creates the network namespace and the bundle concurrently. Then creates the container and connects its
-    /// networks concurrently, and finally starts its process once `attach` has returned.
+    /// networks concurrently, and finally starts its process once `attach` has returned. `checkpoint` runs during the
+    /// second step and must put the record on disk. Without the record, a restarted daemon would repeat the run.
     ///
     /// # Errors
     /// Returns a [`StartFailure`] with Docker's exit code. Everything created for the run is cleaned up.
@@ -67,6 +68,7 @@ impl Executor {
         record: &ContainerRecord,
         peers: NamespaceOwners,
         generation: u64,
+        checkpoint: impl Future<Output = ()>,
         attach: Attach,
     ) -> Result<StartedRun, StartFailure> {
         let exclusive = self.start_lock(record.id);
@@ -77,7 +79,7 @@ impl Executor {
         let owner = self.network_owner(record, peers)?;
         let (namespace, bundle) = tokio::join!(self.networks.create_sandbox(record, generation, owner), write);
         let run = match (namespace, bundle) {
-            (Ok(()), Ok(())) => self.launch(record, attach).await,
+            (Ok(()), Ok(())) => self.launch(record, checkpoint, attach).await,
             (Err(error), _) | (_, Err(error)) => Err(error.into()),
         };
         if run.is_err() {
@@ -86,9 +88,15 @@ impl Executor {
         run
     }
 
-    async fn launch(&self, record: &ContainerRecord, attach: Attach) -> Result<StartedRun, StartFailure> {
+    async fn launch(
+        &self,
+        record: &ContainerRecord,
+        checkpoint: impl Future<Output = ()>,
+        attach: Attach,
+    ) -> Result<StartedRun, StartFailure> {
         let bundle = self.paths.bundle(record.id);
-        let mut child = self.create_and_connect(record).await?;
+        let (created, ()) = tokio::join!(self.create_and_connect(record), checkpoint);
+        let mut child = created?;
         match self.attach_and_start(bundle, attach).await {
             Ok((pid, started_at)) => {
                 let pid = u32::try_from(pid).unwrap_or(0);

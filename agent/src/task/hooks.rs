@@ -1,7 +1,7 @@
 //! Lifecycle hooks: commands that run in a container after it starts and before its stop signal.
 //!
-//! Hooks run sequentially. After a daemon restart, the hook that was in progress is run again, but finished hooks are
-//! not.
+//! Hooks run sequentially. After a daemon restart, the latest hook is run again unless its result was saved. Earlier
+//! hooks are not.
 
 use std::time::Duration;
 

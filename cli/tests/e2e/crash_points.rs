@@ -328,3 +328,17 @@ pub fn trace_command(
         tracer.join().unwrap()
     })
 }
+
+/// Runs `action` while the thread of `process` that is called `name` is suspended.
+pub fn with_suspended_thread<T: Send>(process: i32, name: &str, action: impl FnOnce() -> T + Send) -> T {
+    let mut tasks = fs::read_dir(format!("/proc/{process}/task")).unwrap().flatten();
+    let task = tasks.find(|task| fs::read_to_string(task.path().join("comm")).is_ok_and(|comm| comm.trim() == name));
+    let thread = task.unwrap().file_name().to_str().unwrap().parse().unwrap();
+    // The tracee resumes when the tracing thread exits, also after a panic.
+    let tracer = || {
+        assert_eq!(ptrace(libc::PTRACE_SEIZE, thread, 0, 0), 0);
+        assert_eq!(ptrace(libc::PTRACE_INTERRUPT, thread, 0, 0), 0);
+        action()
+    };
+    std::thread::scope(|scope| scope.spawn(tracer).join().unwrap())
+}

@@ -83,6 +83,7 @@ mod secrets;
 mod security;
 mod service_ports;
 mod services;
+mod slow_database;
 mod stats_events;
 mod storage;
 mod support;
