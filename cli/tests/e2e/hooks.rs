@@ -140,6 +140,19 @@ volumes: {log: {}}
     node.ok(&["down", "-v", "-f", &file]);
 }
 
+#[test]
+fn hung_pre_stop_hook_does_not_block_a_reset() {
+    let mut node = Node::start().with_busybox();
+    let text = r"
+services:
+  db: {image: busybox, command: sleep 1000, restart: always, pre_stop: [{command: sleep 1000}]}
+  app: {image: busybox, command: sleep 1000, depends_on: [db], pre_stop: [{command: sleep 1000}]}
+";
+    node.file("compose.yml", text);
+    node.ok(&["up", "-d"]);
+    node.reset();
+}
+
 /// Project in which each `pre_start` step and each replica appends a line to a file in the volume.
 const PRE_START_FILE: &str = r#"
 name: stepped

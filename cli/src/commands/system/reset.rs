@@ -1,10 +1,10 @@
 //! `orca system reset`.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::control::{ListServicesRequest, RemoveServiceRequest, RemoveStackRequest};
-use api::node::ResetRequest;
+use api::node::{KillContainerRequest, ListContainersRequest, ResetRequest};
 use api::swarm::{GetSwarmRequest, LeaveRequest};
 use clap::Args;
 use tonic::Code;
@@ -12,6 +12,9 @@ use tonic::Code;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::terminal;
+
+/// How long services may take to stop before their containers are killed. A `pre_stop` hook may never finish.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `orca system reset`.
 #[derive(Debug, Args)]
@@ -55,25 +58,40 @@ async fn leave(client: &mut Client) -> Result<()> {
 /// Removes all services and waits until they are gone. This must happen first, or the manager would recreate the
 /// containers that the reset removes.
 async fn remove_services(client: &mut Client) -> Result<()> {
+    let started = Instant::now();
     loop {
-        let services = client.control.list_services(ListServicesRequest::default()).await?.into_inner().services;
+        let services = client.control.services(ListServicesRequest::default()).await?;
         if services.is_empty() {
             return Ok(());
         }
         let mut stacks = BTreeSet::new();
         for service in services.into_iter().filter(|service| !service.removing) {
-            match service.spec.and_then(|spec| spec.stack) {
+            match service.spec.stack {
                 Some(member) => _ = stacks.insert(member.stack),
-                None => {
-                    remove_standalone_service(client, service.id, service.meta.map_or(0, |meta| meta.version)).await?
-                }
+                None => remove_standalone_service(client, service.id.to_string(), service.meta.version).await?,
             }
         }
         for stack in stacks {
             client.control.remove_stack(RemoveStackRequest { stack, services: Vec::new() }).await?;
         }
+        if started.elapsed() >= STOP_TIMEOUT {
+            kill_containers(client).await?;
+        }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
+
+/// Sends `SIGKILL` to every running container on this node.
+async fn kill_containers(client: &mut Client) -> Result<()> {
+    for container in client.node.list_containers(ListContainersRequest::default()).await?.into_inner().containers {
+        let request = KillContainerRequest { container: container.id, signal: "SIGKILL".into() };
+        match client.node.kill_container(request).await {
+            // The container may have exited since it was listed.
+            Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::NotFound) => {}
+            done => _ = done?,
+        }
+    }
+    Ok(())
 }
 
 /// Removes a service that does not belong to a stack. Succeeds if the service no longer exists. A version conflict is
