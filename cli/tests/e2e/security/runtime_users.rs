@@ -58,7 +58,10 @@ fn run_exec_and_health_checks_agree_on_the_user() {
         assert_rejected(&node, 125, &["exec", "-u", "app", "home", "true"], expected);
     }
     // runc would block on the FIFO even for a numeric user. The embedded runtime does not need the file.
-    for name in ["embedded", "external"] {
+    for (name, runtime) in [("embedded", "--runtime=orca"), ("external", "--runtime=runc")] {
+        // Use a container without a health check. A probe that has passed validation would still find the FIFO.
+        node.ok(&["rm", "-f", name]);
+        node.ok(&["run", "-d", "--name", name, runtime, "-u", "1000:1001", "users:1", "sleep", "1000"]);
         node.ok(&["exec", "-u", "0", name, "sh", "-c", "rm /etc/passwd && mkfifo /etc/passwd"]);
     }
     node.ok(&["exec", "embedded", "true"]);
