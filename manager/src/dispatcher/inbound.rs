@@ -18,8 +18,9 @@ use super::status_batcher::Report;
 use crate::assignment::Event;
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
+use crate::state::State;
 use crate::store::now;
-use crate::worker_input::{Account, Sender, validate_description, validate_status};
+use crate::worker_input::{Account, Sender, truncated_lists, validate_description, validate_status};
 
 /// Interval between attempts to write a node's description while the disk is full.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -45,6 +46,8 @@ impl Inbound<'_> {
         record_event: &(impl Fn(Event) + Sync),
     ) -> Result<(), Status> {
         let mut pending = Pending::new();
+        // Warn only once, so that a worker cannot flood the log.
+        let mut has_warned = false;
         // The future outlives each iteration, so that a new message does not cost the session its place in the queue.
         let mut room = std::pin::pin!(self.wait_for_room(None));
         loop {
@@ -75,7 +78,9 @@ impl Inbound<'_> {
                     record_event(Event::Acknowledged { sequence })
                 }
                 Some(FromAgent::Description(description)) => {
-                    description_tx.send_replace(Some(validate_description(&state, sender, description.try_into()?)?));
+                    let description = description.try_into()?;
+                    has_warned = has_warned || warn_if_truncated(&state, sender, &description);
+                    description_tx.send_replace(Some(validate_description(&state, sender, description)?));
                 }
                 Some(FromAgent::CanaryReport(report)) => {
                     self.shared.canaries.record(&self.shared.store, self.node, report)?
@@ -152,6 +157,19 @@ impl Inbound<'_> {
             Err(error) => Err(to_status(&error)),
         }
     }
+}
+
+/// Logs a warning if a node's description exceeds the size limits, and returns whether it does.
+pub(super) fn warn_if_truncated(state: &State, sender: Sender, description: &NodeDescription) -> bool {
+    let lists = truncated_lists(state, sender, description);
+    if !lists.is_empty() {
+        tracing::warn!(
+            node = %sender.node,
+            lists = lists.join(", "),
+            "ignoring the entries of a node's report that exceed the size limits; remove unused ones from that node"
+        );
+    }
+    !lists.is_empty()
 }
 
 fn parse_report(report: TaskReport) -> Result<(TaskId, TaskStatus), Status> {

@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::DispatcherState;
-use super::inbound::Inbound;
+use super::inbound::{Inbound, warn_if_truncated};
 use super::outbound::Encoder;
 use super::sessions::ChangeSignal;
 use crate::assignment::{AssignmentTracker, Event};
@@ -65,6 +65,7 @@ pub async fn open(
         if sender.is_worker() {
             shared.throttle.admit_request(node, bytes)?;
         }
+        warn_if_truncated(&state, sender, &description);
         validate_description(&state, sender, description)?
     };
     // End any older session first. Its pending write of the node description could otherwise overwrite newer data, such

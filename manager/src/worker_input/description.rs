@@ -51,8 +51,7 @@ pub fn validate_description(
     sender: Sender,
     description: NodeDescription,
 ) -> Result<NodeDescription, Rejection> {
-    let divisor = if sender.is_worker() { (state.nodes.len() / FULL_SIZE_NODES).clamp(1, DIVISOR_MAX) } else { 1 };
-    let mut description = bound(description, divisor);
+    let mut description = bound(description, divisor(state, sender));
     if sender.is_worker() {
         check_hostname(state, sender.node, &description.hostname)?;
         description.mesh = description.mesh.filter(|mesh| endpoints(mesh).all(|at| is_reachable(state, at)));
@@ -67,6 +66,27 @@ pub fn validate_description(
             .retain(|it| !it.addresses.is_empty() && state.networks.get(&it.network).is_some_and(is_shared));
     }
     Ok(description)
+}
+
+/// Returns the names of the lists in `sent` that lose entries to the size limits of [`validate_description`].
+pub fn truncated_lists(state: &State, sender: Sender, sent: &NodeDescription) -> Vec<&'static str> {
+    let kept = bound(sent.clone(), divisor(state, sender));
+    let lists = [
+        ("engine labels", kept.labels.len() < sent.labels.len()),
+        ("generic resources", kept.generic.len() < sent.generic.len()),
+        ("volume names", kept.volumes.len() < sent.volumes.len()),
+        ("cluster volumes", kept.volume_ids.len() < sent.volume_ids.len()),
+        ("port conflicts", kept.port_conflicts.len() < sent.port_conflicts.len()),
+        ("local subnets", kept.subnets.len() < sent.subnets.len()),
+        ("containers on attachable networks", kept.attached.len() < sent.attached.len()),
+        ("static addresses", kept.claims.len() < sent.claims.len()),
+    ];
+    lists.into_iter().filter_map(|(name, is_truncated)| is_truncated.then_some(name)).collect()
+}
+
+/// Returns the factor by which the list size limits shrink for `sender`.
+fn divisor(state: &State, sender: Sender) -> usize {
+    if sender.is_worker() { (state.nodes.len() / FULL_SIZE_NODES).clamp(1, DIVISOR_MAX) } else { 1 }
 }
 
 fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {

@@ -20,7 +20,7 @@ use crate::authz::Caller;
 use crate::state::State;
 pub use budget::{Account, Budgets};
 pub use canary::CanaryLedger;
-pub use description::validate_description;
+pub use description::{truncated_lists, validate_description};
 pub use join::{Join, assign_id, validate_address, validate_move};
 pub use status::validate_status;
 pub(crate) use text::sanitize_line;

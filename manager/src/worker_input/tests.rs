@@ -64,6 +64,13 @@ fn keeps(world: &TestCluster, network: NetworkId, address: IpAddr) -> bool {
 }
 
 #[test]
+fn truncated_lists_depend_on_the_size_of_the_cluster() {
+    let sent = NodeDescription { volumes: (0..4000).map(|it| format!("{it:064}")).collect(), ..description() };
+    assert!(truncated_lists(&TestCluster::new(127).state, worker(1), &sent).is_empty());
+    assert_eq!(truncated_lists(&TestCluster::new(128).state, worker(1), &sent), ["volume names"]);
+}
+
+#[test]
 fn task_addresses_must_be_in_the_nodes_address_block() {
     let world = cluster(vec![on(NET)]);
     let network = world.state.network_named(NET).unwrap();
