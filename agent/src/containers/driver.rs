@@ -444,7 +444,12 @@ impl ContainerManager {
     async fn recover_one(&self, id: ContainerId) {
         let shared = &self.shared;
         let Some(record) = shared.record(id) else { return };
-        match shared.executor.recover_recorded(&record).await {
+        let recovered = shared.executor.recover_recorded(&record).await;
+        if !matches!(recovered, Recovered::Running { .. }) {
+            // A start that was interrupted before it was saved may have created the namespace of the next run.
+            shared.executor.release_network(id, record.lifecycle.generation + 1).await;
+        }
+        match recovered {
             Recovered::NeverStarted => {}
             Recovered::Running { generation, pid, started_at, paused } => {
                 let paused = paused && !self.undo_temporary_pause(id).await;

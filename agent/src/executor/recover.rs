@@ -43,6 +43,11 @@ impl Executor {
         let found = self.recover(record.id).await;
         let in_bundle = match found {
             Recovered::Running { .. } => return found,
+            Recovered::Exited { generation, .. }
+                if record.lifecycle.pending && self.had_no_shim(record.id, generation).await =>
+            {
+                return Recovered::Failed { generation };
+            }
             Recovered::NeverStarted => 0,
             Recovered::Exited { generation, .. } | Recovered::Failed { generation } => generation,
         };
@@ -54,6 +59,12 @@ impl Executor {
             }
             _ => found,
         }
+    }
+
+    /// Returns whether the cleanup found no trace of a shim for this run. If the start is still pending, the previous
+    /// daemon died between writing the bundle and spawning the shim.
+    async fn had_no_shim(&self, id: ContainerId, generation: u64) -> bool {
+        self.exit_record(id, generation).await.is_some_and(|exit| exit.started_at == 0 && exit.exit_code == 255)
     }
 
     /// Determines a container's state from its shim, or from the files that the shim left behind.

@@ -196,7 +196,7 @@ impl Executor {
         }
     }
 
-    async fn exit_record(&self, id: ContainerId, generation: u64) -> Option<ExitRecord> {
+    pub(super) async fn exit_record(&self, id: ContainerId, generation: u64) -> Option<ExitRecord> {
         let bytes = tokio::fs::read(self.paths.bundle(id).join(EXIT_FILE)).await.ok()?;
         let record: ExitRecord = serde_json::from_slice(&bytes).ok()?;
         (record.run_generation == generation).then_some(record)

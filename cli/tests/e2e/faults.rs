@@ -143,6 +143,44 @@ fn run_with_crash(node: &mut Node, subcommand: &'static str, victim: Component, 
     node.orca(&["rm", "-f", "-v", "cu"]);
 }
 
+#[test]
+fn start_that_was_interrupted_before_the_shim_is_retried() {
+    let mut node = Node::start().with_busybox();
+    node.ok(&["network", "create", "named"]);
+    node.ok(&["run", "-d", "--network", "named", "busybox", "sleep", "1000"]);
+    // With a `net.*` sysctl, the agent waits for netd before it spawns the shim.
+    let create = ["create", "--name", "job", "--network", "named", "--sysctl", "net.core.somaxconn=99"];
+    let id = node.ok(&[&create[..], &["busybox", "echo", "ran"]].concat());
+    let spec = node.data_dir().join("containers").join(id.trim()).join(model::shim::SPEC_FILE);
+    let netd = leak_check::netd_pid(&node).unwrap().to_string();
+    node.in_host(&["kill", "-STOP", &netd]);
+    let mut start = node.orca_command(&["start", "job"]).spawn().unwrap();
+    node.wait_for("the bundle is written", || spec.exists());
+    node.ok(&["volume", "create", "flushes-the-database"]);
+    node.kill_daemon();
+    node.in_host(&["kill", "-CONT", &netd]);
+    node.start_daemon();
+    start.wait().unwrap();
+    node.wait_for("the job has exited", || node.ok(&["inspect", "-f", "{{.State.Status}}", "job"]) == "exited\n");
+    assert_eq!(node.ok(&["logs", "job"]), "ran\n");
+}
+
+#[test]
+fn namespace_of_an_interrupted_start_does_not_fail_the_next_start() {
+    let mut node = Node::start().with_busybox();
+    // With several containers, some start before the daemon removes the unused namespaces.
+    let ids = [(); 8].map(|()| node.ok(&["run", "-d", "--restart", "always", "busybox", "sleep", "1000"]));
+    for id in &ids {
+        node.ok(&["stop", "-t", "0", id.trim()]);
+    }
+    node.kill_daemon();
+    for id in &ids {
+        net::netlink::netns::create(&node.run_dir().join(format!("netns/{}.2", id.trim()))).unwrap();
+    }
+    node.start_daemon();
+    node.wait_for("all containers run", || node.ok(&["ps", "-q", "-f", "status=running"]).lines().count() == ids.len());
+}
+
 /// netd serves DNS and holds published ports. Without it, names do not resolve and another process could take a port.
 #[test]
 fn killed_netd_restarts_automatically() {
