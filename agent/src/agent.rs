@@ -383,7 +383,8 @@ async fn reconcile_loop(
     let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
     loop {
         let leased = lease.is_held();
-        if let Some(ManagerUpdates { message, node, assignments: assigned }) = assignments.borrow_and_update().clone() {
+        let update = assignments.borrow_and_update().clone();
+        if let Some(ManagerUpdates { message, node, assignments: assigned }) = update {
             if !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &assigned)) {
                 known = Some(assigned.clone());
                 let with_contents = session.borrow().view.as_ref().is_some_and(|view| view.persists_secrets);
@@ -394,6 +395,10 @@ async fn reconcile_loop(
                 emit_network_events(events, &before, &assigned);
                 if node != networks.node() || network_inputs(&before) != network_inputs(&assigned) {
                     db.save_networks(&assigned);
+                    if before.firewall != assigned.firewall {
+                        // Otherwise a restarted daemon could reopen a port until it reaches a manager.
+                        db.checkpoint().await;
+                    }
                     networks.set_assignments(node, assigned.clone());
                     if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
                         containers.on_claims_updated();

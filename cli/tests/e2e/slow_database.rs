@@ -80,3 +80,12 @@ fn stop_and_kill_return_only_after_the_request_is_saved() {
         assert_eq!(node.ok(&["logs", id]), "ready\n", "the container was restarted after {command:?}");
     }
 }
+
+#[test]
+fn firewall_rule_is_enforced_only_after_it_is_saved() {
+    let node = Node::start().with_busybox();
+    node.ok(&["run", "-d", "-p", "8080:80", "busybox", "sleep", "1000"]);
+    let deny = || spawn(&node, &["firewall", "deny", "203.0.113.0/24", "--port", "8080"]);
+    let is_enforced = |_: &mut Child| node.in_host(&["nft", "list", "ruleset"]).contains("203.0.113.0");
+    assert!(assert_waits_for_database(&node, deny, is_enforced).wait().unwrap().success());
+}
