@@ -46,7 +46,7 @@ impl Inbound<'_> {
         record_event: &(impl Fn(Event) + Sync),
     ) -> Result<(), Status> {
         let mut pending = Pending::new();
-        // Warn only once, so that a worker cannot flood the log.
+        // Warn about only one update per session, so that a worker cannot flood the log.
         let mut has_warned = false;
         // The future outlives each iteration, so that a new message does not cost the session its place in the queue.
         let mut room = std::pin::pin!(self.wait_for_room(None));
