@@ -38,7 +38,8 @@ pub fn phase(service: &Service) -> Option<String> {
 
 /// Summarizes the evidence in one line.
 pub fn brief(CanaryEvidence { stable, canary }: &CanaryEvidence) -> String {
-    let [canary, stable] = [canary, stable].map(|it| format!("{}/{} failed, {}", it.errors(), it.requests(), mean(it)));
+    let failed = |counts: &RequestCounts| counts.errors().saturating_add(counts.client_errors());
+    let [canary, stable] = [canary, stable].map(|it| format!("{}/{} failed, {}", failed(it), it.requests(), mean(it)));
     format!("canary {canary}; stable {stable}")
 }
 
@@ -47,10 +48,18 @@ pub fn report(service: &Service) -> Option<String> {
     let (canary, name) = (service.canary()?, &service.spec.name);
     let mut lines = vec![format!("canary {}", phase(service)?)];
     if canary.evidence.requests() > 0 {
-        lines.push(row(["VERSION", "REQUESTS", "5XX", "MEAN", "P95"]));
+        lines.push(row(["VERSION", "REQUESTS", "5XX/ABORTED", "4XX/UNFINISHED", "MEAN", "P95"]));
         for (version, counts) in [("stable", &canary.evidence.stable), ("canary", &canary.evidence.canary)] {
             let errors = format!("{} ({:.1}%)", counts.errors(), counts.error_rate() * 100.0);
-            lines.push(row([version, &counts.requests().to_string(), &errors, &mean(counts), &p95(counts)]));
+            let client_errors = format!("{} ({:.1}%)", counts.client_errors(), counts.client_error_rate() * 100.0);
+            lines.push(row([
+                version,
+                &counts.requests().to_string(),
+                &errors,
+                &client_errors,
+                &mean(counts),
+                &p95(counts),
+            ]));
         }
     }
     if matches!(canary.phase, CanaryPhase::Waiting | CanaryPhase::Inconclusive) {
@@ -59,8 +68,8 @@ pub fn report(service: &Service) -> Option<String> {
     Some(lines.join("\n"))
 }
 
-fn row([version, requests, errors, mean, p95]: [&str; 5]) -> String {
-    format!("  {version:<9} {requests:<10} {errors:<15} {mean:<9} {p95}")
+fn row([version, requests, errors, client_errors, mean, p95]: [&str; 6]) -> String {
+    format!("  {version:<9} {requests:<10} {errors:<15} {client_errors:<16} {mean:<9} {p95}")
 }
 
 /// Formats the mean latency, or `-` if there were no requests.

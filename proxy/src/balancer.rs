@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use model::TaskId;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::counts::{Counter, Gauge, Recorder};
@@ -30,6 +31,10 @@ pub struct Backend {
     /// The value of the sticky cookie, which is the same on every node.
     pub cookie: String,
     pub in_flight: Gauge,
+    /// Becomes true if the backend is removed and its node does not answer.
+    pub lost: watch::Sender<bool>,
+    /// When the latest probe that the task's node answered was sent.
+    pub answered_probe: tokio::sync::Mutex<Option<Instant>>,
     is_removed: AtomicBool,
     is_ejected: AtomicBool,
     last_probe: Mutex<Instant>,
@@ -45,6 +50,8 @@ impl Backend {
             device: device.to_owned(),
             cookie: URL_SAFE_NO_PAD.encode(&fingerprint(&[&task.bits().to_be_bytes()])[..12]),
             in_flight: Gauge::default(),
+            lost: watch::Sender::new(false),
+            answered_probe: tokio::sync::Mutex::new(None),
             is_removed: AtomicBool::new(false),
             is_ejected: AtomicBool::new(false),
             last_probe: Mutex::new(Instant::now()),

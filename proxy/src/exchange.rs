@@ -14,6 +14,7 @@ use crate::balancer::Backend;
 use crate::counts::GaugeGuard;
 use crate::memory;
 use crate::options::BUFFER_MAX;
+use crate::outcome::{End, Observer};
 use crate::pool::Upstream;
 use crate::rejection::Rejection;
 use crate::state::Client;
@@ -50,6 +51,8 @@ pub struct Exchange {
 pub struct Lease {
     pub backend: Arc<Backend>,
     pub upstream: Option<Upstream>,
+    /// Set during a canary release, until the attempt has ended.
+    pub observer: Option<Observer>,
     /// Counts the request for its backend, its source and the whole proxy.
     pub _in_flight: [GaugeGuard; 3],
 }
@@ -104,6 +107,13 @@ impl Exchange {
         self.client.activity.buffered_bytes.update(|total| total + bytes - before);
     }
 
+    /// Counts the exchange for the version of its task. Only the first call has an effect.
+    fn end(&mut self, end: End) {
+        if let Some(observer) = self.lease.as_mut().and_then(|lease| lease.observer.take()) {
+            observer.end(end);
+        }
+    }
+
     /// Returns the connection to the pool. The task's response must be complete.
     fn release_upstream(&mut self) {
         if let Some(lease) = &mut self.lease
@@ -145,6 +155,7 @@ impl Drop for Exchange {
         if is_cancelled {
             self.record(CLIENT_CLOSED_REQUEST);
         }
+        self.end(if self.is_blocked { End::Delivered } else { End::Abandoned });
         self.set_blocked(false);
         let (activity, now) = (&self.client.activity, Instant::now());
         activity.requests.update(|count| count - 1);
@@ -190,6 +201,7 @@ impl ResponseBody {
         exchange.set_blocked(true);
         if is_complete {
             exchange.release_upstream();
+            exchange.end(End::Delivered);
         }
         // If the client stops reading now, the buffers before and after this frame fill up too.
         let buffered = match exchange.lease.as_ref().and_then(|lease| lease.upstream.as_ref()) {
@@ -215,8 +227,16 @@ impl Body for ResponseBody {
         match (&polled, &mut body.exchange) {
             (_, None) => {}
             (Poll::Pending, Some(exchange)) => exchange.set_blocked(false),
-            (Poll::Ready(Some(Err(_))), Some(exchange)) => exchange.error = Some(Rejection::InvalidResponse),
-            (Poll::Ready(Some(Ok(frame))), _) => {
+            (Poll::Ready(Some(Err(_))), Some(exchange)) => {
+                exchange.error = Some(Rejection::InvalidResponse);
+                exchange.end(End::Failed);
+            }
+            (Poll::Ready(Some(Ok(frame))), Some(exchange)) => {
+                if let Some(trailers) = frame.trailers_ref()
+                    && let Some(Lease { observer: Some(observer), .. }) = &exchange.lease
+                {
+                    observer.read_grpc_status(trailers);
+                }
                 body.advance(frame.data_ref().map_or(0, Bytes::len), frame.is_trailers() || body.is_end_stream());
             }
             (Poll::Ready(None), _) => body.advance(0, true),

@@ -5,22 +5,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
-use http::{HeaderValue, Response, StatusCode, Version, header};
+use http::{HeaderValue, Response, Version, header};
 use hyper::body::{Body, Incoming};
 use model::{BackendProtocol, TaskId};
 use tokio::time::Instant;
 
 use crate::balancer::{Backend, Choice};
 use crate::exchange::{Exchange, Lease};
-use crate::headers;
 use crate::options::Scheme;
 use crate::outbound::Outbound;
-use crate::pool::{self, SendResult, Upstream};
+use crate::outcome::{End, Observer};
+use crate::pool::{SendResult, Upstream};
 use crate::rejection::Rejection;
 use crate::source::exceeds_share;
 use crate::state::Client;
 use crate::table::Route;
+use crate::{headers, upload};
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -61,14 +61,12 @@ pub async fn forward(
     while let Some(choice) = next {
         let backend = &choice.backend;
         let _in_flight = [backend.in_flight.enter(), own.enter(), total.enter()];
-        let lease = exchange.lease.insert(Lease { backend: Arc::clone(backend), upstream: None, _in_flight });
-        let started = choice.recorder.is_some().then(Instant::now);
+        let observer = Observer::start(&choice, forwarder.request.upload.as_ref(), &shared.limits);
+        let lease = exchange.lease.insert(Lease { backend: Arc::clone(backend), upstream: None, observer, _in_flight });
+
         let result = forwarder.attempt(lease).await;
-        if let Some((recorder, started)) = choice.recorder.as_ref().zip(started)
-            && let Some(status) = version_status(&result)
-        {
-            recorder.record(status, forwarder.waiting_time(started));
-        }
+        observe(lease, &result);
+
         match result {
             Ok(response) => return Ok(forwarder.rewrite(response, backend)),
             Err(Failure::Task(error) | Failure::External(error)) => return Err(error),
@@ -85,13 +83,16 @@ pub async fn forward(
     Err(last_error)
 }
 
-/// Returns the status that an attempt contributes to the evaluation of a canary.
-fn version_status(result: &Result<Response<Incoming>, Failure>) -> Option<StatusCode> {
+/// Passes the result of an attempt to its observer, which goes on to follow the response body.
+fn observe(lease: &mut Lease, result: &Result<Response<Incoming>, Failure>) {
+    let Some(mut observer) = lease.observer.take() else { return };
     match result {
-        Ok(response) if headers::has_grpc_server_error(response.headers()) => Some(StatusCode::INTERNAL_SERVER_ERROR),
-        Ok(response) => Some(response.status()),
-        Err(Failure::Connect(error) | Failure::Task(error)) => Some(error.status()),
-        Err(Failure::Removed | Failure::External(_)) => None,
+        Ok(response) => {
+            observer.respond(response);
+            lease.observer = Some(observer);
+        }
+        Err(Failure::Connect(_) | Failure::Task(_)) => observer.end(End::Failed),
+        Err(Failure::Removed | Failure::External(_)) => {}
     }
 }
 
@@ -130,7 +131,7 @@ impl Forwarder<'_> {
                 return Err(Failure::Removed);
             }
             let sent = pin!(upstream.send(self.request.request()));
-            let result = self.await_response(sent, &lease.backend).await;
+            let result = self.await_response(sent).await;
             if let Some(error) = self.request.upload.as_ref().and_then(|upload| upload.client_error.get()) {
                 return Err(Failure::External(error));
             }
@@ -144,6 +145,9 @@ impl Forwarder<'_> {
             };
             let is_unsent = error.take_message().map(|unsent| self.request.body = unsent.into_body()).is_some();
             let is_safe = is_unsent || (self.request.is_replayable() && !error.error().is_parse());
+            if is_safe && *lease.backend.lost.borrow() {
+                return Err(Failure::Connect(Rejection::ConnectTimeout));
+            }
             if !(is_pooled && is_safe) {
                 return Err(self.classify(&upstream, is_unsent));
             }
@@ -187,41 +191,23 @@ impl Forwarder<'_> {
         }
     }
 
-    /// Waits for the response header until the response timeout, or until the task turns out to be lost.
+    /// Waits for the response header until the response timeout.
     async fn await_response(
         &self,
         mut sent: Pin<&mut impl Future<Output = SendResult>>,
-        backend: &Backend,
     ) -> Result<SendResult, Failure> {
         let limit = self.route.spec.response_timeout.unwrap_or(DEFAULT_RESPONSE_TIMEOUT);
         let limit = if limit.is_zero() { Duration::MAX } else { limit };
-        let probe_interval = self.client.local.shared.limits.ejection_time;
-        let (started, mut remaining) = (Instant::now(), limit);
+        let started = Instant::now();
+
+        let mut remaining = limit;
         while !remaining.is_zero() {
-            if let Ok(result) = tokio::time::timeout(remaining.min(probe_interval), &mut sent).await {
+            if let Ok(result) = tokio::time::timeout(remaining, &mut sent).await {
                 return Ok(result);
             }
-            // A node that loses power closes no connection. A task that is only being drained answers the probe.
-            if backend.is_removed() && self.request.is_replayable() {
-                match select(sent.as_mut(), Box::pin(pool::is_lost(backend, self.connect_timeout()))).await {
-                    Either::Left((result, _)) => return Ok(result),
-                    Either::Right((true, _)) => return Err(Failure::Connect(Rejection::ConnectTimeout)),
-                    Either::Right((false, _)) => {}
-                }
-            }
-            remaining = limit.saturating_sub(self.waiting_time(started));
+            remaining = limit.saturating_sub(upload::waiting_time(self.request.upload.as_deref(), started));
         }
         Err(Failure::Task(Rejection::ResponseTimeout))
-    }
-
-    /// Returns how long the request has waited for the task. The duration of an upload depends on the client.
-    fn waiting_time(&self, started: Instant) -> Duration {
-        match &self.request.upload {
-            // The body holds the other reference until the task stops reading it.
-            Some(upload) if upload.is_waiting_for_client.get() && Rc::strong_count(upload) > 1 => Duration::ZERO,
-            Some(upload) => upload.last_frame.get().unwrap_or(started).elapsed(),
-            None => started.elapsed(),
-        }
     }
 
     fn is_valid(&self, response: &Response<Incoming>) -> bool {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
-use http::{Method, Version, request};
+use http::{Method, StatusCode, Version, request};
 
 use crate::rejection::Rejection;
 
@@ -95,10 +95,14 @@ pub fn is_grpc(head: &request::Parts) -> bool {
     head.version == Version::HTTP_2 && matches!(suffix(), Some([] | [b'+' | b';', ..]))
 }
 
-/// Returns whether the gRPC status is UNKNOWN, INTERNAL, UNAVAILABLE or DATA_LOSS. DEADLINE_EXCEEDED and UNIMPLEMENTED
-/// are excluded, because the client chooses the deadline and the method.
-pub fn has_grpc_server_error(headers: &HeaderMap) -> bool {
-    headers.get("grpc-status").is_some_and(|status| matches!(status.as_bytes(), b"2" | b"13" | b"14" | b"15"))
+/// Returns the HTTP equivalent of a gRPC error: 500 for UNKNOWN, INTERNAL, UNAVAILABLE and DATA_LOSS, and otherwise
+/// 400. That includes DEADLINE_EXCEEDED and UNIMPLEMENTED, because the client chooses the deadline and the method.
+pub fn grpc_error(fields: &HeaderMap) -> Option<StatusCode> {
+    match fields.get("grpc-status")?.as_bytes() {
+        b"0" => None,
+        b"2" | b"13" | b"14" | b"15" => Some(StatusCode::INTERNAL_SERVER_ERROR),
+        _ => Some(StatusCode::BAD_REQUEST),
+    }
 }
 
 /// Removes the fields that apply to a single connection (RFC 9110, section 7.6.1).

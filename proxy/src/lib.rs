@@ -5,7 +5,7 @@
 //! 1. `io_thread` accepts the connection, and `connection` terminates TLS and enforces the client's timeouts.
 //! 2. `handler` finds the route in `table` and applies its rules.
 //! 3. `outbound` rewrites the request, and `forward` sends it to a task from `balancer` on a connection from `pool`.
-//! 4. `exchange` streams the response, and counts and logs the request.
+//! 4. `exchange` streams the response, and counts and logs the request. During a canary release, so does `outcome`.
 //!
 //! [`process`] runs the data plane as `orca proxy` (ADR 68).
 #![forbid(unsafe_code)]
@@ -21,9 +21,11 @@ mod forward;
 mod handler;
 mod headers;
 mod io_thread;
+mod liveness;
 mod memory;
 mod options;
 mod outbound;
+mod outcome;
 mod path;
 mod pool;
 pub mod process;

@@ -61,6 +61,10 @@ pub struct Limits {
     /// How long a task is avoided after a connection to it has failed. Also the time between the probes of a removed
     /// task that still owes a response.
     pub ejection_time: Duration,
+    /// How long an exchange may wait for its task before it counts as unfinished in a canary release.
+    pub overdue_time: Duration,
+    /// A port on which tasks do not listen. A refused connection to it shows that a task's node is alive.
+    pub probe_port: u16,
 }
 
 impl Default for Limits {
@@ -76,6 +80,8 @@ impl Default for Limits {
             shutdown_grace: Duration::from_secs(5),
             pool_timeout: Duration::from_secs(30),
             ejection_time: Duration::from_secs(5),
+            overdue_time: Duration::from_secs(10),
+            probe_port: 9,
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +11,14 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::TokioIo;
-use nix::sys::socket::{setsockopt, sockopt};
-use rustix::io::Errno;
-use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 
 use crate::balancer::{Backend, BackendKey};
+use crate::liveness::TaskStream;
 use crate::options::{BUFFER_MAX, HEADER_MAX};
 use crate::rejection::Rejection;
-use crate::transport::{self, LocalExecutor};
+use crate::transport::{self, LocalExecutor, classify};
 use crate::upload::RequestBody;
 
 /// The most idle HTTP/1.1 connections to one backend.
@@ -107,9 +104,11 @@ impl Pool {
         is_http2: bool,
         limit: Duration,
     ) -> Result<Upstream, Rejection> {
-        let connected = tokio::time::timeout(limit, connect_tcp(backend)).await;
+        let connected = tokio::time::timeout(limit, transport::connect(backend, backend.address.port())).await;
         let stream = connected.map_err(|_| Rejection::ConnectTimeout)?.map_err(classify)?;
-        transport::set_options(&stream).map_err(classify)?;
+        transport::set_task_options(&stream).map_err(classify)?;
+        let stream = TaskStream::new(stream, Arc::clone(backend));
+
         if !is_http2 {
             return handshake_http1(stream).await.map(Upstream::Http1).map_err(|_| Rejection::Unreachable);
         }
@@ -155,38 +154,11 @@ impl Pool {
     }
 }
 
-/// Returns whether the backend's address neither accepts nor refuses a connection within `limit`.
-pub async fn is_lost(backend: &Backend, limit: Duration) -> bool {
-    match tokio::time::timeout(limit, connect_tcp(backend)).await {
-        Ok(Ok(_)) => false,
-        Ok(Err(error)) => error.kind() != io::ErrorKind::ConnectionRefused && classify(error) == Rejection::Unreachable,
-        Err(_) => true,
-    }
-}
-
-async fn connect_tcp(backend: &Backend) -> io::Result<TcpStream> {
-    let Some(source) = backend.source else { return TcpStream::connect(backend.address).await };
-    let socket = TcpSocket::new_v4()?;
-    socket.bind_device(Some(backend.device.as_bytes()))?;
-    // Otherwise, all tasks of one node would share one range of source ports.
-    setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
-    socket.bind((source, 0).into())?;
-    socket.connect(backend.address).await
-}
-
 fn is_recent(last_used: Option<Instant>, max_idle: Duration) -> bool {
     last_used.is_some_and(|time| time.elapsed() < max_idle)
 }
 
-/// Separates a lack of resources on this node from a failure of the task.
-fn classify(error: io::Error) -> Rejection {
-    match Errno::from_io_error(&error) {
-        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::NOBUFS | Errno::ADDRNOTAVAIL) => Rejection::Overloaded,
-        _ => Rejection::Unreachable,
-    }
-}
-
-async fn handshake_http1(stream: TcpStream) -> hyper::Result<Http1> {
+async fn handshake_http1(stream: TaskStream) -> hyper::Result<Http1> {
     let (sender, connection) = http1::Builder::new()
         .max_header_size(HEADER_MAX as usize)
         .max_buf_size(BUFFER_MAX as usize)
@@ -195,7 +167,7 @@ async fn handshake_http1(stream: TcpStream) -> hyper::Result<Http1> {
     Ok(Http1 { sender, driver: spawn_local(connection.with_upgrades()), last_used: None })
 }
 
-async fn handshake_http2(stream: TcpStream) -> hyper::Result<Http2> {
+async fn handshake_http2(stream: TaskStream) -> hyper::Result<Http2> {
     let (sender, connection) = http2::Builder::new(LocalExecutor)
         .max_header_list_size(HEADER_MAX)
         .max_send_buf_size(BUFFER_MAX as usize)

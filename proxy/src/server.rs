@@ -20,7 +20,7 @@ use crate::options::{Options, Scheme};
 use crate::source::Sources;
 use crate::state::Shared;
 use crate::table::Table;
-use crate::tls;
+use crate::{liveness, tls};
 
 /// How long a shutdown waits for the access log to be written.
 const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ impl Proxy {
     /// Replaces the configuration, and returns a warning for each certificate or password file that is unusable.
     ///
     /// Afterwards, a removed task receives only the requests that [`in_flight`](Self::in_flight) already counts. Its
-    /// idle connections close immediately, and the others when their responses end.
+    /// idle connections close immediately, and the others when their responses end or its node is lost.
     pub fn configure(&self, config: &ProxyConfig) -> Vec<String> {
         let mut removed = self.removed.lock();
         let (table, warnings) = Table::build(config, &self.shared.table.read());
@@ -74,6 +74,7 @@ impl Proxy {
         for backend in previous.backends.values().filter(|backend| !table.backends.contains_key(&backend.key())) {
             backend.remove();
             removed.push(Arc::downgrade(backend));
+            self.threads[0].runtime.spawn(liveness::watch_removed(Arc::clone(backend), self.shared.limits));
         }
         self.threads.iter().for_each(|thread| thread.send(Command::Prune));
         warnings

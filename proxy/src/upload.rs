@@ -19,6 +19,17 @@ pub struct Progress {
     pub last_frame: Cell<Option<Instant>>,
     pub is_waiting_for_client: Cell<bool>,
     pub client_error: Cell<Option<Rejection>>,
+    /// Whether the task has stopped reading the body.
+    is_closed: Cell<bool>,
+}
+
+/// Returns how long a request has waited for the task. The duration of an upload depends on the client.
+pub fn waiting_time(upload: Option<&Progress>, started: Instant) -> Duration {
+    match upload {
+        Some(upload) if upload.is_waiting_for_client.get() && !upload.is_closed.get() => Duration::ZERO,
+        Some(upload) => upload.last_frame.get().unwrap_or(started).elapsed(),
+        None => started.elapsed(),
+    }
 }
 
 /// The body of a forwarded request. The default is empty.
@@ -75,6 +86,12 @@ impl Upload {
             headers::remove_reserved(trailers);
         }
         Ok(frame)
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        self.progress.is_closed.set(true);
     }
 }
 

@@ -29,6 +29,7 @@ fn traffic(counts: &RequestCounts) -> VersionTraffic {
     VersionTraffic {
         requests: counts.requests(),
         errors: counts.errors(),
+        client_errors: counts.client_errors(),
         mean_latency: counts.mean_micros().saturating_mul(1000),
         p95_latency: counts.p95_bound_micros().filter(|_| counts.requests() > 0).map(|micros| micros * 1000),
     }

@@ -40,8 +40,10 @@ pub struct CanaryStatus {
 #[serde(rename_all = "PascalCase")]
 pub struct VersionTraffic {
     pub requests: u64,
-    /// The number of 5xx responses.
+    /// The number of 5xx responses, failed connections and aborted bodies.
     pub errors: u64,
+    /// The number of 4xx responses, and of abandoned or overdue requests.
+    pub client_errors: u64,
     pub mean_latency: u64,
     /// An upper bound. `None` without requests, or above the largest latency bucket.
     pub p95_latency: Option<u64>,

@@ -122,7 +122,7 @@ impl Release<'_> {
         }
         let passed = if self.config.promote == Promotion::Auto { CanaryPhase::Promoted } else { CanaryPhase::Waiting };
         Some(match verdict::judge(&self.config, &self.status.evidence) {
-            Verdict::Pass => (passed, "no increase in 5xx rate or latency beyond the limits".into()),
+            Verdict::Pass => (passed, "no increase in error rate or latency beyond the limits".into()),
             Verdict::Fail(reason) => (CanaryPhase::Failed, reason),
             Verdict::Inconclusive(reason) => {
                 (CanaryPhase::Inconclusive, format!("too little traffic to judge the canary: {reason}"))

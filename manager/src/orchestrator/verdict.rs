@@ -11,6 +11,8 @@ const FINAL_Z: f64 = 2.0;
 const EARLY_Z: f64 = 4.0;
 /// The number of canary requests below which errors prove nothing.
 const MIN_SAMPLE: u64 = 10;
+/// By how much the fraction of redirects may rise, in millionths. A release may move pages, but not most of the site.
+const REDIRECT_LIMIT: u32 = 500_000;
 /// A latency increase that is always tolerated, because a busier node or another network hop can cause it.
 const LATENCY_SLACK_MICROS: f64 = 10_000.0;
 
@@ -62,8 +64,36 @@ fn failure(config: &CanaryConfig, evidence: &CanaryEvidence, z: f64) -> Option<S
         let limit = f64::from(config.max_error_rate) / 1e4;
         return Some(format!("its 5xx rate is {canary:.1}%, and the stable version's {stable:.1}% (limit: +{limit}%)"));
     }
+
+    if let Some(reason) = success_failure(config, evidence, z) {
+        return Some(reason);
+    }
+
     let reason = latency_failure(config, evidence, z).filter(|_| has_enough_requests(config, evidence))?;
     Some(format!("{reason} (limit: +{}%)", f64::from(config.max_latency_increase) / 1e4))
+}
+
+/// Compares the fractions of requests that did not succeed. Clients cause 3xx and 4xx responses in any version, so
+/// these mean nothing without the stable version's figures. Each fraction includes the worse classes, so that a release
+/// may turn a 500 into a 404.
+fn success_failure(config: &CanaryConfig, evidence: &CanaryEvidence, z: f64) -> Option<String> {
+    let CanaryEvidence { stable, canary } = evidence;
+    if canary.requests().min(stable.requests()) < MIN_SAMPLE && !has_enough_requests(config, evidence) {
+        return None;
+    }
+
+    let compare = |first_class: usize, limit: u32, outcome: &str| {
+        let counted = |it: &RequestCounts| it.responses.into_iter().skip(first_class - 1).fold(0, u64::saturating_add);
+        (least_excess(evidence, counted, z) > fraction(limit)).then(|| {
+            let [canary, stable] = [canary, stable].map(|it| counted(it) as f64 * 100.0 / it.requests() as f64);
+            let limit = f64::from(limit) / 1e4;
+            format!(
+                "{canary:.1}% of its requests {outcome}, and {stable:.1}% of the stable version's (limit: +{limit}%)"
+            )
+        })
+    };
+    compare(4, config.max_error_rate, "got 4xx, 5xx or no complete response")
+        .or_else(|| compare(3, config.max_error_rate.max(REDIRECT_LIMIT), "were redirected or failed"))
 }
 
 /// Compares the means, which are exact, and the 95th percentiles, which are known only to the nearest bucket.
@@ -164,6 +194,23 @@ mod tests {
     #[test]
     fn errors_that_both_versions_have_are_tolerated() {
         check((1800, &[(9000, 5)]), (205, &[(1000, 5)]), "Pass");
+    }
+
+    #[test]
+    fn fewer_successes_than_the_stable_version_fail() {
+        for (stable, canary, expected) in [
+            ([0, 90, 0, 0, 0], [0, 0, 0, 10, 0], "100.0% of its requests got 4xx"),
+            ([0, 800, 0, 100, 0], [0, 70, 0, 30, 0], "30.0% of its requests got 4xx"),
+            ([0, 800, 100, 0, 0], [0, 0, 100, 0, 0], "100.0% of its requests were redirected"),
+            ([0, 720, 0, 180, 0], [0, 76, 0, 24, 0], "Pass"),
+            ([0, 600, 0, 0, 300], [0, 67, 0, 33, 0], "Pass"),
+            ([0, 900, 0, 0, 0], [0, 70, 30, 0, 0], "Pass"),
+            ([0; 5], [0, 70, 0, 30, 0], "Inconclusive"),
+        ] {
+            let [stable, canary] = [stable, canary].map(|responses| RequestCounts { responses, ..Default::default() });
+            let found = format!("{:?}", judge(&CanaryConfig::default(), &CanaryEvidence { stable, canary }));
+            assert!(found.contains(expected), "{found}");
+        }
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub struct CanaryConfig {
     pub weight: u8,
     /// How long the traffic is compared. See [`Self::observation`] for the default.
     pub duration: Option<Duration>,
-    /// By how much the canary's fraction of 5xx responses may exceed the stable version's, in millionths.
+    /// By how much the canary's fraction of failed requests may exceed the stable version's, in millionths.
     pub max_error_rate: u32,
     /// By how much the canary may be slower, in millionths of the stable version's latency.
     pub max_latency_increase: u32,

@@ -106,6 +106,16 @@ impl RequestCounts {
         self.responses[4]
     }
 
+    /// Returns the number of 4xx responses.
+    pub fn client_errors(&self) -> u64 {
+        self.responses[3]
+    }
+
+    /// Returns the fraction of 4xx responses, or 0 if there were no requests.
+    pub fn client_error_rate(&self) -> f64 {
+        self.client_errors() as f64 / self.requests().max(1) as f64
+    }
+
     /// Returns the fraction of 5xx responses, or 0 if there were no requests.
     pub fn error_rate(&self) -> f64 {
         self.errors() as f64 / self.requests().max(1) as f64

@@ -50,8 +50,10 @@ pub struct RouteStats {
     pub counts: RequestCounts,
 }
 
-/// The requests that one proxy forwarded during a canary release. A failed connection to a task counts as a 5xx
-/// response of that task's version, even if a retry succeeded.
+/// The requests that one proxy forwarded during a canary release, classified by how they ended (ADR 81).
+///
+/// A failed connection or an aborted body counts as 5xx, even if a retry succeeded. An abandoned or overdue request
+/// counts as 4xx. Neither is counted if the task's node is unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CanaryStats {
     pub service: ServiceId,

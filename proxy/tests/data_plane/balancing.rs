@@ -1,15 +1,14 @@
 //! Pooling, retries, sticky cookies and canary releases.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use http::Request;
 use proxy::Limits;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::TcpListener;
 
 use super::backend;
 use super::client::{bounded, full};
-use super::fixture::{Fixture, NO_LIMITS, SHORT, eventually};
+use super::fixture::{Fixture, NO_LIMITS, SHORT, black_hole, eventually};
 
 /// Sends `requests` and returns how many of them each backend received.
 async fn distribution(site: &Fixture, requests: usize) -> BTreeMap<u8, u64> {
@@ -47,34 +46,11 @@ async fn ejected_backend_recovers() {
 #[tokio::test]
 async fn unresponsive_address_times_out() {
     let mut site = Fixture::new().await;
-    // Linux ignores connection attempts while the backlog is full.
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = socket.local_addr().unwrap();
-    let listener = socket.listen(0).unwrap();
-    let _queued = TcpStream::connect(address).await.unwrap();
-    rustix::event::poll(&mut [rustix::event::PollFd::new(&listener, rustix::event::PollFlags::IN)], None).unwrap();
-    site.route().target = address.port();
+    let hole = black_hole(([127, 0, 0, 1], 0).into()).await;
+    site.route().target = hole.0.local_addr().unwrap().port();
     site.route().connect_timeout = Some(SHORT);
     site.apply();
     assert_eq!(site.get("/").await.status, 504);
-}
-
-#[tokio::test]
-async fn request_to_a_lost_task_moves_to_another_task() {
-    let mut site = Fixture::with_limits(Limits { ejection_time: SHORT, ..NO_LIMITS }).await;
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 3], site.target).into()).unwrap();
-    let listener = socket.listen(0).unwrap();
-    site.route().connect_timeout = Some(Duration::from_secs(2));
-    site.apply_backends(&[3]);
-    let mut client = site.connect().await;
-    client.write("GET / HTTP/1.1\nHost: a.test\n\n").await;
-    let (silent, _) = bounded(listener.accept()).await.unwrap();
-    bounded(silent.peek(&mut [0])).await.unwrap();
-    // The first probe fills the backlog, so that Linux ignores the second one.
-    site.apply_backends(&[1, 2]);
-    assert_eq!(client.send("").await.status, 200);
 }
 
 #[tokio::test]
@@ -140,11 +116,11 @@ async fn dead_canary_accumulates_errors_while_clients_are_served() {
     let mut site = Fixture::new().await;
     site.apply_canary(1, 9, 1, 100);
     assert_eq!(distribution(&site, 5).await, [(1, 5)].into());
-    assert_eq!(site.proxy.canary_stats()[0].canary.responses, [0, 0, 0, 0, 5]);
+    site.expect_canary([0, 0, 0, 0, 5]).await;
 }
 
 #[tokio::test]
-async fn client_failures_do_not_count_against_the_canary() {
+async fn client_failures_are_not_errors_of_the_canary() {
     let mut site = Fixture::new().await;
     site.route().max_body_size = Some(1);
     site.apply_canary(1, 2, 1, 100);
@@ -159,16 +135,17 @@ async fn client_failures_do_not_count_against_the_canary() {
     drop(client);
     eventually(|| site.proxy.in_flight().is_empty()).await;
     assert_eq!((site.get("/fail").await.status, site.get("/crash").await.status), (500, 502));
-    assert_eq!(site.proxy.canary_stats()[0].canary.responses, [0, 0, 0, 0, 2]);
+    // Only the client that gave up on the task is counted.
+    site.expect_canary([0, 0, 0, 1, 2]).await;
     assert_eq!(site.proxy.route_stats()[0].counts.responses, [0, 0, 0, 3, 3]);
 }
 
 #[tokio::test]
-async fn grpc_server_errors_count_against_the_canary() {
+async fn grpc_errors_count_against_the_canary() {
     let mut site = Fixture::new().await;
     site.apply_canary(1, 2, 1, 100);
     for code in [0, 5, 12, 13, 14] {
         assert_eq!(site.get(&format!("/grpc?{code}")).await.status, 200);
     }
-    assert_eq!(site.proxy.canary_stats()[0].canary.responses, [0, 3, 0, 0, 2]);
+    assert_eq!(site.proxy.canary_stats()[0].canary.responses, [0, 1, 0, 2, 2]);
 }

@@ -1,6 +1,6 @@
 //! A proxy with two running backends. Backend N has the address 127.0.0.N, and those above 2 refuse connections.
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use model::{RouteSpec, RouteTls, ServiceId, TaskId};
 use parking_lot::Mutex;
 use proxy::{Limits, Options, Proxy, Scheme};
 use tokio::io::BufReader;
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use super::backend::{self, Observed};
 use super::client::{Connection, Reply, bounded};
@@ -25,6 +25,8 @@ pub const NO_LIMITS: Limits = Limits {
     shutdown_grace: NEVER,
     pool_timeout: NEVER,
     ejection_time: NEVER,
+    overdue_time: NEVER,
+    probe_port: 9,
 };
 
 pub struct Fixture {
@@ -112,6 +114,13 @@ impl Fixture {
         self.apply();
     }
 
+    /// Waits until the canary has these counts in the status classes.
+    pub async fn expect_canary(&self, responses: [u64; 5]) {
+        let counts = || self.proxy.canary_stats()[0].canary;
+        eventually(|| counts().requests() >= responses.iter().sum()).await;
+        assert_eq!(counts().responses, responses);
+    }
+
     pub async fn connect(&self) -> Connection<TcpStream> {
         Connection(BufReader::new(connect(&self.http).await))
     }
@@ -134,6 +143,18 @@ pub async fn connect(listener: &TcpListener) -> TcpStream {
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     stream.set_nodelay(true).unwrap();
     stream
+}
+
+/// Occupies an address that neither accepts nor refuses connections. Linux ignores them while the backlog is full.
+pub async fn black_hole(address: SocketAddr) -> (tokio::net::TcpListener, TcpStream) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(address).unwrap();
+    let listener = socket.listen(0).unwrap();
+
+    let queued = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    rustix::event::poll(&mut [rustix::event::PollFd::new(&listener, rustix::event::PollFlags::IN)], None).unwrap();
+    (listener, queued)
 }
 
 pub fn task(number: u8) -> ProxyBackend {

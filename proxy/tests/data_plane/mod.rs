@@ -7,6 +7,7 @@ mod client;
 mod fixture;
 mod lifecycle;
 mod limits;
+mod outcomes;
 mod protocols;
 mod routing;
 mod tls;

@@ -37,6 +37,8 @@ struct Evidence {
     requests: u64,
     errors: u64,
     error_rate: f64,
+    client_errors: u64,
+    client_error_rate: f64,
     mean: String,
     p95: String,
 }
@@ -76,6 +78,8 @@ fn evidence(version: &'static str, counts: &RequestCounts) -> Evidence {
         requests: counts.requests(),
         errors: counts.errors(),
         error_rate: counts.error_rate(),
+        client_errors: counts.client_errors(),
+        client_error_rate: counts.client_error_rate(),
         mean: explain::canary::mean(counts),
         p95: explain::canary::p95(counts),
     }

@@ -32,8 +32,14 @@ const COLUMNS: Column<Evidence>[] = [
   { id: "requests", header: "Requests", cell: (row) => formatCount(row.requests), align: "right" },
   {
     id: "errors",
-    header: "5xx responses",
+    header: "5xx or aborted",
     cell: (row) => `${formatCount(row.errors)} (${percent(row.errorRate)})`,
+    align: "right",
+  },
+  {
+    id: "clientErrors",
+    header: "4xx or unfinished",
+    cell: (row) => `${formatCount(row.clientErrors)} (${percent(row.clientErrorRate)})`,
     align: "right",
   },
   { id: "mean", header: "Mean latency", cell: (row) => row.mean, align: "right" },

@@ -76,6 +76,8 @@ export interface Evidence {
   requests: number;
   errors: number;
   errorRate: number;
+  clientErrors: number;
+  clientErrorRate: number;
   mean: string;
   p95: string;
 }
