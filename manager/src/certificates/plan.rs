@@ -70,7 +70,8 @@ pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
 
 /// Returns when a host needs a certificate from `directory`, which is `None` for the local CA.
 fn due_at(record: &HostCertificate, directory: Option<&str>, now: Timestamp) -> Timestamp {
-    let current = record.issued.as_ref().filter(|issued| issued.directory.as_deref() == directory);
+    let current =
+        record.issued.as_ref().filter(|issued| issued.directory.as_deref() == directory && record.retained.is_none());
     match (&record.failure, current) {
         // A time so far ahead was written by a leader with a wrong clock.
         (Some(failure), _) if failure.retry_at.since(now) > RETRY_AFTER_MAX * 2 => now,

@@ -1,12 +1,14 @@
 use model::proxy::AcmeChallenge;
 use model::{RouteSpec, RouteTls, SecretData, ServiceSpec, Timestamp};
 
-use super::plan::{BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failure, plan};
+use super::plan::{BATCH_MAX, FailureKind, ORDERS_MAX, UNUSED_MAX, after_failure, after_success, plan};
 use super::*;
 use crate::deployer::{Scope, admit};
-use crate::state::certificates::{AcmeAccount, AcmeOrder, AcmeSettings, CertificateError, Issued, inspect};
+use crate::state::certificates::{
+    AcmeAccount, AcmeOrder, AcmeSettings, CertificateError, Issued, check_successor, inspect,
+};
 use crate::state::{ApplyError, Entry, codec};
-use crate::test_fixture::{STACK, TestCluster, rolling, stack};
+use crate::test_fixture::{STACK, TestCluster, rolling, secret, stack};
 
 const HOST: &str = "shop.example.com";
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -49,6 +51,72 @@ fn renewal_is_due_after_two_thirds_or_a_change_of_directory() {
     assert_eq!(plan(&world.state, &idle, now).order, [HOST]);
     assert!(world.state.host_credentials(HOST).certificate.is_some());
     assert!(matches!(world.try_apply([late]), Err(ApplyError::Stale { .. })));
+}
+
+/// Deploys the host with a certificate from secrets, and returns that certificate.
+fn deploy_own(world: &mut TestCluster) -> Option<KeyedCertificate> {
+    let pair = issue(HOST, world.now).pair;
+    let secrets = vec![secret("chain", &pair.chain), secret("key", str::from_utf8(pair.key.reveal()).unwrap())];
+    let tls = RouteTls::Secrets { certificate: "chain".into(), key: "key".into() };
+
+    world.up(model::Stack { secrets, ..web([HOST.into()], &tls) }).unwrap();
+    world.converge();
+    Some(world.state.user_certificate("chain", "key").unwrap())
+}
+
+/// Deploys the host without secrets, and returns the certificate that then serves it.
+fn deploy(world: &mut TestCluster, tls: &RouteTls) -> Option<KeyedCertificate> {
+    world.up(web([HOST.into()], tls)).unwrap();
+    world.converge();
+    world.state.host_credentials(HOST).certificate
+}
+
+#[test]
+fn own_certificate_serves_until_its_successor_is_issued() {
+    let mut world = TestCluster::new(1);
+    let own = deploy_own(&mut world);
+    assert_eq!(deploy(&mut world, &RouteTls::Local), own);
+    assert_eq!(deploy(&mut world, &RouteTls::Auto), own);
+    assert_eq!(plan(&world.state, &BTreeSet::new(), world.now).order, [HOST]);
+
+    let failed = after_failure(&world.state.certificates.hosts[HOST], FailureKind::Rejected, "no", world.now);
+    world.apply([put(HOST, failed.clone(), u64::MAX)]);
+    let mut without_secrets = world.state.clone();
+    without_secrets.secrets.clear();
+    assert_eq!(without_secrets.host_credentials(HOST).certificate, own);
+    assert!(without_secrets.certificate_status(HOST).unwrap().expires_at > world.now);
+
+    let issued = acme_record(world.now).issued.unwrap();
+    world.apply([put(HOST, after_success(&failed, issued.clone()), u64::MAX)]);
+    assert_eq!(world.state.host_credentials(HOST).certificate.as_ref(), Some(&issued.pair));
+
+    // The second change needs no order.
+    deploy_own(&mut world);
+    assert_eq!(deploy(&mut world, &RouteTls::Auto), Some(issued.pair));
+}
+
+#[test]
+fn own_certificate_does_not_outlive_its_https_route() {
+    let mut world = TestCluster::new(1);
+    deploy_own(&mut world);
+    deploy(&mut world, &RouteTls::Auto);
+
+    deploy(&mut world, &RouteTls::Off);
+
+    assert_eq!(deploy(&mut world, &RouteTls::Auto), None);
+}
+
+#[test]
+fn expired_or_future_certificate_replaces_no_valid_one() {
+    let day = |number| Timestamp(1).plus(DAY * number);
+    let [expired, valid, future] = [10, 200, 400].map(|number| issue(HOST, day(number)).pair);
+    let check = |serving, next| check_successor(serving, next, HOST, day(201));
+
+    assert_eq!(check(Some(&valid), &expired), Err(CertificateError::NotCurrent));
+    assert_eq!(check(Some(&valid), &future), Err(CertificateError::NotCurrent));
+    assert_eq!(check(Some(&valid), &valid), Ok(()));
+    assert_eq!(check(Some(&expired), &expired), Ok(()));
+    assert_eq!(check(None, &expired), Ok(()));
 }
 
 #[test]
@@ -128,6 +196,7 @@ fn commands_and_state_round_trip_and_need_feature_level_two() {
             key: pair.key.clone(),
             challenge: Some(challenge),
         }),
+        retained: Some(pair.clone()),
         ..after_failure(&acme_record(now), FailureKind::Validation, "c", now)
     };
     let changes = [

@@ -6,7 +6,7 @@ use model::{RouteTls, ServiceSpec};
 use tonic::Status;
 
 use crate::certificates::plan::is_renewing;
-use crate::state::certificates::{CertificateChange, inspect};
+use crate::state::certificates::{CertificateChange, check_successor};
 use crate::state::{Command, Entry, State, next_state};
 use crate::store::now;
 
@@ -62,7 +62,9 @@ pub fn check_user_certificates(state: &State, commands: &[Command]) -> Result<()
     for spec in specs {
         for route in &spec.routes {
             let RouteTls::Secrets { certificate, key } = &route.tls else { continue };
-            if let Err(error) = after.user_certificate(certificate, key).and_then(|pair| inspect(&pair, &route.host)) {
+            let serving = state.host_credentials(&route.host).certificate;
+            let check = |next| check_successor(serving.as_ref(), &next, &route.host, now());
+            if let Err(error) = after.user_certificate(certificate, key).and_then(check) {
                 let reason = format!("it cannot use the secrets {certificate} and {key}: {error}");
                 let error = crate::state::ApplyError::Route { service: spec.name.clone(), route: route.name(), reason };
                 return Err(super::to_status(&error.into()));

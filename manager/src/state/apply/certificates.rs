@@ -1,12 +1,14 @@
 //! Applies changes to the certificates of routes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::CertificateSource;
 
 use super::{ApplyError, Draft};
-use crate::state::Event;
 use crate::state::certificates::{AcmeSettings, CertificateChange, HostCertificate};
+use crate::state::routes::all_routes;
+use crate::state::{Event, State};
 
 impl Draft<'_> {
     pub(super) fn change_certificates(&mut self, change: &CertificateChange) -> Result<(), ApplyError> {
@@ -36,6 +38,42 @@ impl Draft<'_> {
         }
         self.events.insert(Event::Certificates);
         Ok(())
+    }
+
+    /// Keeps a user's certificate in service when its host changes to ACME or the local CA. The certificate is copied,
+    /// because its secrets may be removed before the successor is issued.
+    pub(super) fn retain_user_certificates(&mut self, before: &State) {
+        let changed = self.events.iter().filter_map(|event| match event {
+            Event::Service(id) => before.services.get(id),
+            _ => None,
+        });
+        let hosts: BTreeSet<&str> = changed.flat_map(all_routes).map(|route| route.host.as_str()).collect();
+
+        for host in hosts {
+            let retained = match (before.certificate_source(host), self.state.certificate_source(host)) {
+                (_, None | Some(CertificateSource::Secrets)) => None,
+                (Some(CertificateSource::Secrets), Some(CertificateSource::Acme))
+                    if self.has_acme_certificate(host) =>
+                {
+                    None
+                }
+                (Some(CertificateSource::Secrets), _) => before.host_credentials(host).certificate,
+                _ => continue,
+            };
+
+            if retained.as_ref() != self.state.certificates.hosts.get(host).and_then(|it| it.retained.as_ref()) {
+                self.edit_certificate(host).retained = retained;
+                self.events.insert(Event::Certificates);
+            }
+        }
+    }
+
+    /// Returns whether the host still has a certificate from the current ACME server that needs no renewal.
+    fn has_acme_certificate(&self, host: &str) -> bool {
+        let certificates = &self.state.certificates;
+        certificates.hosts.get(host).and_then(|record| record.issued.as_ref()).is_some_and(|issued| {
+            issued.directory.as_deref() == Some(certificates.acme.directory_url()) && issued.renew_at() > self.now
+        })
     }
 
     fn set_acme(&mut self, settings: AcmeSettings) {

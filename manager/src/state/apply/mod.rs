@@ -79,6 +79,7 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
     for command in &entry.commands {
         draft.apply_command(command)?;
     }
+    draft.retain_user_certificates(before);
     let Draft { mut state, events, version, .. } = draft;
     if events.is_empty() {
         return Ok(None);

@@ -28,7 +28,7 @@ impl State {
         {
             (Some(RouteTls::Secrets { certificate, key }), _) => (self.user_certificate(certificate, key).ok(), None),
             (Some(_), Some(record)) => (
-                record.issued.as_ref().map(|issued| issued.pair.clone()),
+                record.retained.clone().or_else(|| Some(record.issued.as_ref()?.pair.clone())),
                 record.order.as_ref().and_then(|order| order.challenge.clone()),
             ),
             _ => (None, None),
@@ -46,7 +46,9 @@ impl State {
                 Err(error) => status.error = error.to_string(),
             }
         } else if let Some(record) = self.certificates.hosts.get(host) {
-            if let Some(issued) = &record.issued {
+            if let Some(retained) = &record.retained {
+                (status.issuer, status.expires_at) = inspect(retained, host).unwrap_or_default();
+            } else if let Some(issued) = &record.issued {
                 status.issuer.clone_from(&issued.issuer);
                 (status.expires_at, status.next_attempt) = (issued.expires_at, issued.renew_at());
             }

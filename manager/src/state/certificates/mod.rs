@@ -12,7 +12,7 @@ use imbl::OrdMap;
 use model::proxy::{AcmeChallenge, KeyedCertificate};
 use model::{SecretData, Timestamp};
 
-pub use x509::{CertificateError, inspect};
+pub use x509::{CertificateError, check_successor, inspect};
 
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// Limits the rate of orders if a CA issues certificates that are about to expire.
@@ -63,6 +63,8 @@ pub struct HostCertificate {
     /// The state version of the last change.
     pub version: u64,
     pub issued: Option<Issued>,
+    /// A copy of the user's certificate that the host had before. It serves until the next certificate is issued.
+    pub retained: Option<KeyedCertificate>,
     pub order: Option<AcmeOrder>,
     pub failure: Option<OrderFailure>,
     /// Whether the next order uses TLS-ALPN-01 rather than HTTP-01.

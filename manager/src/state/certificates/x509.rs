@@ -8,6 +8,8 @@ use rustls::sign::CertifiedKey;
 
 /// The largest chain or key, in bytes. Every node receives both.
 const PEM_MAX: usize = 64 << 10;
+/// How far the clock of a certificate's issuer may be ahead.
+const CLOCK_SKEW_SECONDS: i64 = 60;
 
 /// The reason why a certificate is unusable. The messages never quote the input, which may be any secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -22,6 +24,10 @@ pub enum CertificateError {
     Key,
     #[error("the key does not match the first certificate of the chain")]
     KeyMismatch,
+    #[error(
+        "the certificate has expired or is not valid yet, and would replace a valid one; use a current certificate, or remove the route first"
+    )]
+    NotCurrent,
     #[error("the certificate is not valid for {host}: its subject alternative names are [{names}]")]
     WrongName { host: String, names: String },
 }
@@ -51,6 +57,33 @@ pub fn inspect(pair: &KeyedCertificate, host: &str) -> Result<(String, Timestamp
     let issuer = Vec::from_iter(issuer.filter_map(|part| part.as_str().ok())).join(" ");
     let issuer = issuer.chars().filter(|character| !character.is_control()).take(100).collect();
     Ok((issuer, api::identity::not_after(&leaf).ok_or(CertificateError::Certificate)?))
+}
+
+/// Checks that `next` can take over from the certificate that serves `host`.
+///
+/// # Errors
+/// Fails like [`inspect`], or if only `serving` is within its validity period.
+pub fn check_successor(
+    serving: Option<&KeyedCertificate>,
+    next: &KeyedCertificate,
+    host: &str,
+    now: Timestamp,
+) -> Result<(), CertificateError> {
+    inspect(next, host)?;
+
+    if !is_current(next, now) && serving.is_some_and(|serving| is_current(serving, now)) {
+        return Err(CertificateError::NotCurrent);
+    }
+    Ok(())
+}
+
+fn is_current(pair: &KeyedCertificate, now: Timestamp) -> bool {
+    let Ok(leaf) = CertificateDer::from_pem_slice(pair.chain.as_bytes()) else { return false };
+    let Ok((_, parsed)) = x509_parser::parse_x509_certificate(&leaf) else { return false };
+
+    let validity = parsed.validity();
+    let seconds = validity.not_before.timestamp() - CLOCK_SKEW_SECONDS..=validity.not_after.timestamp();
+    seconds.contains(&(now.0 / 1_000_000_000))
 }
 
 fn covers(name: &str, host: &str) -> bool {

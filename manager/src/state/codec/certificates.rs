@@ -125,7 +125,8 @@ impl From<wire::OrderFailure> for OrderFailure {
 
 impl From<HostCertificate> for wire::HostCertificate {
     fn from(value: HostCertificate) -> Self {
-        let HostCertificate { version, issued, order, failure, prefers_tls_alpn, is_renewal_requested } = value;
+        let HostCertificate { version, issued, order, failure, prefers_tls_alpn, is_renewal_requested, retained } =
+            value;
         Self {
             version,
             issued: issued.map(Into::into),
@@ -133,13 +134,15 @@ impl From<HostCertificate> for wire::HostCertificate {
             failure: failure.map(Into::into),
             prefers_tls_alpn,
             is_renewal_requested,
+            retained: retained.map(encode_pair),
         }
     }
 }
 
 impl From<wire::HostCertificate> for HostCertificate {
     fn from(value: wire::HostCertificate) -> Self {
-        let wire::HostCertificate { version, issued, order, failure, prefers_tls_alpn, is_renewal_requested } = value;
+        let wire::HostCertificate { version, issued, order, failure, prefers_tls_alpn, is_renewal_requested, retained } =
+            value;
         Self {
             version,
             issued: issued.map(Into::into),
@@ -147,6 +150,7 @@ impl From<wire::HostCertificate> for HostCertificate {
             failure: failure.map(Into::into),
             prefers_tls_alpn,
             is_renewal_requested,
+            retained: retained.map(decode_pair),
         }
     }
 }
