@@ -109,3 +109,24 @@ fn permanently_unhealthy_tasks_do_not_block_update() {
     let update = world.service("web").update.clone().unwrap();
     assert!(update.state == UpdateState::Completed && update.completed_at > Timestamp::NEVER, "{update:?}");
 }
+
+#[test]
+fn jobs_and_migrations_have_a_health_check_only_if_they_declare_one() {
+    let [mut job, mut checked, migrate, mut web] = ["job", "checked", "migrate", "web"].map(|key| rolling(key, |_| ()));
+    job.mode = model::ServiceMode::GlobalJob;
+    job.normalize_job_restart();
+    checked.mode = job.mode;
+    checked.normalize_job_restart();
+    checked.container.healthcheck.get_or_insert_default().retries = Some(3);
+    let completed = dependency(DependencyCondition::ServiceCompletedSuccessfully);
+    web.depends_on.insert("migrate".into(), completed);
+
+    let mut world = TestCluster::new(1);
+    world.up(stack([job, checked, migrate, web])).unwrap();
+    world.reconcile();
+
+    for (key, is_disabled) in [("job", true), ("checked", false), ("migrate", true), ("web", false)] {
+        let test = world.tasks(key)[0].spec.container.healthcheck.clone().and_then(|check| check.test);
+        assert_eq!(test, is_disabled.then_some(model::HealthTest::Disabled), "{key}");
+    }
+}
