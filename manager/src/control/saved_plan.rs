@@ -110,12 +110,25 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
     }
 }
 
+/// Returns the plan without the nodes of its tasks. They are a prediction, which any other deployment can change.
+/// Whether a task fits on some node remains part of the plan.
+fn without_placement(service: &ServicePlan) -> ServicePlan {
+    let mut service = service.clone();
+    for task in &mut service.tasks {
+        task.from.clear();
+        task.to.clear();
+        task.pending_reason.iter_mut().for_each(String::clear);
+    }
+    service
+}
+
 /// Describes how the plan's effects now differ from the saved ones.
 fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<String> {
     let mut drift = Vec::new();
     let names = |services: &[ServicePlan]| services.iter().map(|service| service.name.clone()).collect::<BTreeSet<_>>();
     for name in names(&saved.services).union(&names(&now.services)) {
-        let of = |services: &[ServicePlan]| services.iter().find(|service| service.name == *name).cloned();
+        let of =
+            |services: &[ServicePlan]| services.iter().find(|service| service.name == *name).map(without_placement);
         let (then, now) = (of(&saved.services), of(&now.services));
         if then == now {
             continue;
@@ -129,7 +142,7 @@ fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<S
             (true, Some(service)) => {
                 format!("service {name} was modified at {}", service.meta.updated_at.to_rfc3339())
             }
-            (false, _) => format!("the placement of service {name}'s tasks has changed"),
+            (false, _) => format!("service {name} would now start, stop or leave pending other tasks"),
         });
     }
     let objects = non_container_steps(&now.steps);
@@ -146,9 +159,24 @@ fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<S
 
 #[cfg(test)]
 mod tests {
+    use api::control::TaskPlan;
     use model::{ClusterId, SECRET_LEN, SecretData};
 
     use super::*;
+
+    #[test]
+    fn another_node_is_no_drift_but_no_node_is() {
+        let services = |to: &str, pending_reason| {
+            let tasks = vec![TaskPlan { to: to.into(), pending_reason, ..TaskPlan::default() }];
+            vec![ServicePlan { name: "web".into(), tasks, ..ServicePlan::default() }]
+        };
+        let saved = SavedPlan { services: services("a", None), ..SavedPlan::default() };
+        let drift =
+            |services| describe_drift(&State::default(), &saved, &PlanResponse { services, ..Default::default() });
+
+        assert_eq!(drift(services("b", None)).len(), 0);
+        assert_eq!(drift(services("", Some("no node has enough memory".into()))).len(), 1);
+    }
 
     #[test]
     fn plan_key_uses_manager_secret_with_external_ca() {
