@@ -81,7 +81,8 @@ mod tests {
         let mut node = crate::test_fixture::node(1, "b");
         let (key, address) = (model::MeshKey::new([1; 32]), [10, 0, 0, 2].into());
         let images = Some(std::net::SocketAddr::new(address, 2377));
-        node.description.mesh = Some(model::WireGuardEndpoint { key, address, port: 2378, images, mtu: None });
+        node.description.mesh =
+            Some(model::WireGuardEndpoint { key, address, port: 2378, images, mtu: None, stale_since: None });
         let mut state = ClusterState::default();
         state.put_node(node);
         let describe = |current, total, from: &str, retry_reason: Option<&str>| {

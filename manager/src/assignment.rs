@@ -207,7 +207,8 @@ pub(crate) fn is_address_owned_by(network: &Network, address: IpAddr, node: Node
 
 /// Returns the WireGuard endpoint of a member. A node without a key has not joined yet, or has left.
 fn peer(node: &Node) -> Option<WireGuardEndpoint> {
-    node.description.mesh.filter(|_| !node.key.is_empty())
+    let endpoint = node.description.mesh.filter(|_| !node.key.is_empty())?;
+    Some(WireGuardEndpoint { stale_since: node.stale_since, ..endpoint })
 }
 
 /// Returns whether the network is confined to each node: every node has a separate bridge or link, so Orca does not

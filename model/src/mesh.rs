@@ -87,6 +87,9 @@ pub struct WireGuardEndpoint {
     /// The size in bytes of the largest packet that the node accepts from other nodes. `None` if not reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mtu: Option<u32>,
+    /// A copy of [`crate::Node::stale_since`] in the assignments of other nodes. A reported value is ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale_since: Option<u64>,
 }
 
 impl WireGuardEndpoint {

@@ -219,6 +219,10 @@ pub struct Node {
     /// if there is none.
     #[serde(default)]
     pub agent_key: Vec<u8>,
+    /// The state version at which the node went down, until it has applied current assignments again. Its proxy, load
+    /// balancers and DNS records may use outdated addresses meanwhile (ADR 81).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale_since: Option<u64>,
 }
 
 /// The properties that a node reports to the managers.
@@ -333,7 +337,7 @@ impl Node {
     /// Creates a node with the default spec and no keys, address or Raft identity.
     pub fn new(id: NodeId, meta: Meta, description: NodeDescription, state: NodeState) -> Self {
         let (spec, key, manager, address) = (NodeSpec::default(), Vec::new(), None, String::new());
-        Self { id, meta, description, state, spec, key, manager, address, agent_key: Vec::new() }
+        Self { id, meta, description, state, spec, key, manager, address, agent_key: Vec::new(), stale_since: None }
     }
 
     /// Returns whether the node's agent has ever opened a session.

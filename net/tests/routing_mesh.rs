@@ -8,7 +8,7 @@ use net::Network;
 use net::mesh::packet::vxlan;
 use net::mesh::{MeshBackend, RoamedEndpoints};
 use net::peers::{Ingress, Mesh, Peer, assign_zones};
-use net::plan::{AttachmentPlan, IngressPlan, MeshPlan, NodeKey, NodePlan, PortPlan};
+use net::plan::{AttachmentPlan, HiddenAddresses, IngressPlan, MeshPlan, NodeKey, NodePlan, PortPlan};
 
 use crate::topology::{HOST, HOST6, OUTSIDE, Topology, apply, attachment, dual_stack_plan, key, next_datagram, port};
 
@@ -70,6 +70,8 @@ struct Cluster {
     tunnels: [MeshBackend; 2],
     network: Network,
     plan: NodePlan,
+    /// The plan of the other node.
+    other: NodePlan,
     t: Topology,
 }
 
@@ -148,7 +150,7 @@ impl Cluster {
         while !t.request("a", "udp", remote[0], 80).starts_with("r ") {
             assert!(Instant::now() < deadline, "the mesh did not come up in time");
         }
-        Self { tunnels, network, plan, t }
+        Self { tunnels, network, plan, other, t }
     }
 
     /// Replaces the host's firewall, as a reload does, and lets the node repair its own rules.
@@ -280,6 +282,33 @@ fn marks_zones_and_policy_routing_cannot_make_packets_loop() {
         cluster.t.sh("host", &format!("{rules}; {divert}"));
     }
     cluster.assert_blocked(&nft(&[mark]), 0);
+}
+
+#[test]
+fn stale_node_cannot_reach_a_hidden_container() {
+    let cluster = Cluster::new();
+    let Cluster { t, other, .. } = &cluster;
+    let addresses = &other.attachments[0].addresses;
+    let network = Network::new(other.node_key.clone());
+    let hidden = HiddenAddresses {
+        addresses: addresses.iter().copied().collect(),
+        peers: [NodeId::from_random(NODES[0])].into(),
+    };
+
+    for (hidden, is_served) in [(vec![hidden], false), (Vec::new(), true)] {
+        let plan = NodePlan { hidden, ..other.clone() };
+        let report = t.within("outside", || network.apply(&plan).unwrap());
+        assert!(report.failures.is_empty(), "{:?}", report.failures);
+
+        let mut responses = cluster.request_all("client")[4..].to_vec();
+        responses.extend(addresses.iter().map(|address| t.request("a", "tcp", *address, 80)));
+        for response in &responses {
+            assert_eq!(response.starts_with("r "), is_served, "{responses:?}");
+        }
+
+        let outgoing = t.request("r", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80);
+        assert!(outgoing.starts_with("a "), "{outgoing}");
+    }
 }
 
 /// Builds an IPv4 datagram to port 99, without a UDP checksum.

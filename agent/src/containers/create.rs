@@ -66,6 +66,7 @@ impl ContainerManagerInner {
             ports,
             auto_remove,
             publish_all,
+            address_version: 0,
             volumes_from: volumes_from::sources(&spec.mounts),
             attach,
             task,
@@ -127,8 +128,7 @@ impl ContainerManagerInner {
                 other if record.project().is_some() => self.executor.networks().canonicalize(other)?,
                 other => resolve_links(&state, self.executor.networks().canonicalize(other)?)?,
             };
-            record.attachments =
-                self.executor.networks().allocate_addresses(&record, &state.entries.held_addresses(id))?;
+            self.executor.networks().allocate_addresses(&mut record, &state.entries.held_addresses(id))?;
             self.executor.networks().set_default_host_ip(&mut record)?;
             check_families(&record)?;
             self.choose_ports(&state, id, &mut record.ports)?;
@@ -179,6 +179,7 @@ impl ContainerManagerInner {
             ports: task.spec.ports.clone(),
             auto_remove: false,
             publish_all: false,
+            address_version: 0,
             volumes_from: volumes_from::sources(&task.spec.container.mounts),
             // Docker Compose sets these flags on the containers that it starts.
             attach: AttachConfig { stdout: true, stderr: true, ..AttachConfig::default() },

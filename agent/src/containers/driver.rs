@@ -195,7 +195,7 @@ impl ContainerManagerInner {
                 complete_record(&mut entry.record, &image, self.executor.volumes(), &pending_removal)?;
             self.emit_volume_events("create", &created);
             entry.machine.set_policy(policy);
-            entry.record.attachments = self.executor.networks().allocate_addresses(&entry.record, &held)?;
+            self.executor.networks().allocate_addresses(&mut entry.record, &held)?;
             self.executor.networks().set_default_host_ip(&mut entry.record)?;
             entry.record.clone()
         };
@@ -218,11 +218,10 @@ impl ContainerManagerInner {
         let mut state = self.state.lock();
         let held = HeldAddresses { is_starting: true, ..state.entries.held_addresses(id) };
         let entry = state.entries.get_mut(&id)?;
-        let attachments = match self.executor.networks().allocate_addresses(&entry.record, &held) {
-            Ok(attachments) => attachments,
-            Err(error) => return Some(Err(error)),
-        };
         let mut record = entry.record.clone();
+        if let Err(error) = self.executor.networks().allocate_addresses(&mut record, &held) {
+            return Some(Err(error));
+        }
         if has_dynamic_ports(&record)
             && let Err(error) = self.choose_ports(&state, id, &mut record.ports)
         {
@@ -236,8 +235,8 @@ impl ContainerManagerInner {
         }
         let entry = state.entries.get_mut(&id)?;
         entry.addressed_generation = entry.machine.generation();
-        if attachments != entry.record.attachments || record.ports != entry.record.ports {
-            (entry.record.attachments, entry.record.ports) = (attachments, record.ports);
+        if record != entry.record {
+            entry.record = record;
             self.db.save_container(&entry.record);
         }
         Some(Ok(entry.record.clone()))

@@ -116,7 +116,7 @@ impl ContainerManager {
             let preferred = specs.iter().take_while(|other| other.gateway_priority >= spec.gateway_priority).count();
             specs.insert(preferred, AttachmentSpec { network: name, local: !view.assigned, ..spec });
             record.network = resolve_links(state, NetworkMode::Networks(specs))?;
-            record.attachments = networks.allocate_addresses(record, &state.entries.held_addresses(id))?;
+            networks.allocate_addresses(record, &state.entries.held_addresses(id))?;
             Ok(())
         })
         .await
@@ -171,6 +171,7 @@ impl ContainerManager {
             if let Some(entry) = state.entries.get_mut(&id) {
                 entry.record.network = record.network.clone();
                 entry.record.attachments = record.attachments.clone();
+                entry.record.address_version = record.address_version;
             }
             (before, record)
         };

@@ -65,6 +65,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         ports,
         auto_remove,
         publish_all,
+        address_version,
         volumes_from,
         attach,
         task,
@@ -112,6 +113,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         lifecycle: Some(lifecycle_to_wire(lifecycle)),
         status: Some(status.into()),
         publish_all,
+        address_version,
         volumes_from,
         // Omit the default value, so that the encoding matches records from the first releases.
         attach_config: (attach != AttachConfig::default()).then(|| attach.into()),
@@ -130,6 +132,7 @@ pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerReco
         ports: all(wire.ports)?,
         auto_remove: wire.auto_remove,
         publish_all: wire.publish_all,
+        address_version: wire.address_version,
         volumes_from: wire.volumes_from,
         attach: wire.attach_config.unwrap_or_default().into(),
         task: wire

@@ -38,6 +38,7 @@ pub(crate) fn record() -> ContainerRecord {
         }],
         auto_remove: true,
         publish_all: false,
+        address_version: 0,
         volumes_from: Vec::new(),
         attach: model::AttachConfig::default(),
         task: Some(TaskRef {
@@ -165,6 +166,7 @@ fn network_and_secret() -> Assignments {
         port: 2378,
         images: None,
         mtu: None,
+        stale_since: None,
     };
     let secret = SecretData::new(b"a-very-secret-word".to_vec());
     Assignments {

@@ -392,7 +392,14 @@ impl ApplyLoop {
         let port = self.controller.assignments().data_path_port;
         let (end, failure) = match (report, port, self.controller.advertise_addr()) {
             (Some(MeshReport::Up(key)), Some(port), Some(address)) => (
-                Some(WireGuardEndpoint { key, address, port, images: None, mtu: Some(self.controller.mesh_mtu()) }),
+                Some(WireGuardEndpoint {
+                    key,
+                    address,
+                    port,
+                    images: None,
+                    mtu: Some(self.controller.mesh_mtu()),
+                    stale_since: None,
+                }),
                 None,
             ),
             (Some(MeshReport::Down(reason)), ..) => (None, Some(reason)),

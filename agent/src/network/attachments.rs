@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use model::{
     Assignments, Attachment, AttachmentSpec, ContainerId, DnsConfig, IpSubnet, NetworkDriver, NetworkId, NodeId,
@@ -106,10 +107,21 @@ impl NetworkController {
 
     /// Allocates addresses for a container, keeping its existing ones where possible. `held` lists the addresses of
     /// other containers.
-    pub fn allocate_addresses(&self, record: &ContainerRecord, held: &HeldAddresses) -> Result<Vec<Attachment>> {
+    pub fn allocate_addresses(&self, record: &mut ContainerRecord, held: &HeldAddresses) -> Result<()> {
         // A one-off container is not a task, but it may still join its project's networks.
         let networks = self.resolve(&record.network, record.task.is_none() && !record.is_one_off())?;
-        networks.iter().map(|(spec, network)| self.allocate_on_network(record, spec, network, held)).collect()
+        let allocate = |(spec, network): &(_, _)| self.allocate_on_network(record, spec, network, held);
+        let attachments = networks.iter().map(allocate).collect::<Result<Vec<_>>>()?;
+
+        // While a project's container is stopped, its address on a local network is free for other services.
+        let was_released = held.is_starting && record.task.is_some() && !record.is_balanced();
+        if was_released || attachments != record.attachments {
+            let stale_since = self.assignments().peers.values().filter_map(|peer| peer.stale_since).max();
+            record.address_version = stale_since.unwrap_or_default();
+        }
+
+        record.attachments = attachments;
+        Ok(())
     }
 
     fn allocate_on_network(
@@ -148,6 +160,9 @@ impl NetworkController {
         if let Some(reason) = chosen.find_map(reason) {
             return Err(fail(reason));
         }
+        let service = record.task.map(|owner| owner.service);
+        let mut recent = self.state.lock().recent_backends.of_other_services(network.id, service, Instant::now());
+        recent.retain(|address| !(held.is_using_own && kept.contains(address)));
         let mut addresses = Vec::new();
         for family in Family::ALL {
             let fixed = match family {
@@ -171,7 +186,8 @@ impl NetworkController {
             let kept = kept.or_else(|| range.nth(task?.task.bits() % range.size()));
             let mut used = used.clone();
             used.extend(network.fixed.iter().filter(|_| fixed.is_none()));
-            let chosen = choose(&subnets, &blocks, (&used, &avoided), fixed, kept);
+            let choose_without = |used: &[IpAddr]| choose(&subnets, &blocks, (used, &avoided), fixed, kept);
+            let chosen = choose_without(&[&used[..], &recent].concat()).or_else(|_| choose_without(&used));
             addresses.push(chosen.map_err(|error| fail(error.to_string()))?);
         }
         if addresses.is_empty() {

@@ -9,7 +9,7 @@ use net::plan::{NetworkPlan, NodePlan};
 use net::resolve::Tables;
 
 use super::names::{add_containers, empty_zones};
-use super::plan::{Inputs, Sandbox, Sandboxes, attach, route_targets, standalone_ports};
+use super::plan::{Inputs, Sandbox, Sandboxes, attach, hidden_addresses, route_targets, standalone_ports};
 
 /// Returns the attachments, ports and DNS records of the containers added between `before` and `now`. `networks` are
 /// the networks of the previous plan. Returns `None` if anything else has changed.
@@ -44,6 +44,9 @@ pub fn incremental_plan(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inp
         }
     }
     let added_only = Inputs { sandboxes: &added, ..*now };
+    if !hidden_addresses(&added_only).is_empty() {
+        return None;
+    }
     part.ports = standalone_ports(&part, &added_only).into_values().collect();
     let mut names = empty_zones(now, &part.networks);
     add_containers(&mut names, &added_only);

@@ -21,6 +21,7 @@ mod mesh;
 mod names;
 pub mod plan;
 mod ports;
+mod recent_backends;
 mod rejected;
 mod remote_names;
 pub mod resolved;
@@ -186,9 +187,7 @@ impl NetworkController {
 
     /// Stores new assignments and requests an update of DNS records and firewall rules.
     pub fn set_assignments(&self, node: NodeId, assigned: Arc<Assignments>) {
-        let mut state = self.state.lock();
-        (state.node, state.assigned) = (node, assigned);
-        drop(state);
+        self.state.lock().assign(node, assigned);
         self.request_apply();
     }
 
@@ -453,6 +452,7 @@ impl NetworkController {
             netns: self.paths.netns(record.id, generation),
             ready: false,
             attachments: self.sandbox_attachments(record),
+            address_version: record.address_version,
             ports: record.ports.clone(),
             has_embedded_dns: self.needs_embedded_dns(record),
             has_ndots: etc_files::has_ndots(&dns),

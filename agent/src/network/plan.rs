@@ -12,8 +12,8 @@ use model::{
 };
 use net::peers::{Ingress, Mesh, Peer, assign_zones};
 use net::plan::{
-    AttachmentPlan, Family, HostAccess, IngressPlan, MAX_BACKENDS, MeshPlan, NetworkPlan, NodeKey, NodePlan, PortPlan,
-    ProxyPlan, VipPlan,
+    AttachmentPlan, Family, HiddenAddresses, HostAccess, IngressPlan, MAX_BACKENDS, MeshPlan, NetworkPlan, NodeKey,
+    NodePlan, PortPlan, ProxyPlan, VipPlan,
 };
 
 use super::BRIDGE;
@@ -44,6 +44,8 @@ pub struct Sandbox {
     pub ready: bool,
     /// The attachments, in order of preference for the default route and for published ports.
     pub attachments: Vec<SandboxAttachment>,
+    /// Peers that have been stale since this state version may not connect to the container.
+    pub address_version: u64,
     /// The ports that the container itself publishes, each with its host port set.
     pub ports: Vec<PortSpec>,
     /// Whether the container has the embedded DNS server. Once it has, it keeps the server for the rest of the run,
@@ -181,6 +183,7 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     plan_vips(&mut plan, inputs);
     plan_ports(&mut plan, inputs);
     plan.proxy = plan_proxy(&plan, inputs);
+    plan.hidden = hidden_addresses(inputs);
     for endpoint in inputs.assigned.endpoints.values() {
         let serves = backend_filter(endpoint, inputs.node);
         for backend in &endpoint.backends {
@@ -195,6 +198,28 @@ pub fn plan(inputs: &Inputs<'_>) -> NodePlan {
     let lost = inputs.assigned.endpoints.values().flat_map(|endpoint| endpoint.orphaned_addresses.iter().copied());
     plan.orphaned_addresses = lost.filter(|address| !plan.running.contains(address) && !is_here(address)).collect();
     plan
+}
+
+/// Hides from each stale peer the addresses that containers got after it went down (ADR 81).
+pub(super) fn hidden_addresses(inputs: &Inputs<'_>) -> Vec<HiddenAddresses> {
+    let mut groups: BTreeMap<BTreeSet<IpAddr>, BTreeSet<NodeId>> = BTreeMap::new();
+    for (node, peer) in &inputs.assigned.peers {
+        let Some(stale_since) = peer.stale_since else { continue };
+
+        let newer = inputs.sandboxes.values().filter(|active| active.address_version >= stale_since);
+        // Other nodes reach a standalone container only on a swarm network.
+        let reachable = newer.flat_map(|active| {
+            let attachments = active.attachments.iter();
+            attachments.filter(|on| active.service.is_some() || inputs.assigned.networks.contains_key(&on.network))
+        });
+        let addresses: BTreeSet<IpAddr> = reachable.flat_map(|on| &on.addresses).copied().collect();
+
+        if !addresses.is_empty() {
+            groups.entry(addresses).or_default().insert(*node);
+        }
+    }
+
+    groups.into_iter().map(|(addresses, peers)| HiddenAddresses { addresses, peers }).collect()
 }
 
 /// Plans the HTTP proxy's traffic. A container is a target for as long as it runs, because other nodes may receive

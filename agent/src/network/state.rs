@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use model::{Assignments, ContainerId, LocalNetwork, NetworkId, NodeId};
 
 use super::NetnsOwner;
 use super::plan::Sandboxes;
+use super::recent_backends::RecentBackends;
 
 /// The controller's lifecycle. It only moves forward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +27,7 @@ pub(super) struct State {
     /// This node's ID as used in the current assignments.
     pub node: NodeId,
     pub assigned: Arc<Assignments>,
+    pub recent_backends: RecentBackends,
     /// Local-scope networks.
     pub local: Arc<BTreeMap<NetworkId, LocalNetwork>>,
     /// Warnings about networks that overlap host subnets which appeared after the network was created.
@@ -43,10 +46,14 @@ pub(super) struct State {
 
 impl State {
     pub fn new(node: NodeId, assigned: Assignments, local: BTreeMap<NetworkId, LocalNetwork>) -> Self {
+        let mut recent_backends = RecentBackends::default();
+        recent_backends.update(&assigned, node, Instant::now());
+
         Self {
             phase: Phase::Restoring,
             node,
             assigned: Arc::new(assigned),
+            recent_backends,
             local: Arc::new(local),
             overlaps: Vec::new(),
             sandboxes: Sandboxes::new(),
@@ -55,6 +62,13 @@ impl State {
             path_mtu: 0,
             daemon_ports: BTreeSet::new(),
         }
+    }
+
+    /// Replaces the assignments, which are those of `node`.
+    pub fn assign(&mut self, node: NodeId, assigned: Arc<Assignments>) {
+        self.recent_backends.update(&assigned, node, Instant::now());
+        self.node = node;
+        self.assigned = assigned;
     }
 
     /// Allows the plan to be applied, unless the network has already been torn down.

@@ -64,6 +64,7 @@ pub(super) fn sandbox(name: &str, networks: &[(u8, u8)]) -> Sandbox {
         has_embedded_dns: true,
         dns: Vec::new(),
         has_ndots: false,
+        address_version: 0,
         host_access: net::plan::HostAccess::default(),
     }
 }
@@ -135,6 +136,26 @@ pub(super) fn with_inputs<T>(
     evaluate(&Inputs { node, key: &key, bridge: &bridge, local, assigned: &assigned, excluded, sandboxes, mtu })
 }
 
+pub(super) fn peer(number: u8, stale_since: Option<u64>) -> (NodeId, model::WireGuardEndpoint) {
+    let key = model::MeshKey::new([number; 32]);
+    let address = [192, 0, 2, number].into();
+    let endpoint = model::WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since };
+    (NodeId::from_random(number.into()), endpoint)
+}
+
+#[test]
+fn container_is_hidden_only_from_peers_that_were_stale_when_it_got_its_address() {
+    let container = Sandbox { address_version: 20, ..sandbox("admin", &[(1, 70)]) };
+
+    let hidden = with_inputs(endpoint(EndpointMode::Vip, vec![]), container, |inputs| {
+        let peers = [peer(2, Some(10)), peer(3, Some(20)), peer(4, Some(21)), peer(5, None)].into();
+        plan(&Inputs { assigned: &Assignments { peers, ..inputs.assigned.clone() }, ..*inputs }).hidden
+    });
+
+    let peers = [2, 3].map(NodeId::from_random).into();
+    assert_eq!(hidden, [net::plan::HiddenAddresses { addresses: [address(1, 70).into()].into(), peers }]);
+}
+
 #[test]
 fn plan_is_valid_and_default_route_skips_internal_networks() {
     let plan = with_inputs(endpoint(EndpointMode::Vip, vec![]), sandbox("tool", &[(2, 70), (1, 70)]), plan);
@@ -199,6 +220,7 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         port: 2378,
         images: None,
         mtu: Some(1400),
+        stale_since: None,
     };
     let other = NodeId::from_random(2);
     let networks = [network(1, false), network(2, true)];

@@ -48,6 +48,9 @@ pub struct ContainerRecord {
     pub created_at: Timestamp,
     /// The container's networks and its addresses on them.
     pub attachments: Vec<Attachment>,
+    /// The latest [`model::Node::stale_since`] of any peer when the container got its addresses, or 0. A peer that has
+    /// been stale since then may know the addresses as those of another container.
+    pub address_version: u64,
     /// The container's volumes and their mount targets.
     pub volumes: Vec<VolumeUse>,
     /// The last stop, start or restart request that was applied to the container's task.

@@ -122,7 +122,9 @@ fn decode_data_path_port(number: u32) -> Result<u16, Error> {
 }
 
 impl From<model::WireGuardEndpoint> for types::WireGuardEndpoint {
-    fn from(model::WireGuardEndpoint { key, address, port, images, mtu }: model::WireGuardEndpoint) -> Self {
+    fn from(
+        model::WireGuardEndpoint { key, address, port, images, mtu, stale_since }: model::WireGuardEndpoint,
+    ) -> Self {
         let images = images.map(|images| images.to_string()).unwrap_or_default();
         Self {
             key: key.bytes().to_vec(),
@@ -130,6 +132,7 @@ impl From<model::WireGuardEndpoint> for types::WireGuardEndpoint {
             port: port.into(),
             images,
             mtu: mtu.unwrap_or_default(),
+            stale_since,
         }
     }
 }
@@ -138,7 +141,7 @@ impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
     type Error = Error;
 
     fn try_from(
-        types::WireGuardEndpoint { key, address, port: number, images, mtu }: types::WireGuardEndpoint,
+        types::WireGuardEndpoint { key, address, port: number, images, mtu, stale_since }: types::WireGuardEndpoint,
     ) -> Result<Self, Error> {
         let bytes =
             key.try_into().map_err(|key: Vec<u8>| Error::invalid("mesh.key", format!("{} bytes", key.len())))?;
@@ -149,7 +152,7 @@ impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
         let images = Some(images).filter(|images| !images.is_empty());
         let images = images.map(|images| parse_field("mesh.images", images)).transpose()?;
         let mtu = Some(mtu).filter(|mtu| *mtu != 0);
-        Ok(Self { key: model::MeshKey::new(bytes), address, port: number, images, mtu })
+        Ok(Self { key: model::MeshKey::new(bytes), address, port: number, images, mtu, stale_since })
     }
 }
 
@@ -385,7 +388,7 @@ impl fmt::Debug for types::RootRotation {
 
 impl From<model::Node> for types::Node {
     fn from(node: model::Node) -> Self {
-        let model::Node { id, meta, description, state, spec, key, manager, address, agent_key } = node;
+        let model::Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since } = node;
         Self {
             id: id.to_string(),
             meta: Some(meta.into()),
@@ -396,6 +399,7 @@ impl From<model::Node> for types::Node {
             manager: manager.map(Into::into),
             address,
             agent_key,
+            stale_since,
         }
     }
 }
@@ -404,7 +408,7 @@ impl TryFrom<types::Node> for model::Node {
     type Error = Error;
 
     fn try_from(node: types::Node) -> Result<Self, Error> {
-        let types::Node { id, meta, description, state, spec, key, manager, address, agent_key } = node;
+        let types::Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since } = node;
         Ok(Self {
             id: parse_field("node.id", id)?,
             meta: or_default(meta)?,
@@ -415,6 +419,7 @@ impl TryFrom<types::Node> for model::Node {
             manager: manager.map(TryInto::try_into).transpose()?,
             address,
             agent_key,
+            stale_since,
         })
     }
 }

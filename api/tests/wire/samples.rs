@@ -333,7 +333,14 @@ pub fn mesh_diff() -> AssignmentsDiff {
         .values_mut()
         .for_each(|network| drop(network.remote_prefixes.insert(node, remote_prefixes.clone())));
     let address = "192.0.2.7".parse().unwrap();
-    let end = WireGuardEndpoint { key: MeshKey::new([7; 32]), address, port: 2378, images: None, mtu: None };
+    let end = WireGuardEndpoint {
+        key: MeshKey::new([7; 32]),
+        address,
+        port: 2378,
+        images: None,
+        mtu: None,
+        stale_since: None,
+    };
     diff.upserts.peers.insert(node, end);
     AssignmentsDiff { removed_peers: vec![NodeId::from_random(36)], data_path_port: Some(Some(2378)), ..diff }
 }

@@ -28,7 +28,8 @@ pub fn description(node: NodeId) -> NodeDescription {
     let bytes = node.bits().to_be_bytes();
     let key = MeshKey::new(std::array::from_fn(|at| bytes[at % 16]));
     let address = IpAddr::from([100, bytes[13], bytes[14], bytes[15]]);
-    let mesh = Some(WireGuardEndpoint { key, address, port: model::MESH_PORT, images: None, mtu: None });
+    let mesh =
+        Some(WireGuardEndpoint { key, address, port: model::MESH_PORT, images: None, mtu: None, stale_since: None });
     NodeDescription { hostname: "worker".into(), nano_cpus: 1 << 32, memory: 1 << 32, mesh, ..Default::default() }
 }
 

@@ -174,3 +174,52 @@ services:
     let stats = clients.finish();
     assert!(stats.lost.is_empty() && stats.succeeded > 0, "{stats:?}");
 }
+
+#[test]
+fn node_without_a_daemon_reaches_no_other_service_at_a_reused_address() {
+    let mut cluster = start(1);
+    run(cluster.host(1), "network create -d overlay --subnet 10.66.0.0/24", "front");
+    let deploy = |host: &Host, name: &str| {
+        let command = serde_json::to_string(WHOAMI).unwrap();
+        let text = format!(
+            "
+services:
+  web:
+    image: busybox
+    hostname: {name}
+    command: [sh, -c, {command}]
+    stop_grace_period: 0s
+    ports: ['8080:80']
+    networks: {{front: {{ipv4_address: 10.66.0.200}}}}
+    x-orca-routes: [{{host: {name}, target: 80, tls: off}}]
+    deploy: {{placement: {{constraints: [node.hostname==host1]}}}}
+networks:
+  front: {{external: true}}
+"
+        );
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        host.ok(&["stack", "deploy", "--detach", "-c", file.path().to_str().unwrap(), name]);
+    };
+    let request = |cluster: &Cluster, host: usize, port: u16, name: &str| {
+        get(cluster.outside_command("curl"), &format!("{}:{port}", cluster.host(host).address()), name)
+    };
+    deploy(cluster.host(1), "public");
+    wait_for_route(&cluster, "public");
+    cluster.wait_for("the port is published", || request(&cluster, 2, 8080, "public").ends_with("200"));
+
+    cluster.kill_daemon(2);
+    cluster.wait_for("host2 is down", || cluster.host(1).ok(&["node", "ls"]).contains("Down"));
+    wait_for_route(&cluster, "public");
+
+    run(cluster.host(1), "stack rm --detach=false", "public");
+    deploy(cluster.host(1), "private");
+    cluster.wait_for("host3 serves the new service", || request(&cluster, 3, 80, "private").ends_with("200"));
+    for port in [80, 8080] {
+        let response = request(&cluster, 2, port, "public");
+        assert!(!response.contains("private"), "port {port}: {response}");
+    }
+
+    cluster.start_daemon(2);
+    wait_for_route(&cluster, "private");
+}

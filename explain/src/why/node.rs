@@ -166,8 +166,14 @@ mod tests {
         let nodes = [1, 2].map(|number| {
             let mut node = node(number, &format!("host{number}"));
             let key = model::MeshKey::new([number as u8; 32]);
-            let end =
-                model::WireGuardEndpoint { key, address: [192, 0, 2, 1].into(), port: 2378, images: None, mtu: None };
+            let end = model::WireGuardEndpoint {
+                key,
+                address: [192, 0, 2, 1].into(),
+                port: 2378,
+                images: None,
+                mtu: None,
+                stale_since: None,
+            };
             (node.key, node.description.mesh) = (vec![1], Some(end));
             node
         });

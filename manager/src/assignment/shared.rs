@@ -73,7 +73,7 @@ mod tests {
 
     fn register(number: u8, edit: fn(&mut NodeDescription)) -> Command {
         let (key, address) = (MeshKey::new([number; 32]), [192, 0, 2, number].into());
-        let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None });
+        let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None });
         let mut description = NodeDescription { mesh, ..description() };
         edit(&mut description);
         Command::RegisterNode { node: node(number.into()), description }
@@ -116,6 +116,27 @@ mod tests {
         assert!(agents.sync(&world.state) < AGENTS * 600);
         agents.fail_over();
         assert!(agents.sync(&world.state) < AGENTS * 1000);
+    }
+
+    #[test]
+    fn peer_is_stale_from_going_down_until_it_has_caught_up() {
+        let (mut world, mut agents) = swarm();
+        let went_down = Some(world.state.version + 1);
+        let down = || Command::SetNodeState { node: node(2), state: model::NodeState::Down };
+        let caught_up = || Command::NodeCaughtUp { node: node(2) };
+
+        for (command, expected) in [
+            (down(), went_down),
+            (register(2, |_| ()), went_down),
+            (down(), went_down),
+            (caught_up(), went_down),
+            (register(2, |_| ()), went_down),
+            (caught_up(), None),
+        ] {
+            world.apply([command]);
+            agents.sync(&world.state);
+            assert_eq!(agents.sessions[0].1.complete(node(1)).peers[&node(2)].stale_since, expected);
+        }
     }
 
     #[test]

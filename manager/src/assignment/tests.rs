@@ -265,6 +265,7 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
             port: 2378,
             images: None,
             mtu: None,
+            stale_since: None,
         };
         state.nodes.modify(node(byte.into()), |node| {
             (node.key, node.description.mesh) = (vec![byte], Some(end));

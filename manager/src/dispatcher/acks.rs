@@ -68,6 +68,13 @@ impl AckTracker {
         while !is_applied(&store.snapshot()) && changes.changed().await.is_ok() {}
     }
 
+    /// Waits until `node` has applied the state up to `version`.
+    pub async fn wait_for_node(&self, node: NodeId, version: u64) {
+        let mut changes = self.watch();
+        let is_applied = || self.term.lock().1.poll_applied(node, version);
+        while !is_applied() && changes.changed().await.is_ok() {}
+    }
+
     /// Delays task shutdowns in a node's assignments while load balancers may still route to those tasks. Returns the
     /// latest time to check again, or `None` if nothing was delayed.
     pub fn delay_shutdowns(&self, state: &State, assigned: &mut Assignments) -> Option<Instant> {

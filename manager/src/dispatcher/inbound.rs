@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::dispatcher::agent_message::Message as FromAgent;
 use api::dispatcher::{Acknowledge, AgentMessage, Heartbeat, TaskReport};
-use model::{NodeDescription, NodeId, TaskId, TaskStatus};
+use model::{NodeDescription, NodeId, NodeState, TaskId, TaskStatus};
 use prost::Message;
 use tokio::sync::mpsc::Permit;
 use tokio::sync::watch;
@@ -18,7 +18,7 @@ use super::status_batcher::Report;
 use crate::assignment::Event;
 use crate::authz::Caller;
 use crate::grpc_status::to_status;
-use crate::state::State;
+use crate::state::{Command, State};
 use crate::store::now;
 use crate::worker_input::{Account, Sender, truncated_lists, validate_description, validate_status};
 
@@ -137,6 +137,33 @@ impl Inbound<'_> {
                         return Status::cancelled("the session has ended");
                     }
                 }
+            }
+        }
+    }
+
+    /// Records when a node that was down has applied current assignments, so that it may reach new containers again.
+    /// Runs until the session ends.
+    pub async fn confirm_catch_up(&self, mut heartbeats: watch::Receiver<u64>) {
+        let store = &self.shared.store;
+        let node = self.node;
+        let stale_state = || store.snapshot().nodes.get(&node).and_then(|it| it.stale_since.and(Some(it.state)));
+
+        loop {
+            let mut changes = store.watch();
+            while stale_state() == Some(NodeState::Down) && changes.changed().await.is_ok() {}
+
+            if stale_state().is_some() {
+                let version = store.snapshot().version;
+                self.shared.acks.wait_for_node(node, version).await;
+                if let Err(error) = store.propose(vec![Command::NodeCaughtUp { node }]).await {
+                    tracing::warn!(%node, %error, "failed to record that the node has caught up, will retry");
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                }
+            }
+
+            // A node can also be marked down and return within one session.
+            if heartbeats.changed().await.is_err() {
+                return;
             }
         }
     }

@@ -155,6 +155,7 @@ async fn run(
         () = wait_for_term_end(&shared, term) => Some(Status::unavailable("this manager is no longer the leader: try another one")),
         end = inbound.receive(incoming, (&heartbeat_channel, &description_tx), &record_event) => end.err(),
         end = inbound.sync_description(description_rx) => Some(end),
+        () = inbound.confirm_catch_up(heartbeat_channel.subscribe()) => None,
         end = send(&shared, (node, agent, level), (session, &mut claim.changed, heartbeat_rx), &outgoing, &record_event) => end,
     };
     shared.sessions.release(&claim);

@@ -230,6 +230,8 @@ pub enum Command {
     SetRebalance { service: ServiceId, on: bool, expected_version: u64 },
     /// Records that a node has left the cluster.
     NodeLeft { node: NodeId },
+    /// Records that a node which was down has applied current assignments.
+    NodeCaughtUp { node: NodeId },
     /// Makes one node the only manager, using its current state. The other managers are removed from the cluster.
     ForceNewCluster(Box<ForceNewCluster>),
     /// Sets or clears the autolock key of the managers.

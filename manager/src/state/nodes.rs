@@ -147,6 +147,7 @@ mod tests {
             port: 1,
             images: Some(([10, 0, 0, key], 1).into()),
             mtu: None,
+            stale_since: None,
         });
         let state = [NodeState::Unknown, NodeState::Ready, NodeState::Down][usize::from(state)];
         let node = Node::new(id, Meta::default(), NodeDescription { mesh, ..NodeDescription::default() }, state);

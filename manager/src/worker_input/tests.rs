@@ -26,7 +26,7 @@ fn admit(node: NodeId, key: u8) -> Command {
 fn mesh(key: u8, address: &str) -> NodeDescription {
     let (key, address) = (MeshKey::new([key; 32]), address.parse().unwrap());
     NodeDescription {
-        mesh: Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None }),
+        mesh: Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None }),
         ..description()
     }
 }

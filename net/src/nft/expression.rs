@@ -136,6 +136,10 @@ fn write_match(a: &mut Attributes, family: Family, condition: &Match) {
             ct_original(a, CT_ZONE, FIRST_REGISTER);
             compare(a, CMP_NEQ, &[0; 2]);
         }
+        Match::InZone(zone) => {
+            ct_original(a, CT_ZONE, FIRST_REGISTER);
+            compare(a, CMP_EQ, &zone.to_ne_bytes());
+        }
         Match::Marked(mark) => {
             meta(a, META_MARK, FIRST_REGISTER);
             compare(a, CMP_EQ, &mark.to_ne_bytes());

@@ -103,6 +103,7 @@ pub(crate) fn plan() -> NodePlan {
         running: BTreeSet::new(),
         draining: BTreeSet::new(),
         orphaned_addresses: BTreeSet::new(),
+        hidden: Vec::new(),
     }
 }
 

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use model::{ContainerId, Firewall, GatewayMode, IpSubnet, NetworkDriver, NetworkId, Protocol};
+use model::{ContainerId, Firewall, GatewayMode, IpSubnet, NetworkDriver, NetworkId, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
 
 use crate::peers::{ConntrackZone, Mesh};
@@ -77,6 +77,17 @@ pub struct NodePlan {
     /// the nodes that ran the tasks cannot.
     #[serde(default)]
     pub orphaned_addresses: BTreeSet<IpAddr>,
+    /// The local containers that nodes with outdated assignments may not reach.
+    #[serde(default)]
+    pub hidden: Vec<HiddenAddresses>,
+}
+
+/// Addresses of local containers that some peers may still associate with other containers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HiddenAddresses {
+    pub addresses: BTreeSet<IpAddr>,
+    /// The peers whose new connections to the addresses are refused.
+    pub peers: BTreeSet<NodeId>,
 }
 
 /// The connections that HTTP proxies accept and open on this node.
@@ -262,6 +273,7 @@ impl NodePlan {
             running: BTreeSet::new(),
             draining: BTreeSet::new(),
             orphaned_addresses: BTreeSet::new(),
+            hidden: Vec::new(),
         }
     }
 

@@ -34,6 +34,7 @@ use super::load_balancer::{IDLE_PORTS, balancer_sets, idle_ports};
 use super::mesh::{MeshRules, remote_set_name};
 use super::ports::PortSets;
 use super::proxy::{self, ProxyRules};
+use super::stale_peers;
 use super::{Action, Chain, Datum, Element, Field, Hook, Match, Rule, Ruleset, Set, TableFamily, Type};
 use crate::plan::{AttachmentPlan, Family, NetworkPlan, NodePlan};
 
@@ -80,6 +81,7 @@ impl Ruleset {
         sets.extend(snat_ports(family, plan).into_iter().flatten());
         sets.extend(host_isolation::sets(family, plan));
         sets.extend(host_input::ports(family, plan).into_iter().flatten());
+        sets.extend(stale_peers::sets(family, plan));
         keep_capacity(previous, &mut sets);
 
         let mut chains = vec![reject_all(), lost_backend()];
@@ -100,6 +102,7 @@ impl Ruleset {
             nat_postrouting(family, plan, cross_node.ingress),
         ]);
         chains.extend(ingress.iter().flat_map(|ingress| ingress.base_chains(&prefix)));
+        chains.extend(stale_peers::base_chain(family, plan));
         chains.extend(firewall(family, plan));
         chains.extend(host_input::reinject_chain(family, plan));
         chains.extend(host_input::confine_copies(plan));

@@ -22,6 +22,7 @@ mod mesh;
 mod ports;
 mod proxy;
 mod stale_conntrack;
+mod stale_peers;
 mod text;
 
 use std::collections::BTreeMap;
@@ -269,6 +270,8 @@ pub enum Match {
     ReplyDirection,
     /// The connection has a conntrack zone, which means that another node forwarded it here.
     HasZone,
+    /// The node with this conntrack zone forwarded the connection here.
+    InZone(u16),
     /// The packet has this mark.
     Marked(u32),
     /// The packet comes from a socket of another user. A packet of a closed socket does not match.

@@ -196,6 +196,7 @@ impl fmt::Display for Match {
             Self::OriginalDirection => f.write_str("ct direction original"),
             Self::ReplyDirection => f.write_str("ct direction reply"),
             Self::HasZone => f.write_str("ct original zone != 0"),
+            Self::InZone(zone) => write!(f, "ct original zone {zone}"),
             Self::Marked(mark) => write!(f, "meta mark 0x{mark:08x}"),
             Self::NotFromUser(user) => write!(f, "meta skuid != {user}"),
             Self::IsSyn => f.write_str("tcp flags syn"),

@@ -341,6 +341,7 @@ pub fn plan(topology: &mut Topology) -> NodePlan {
         running: Default::default(),
         draining: Default::default(),
         orphaned_addresses: Default::default(),
+        hidden: Vec::new(),
     }
 }
 

@@ -316,6 +316,7 @@ mod tests {
             port: 2378,
             images: None,
             mtu: None,
+            stale_since: None,
         };
         let peers: BTreeMap<_, _> = (1..=3).map(|n| (NodeId::from_random(n.into()), end(n))).collect();
         let state = |n, last_handshake_age_ms| PeerState {

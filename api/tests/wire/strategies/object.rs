@@ -128,9 +128,9 @@ prop_compose! {
 prop_compose! {
     fn mesh_end()(
         key in any::<[u8; 32]>(), address in any::<IpAddr>(), port in 1u16.., images in any::<Option<(IpAddr, u16)>>(),
-        mtu in maybe(1u32..),
+        mtu in maybe(1u32..), stale_since in any::<Option<u64>>(),
     ) -> WireGuardEndpoint {
-        WireGuardEndpoint { key: MeshKey::new(key), address, port, images: images.map(Into::into), mtu }
+        WireGuardEndpoint { key: MeshKey::new(key), address, port, images: images.map(Into::into), mtu, stale_since }
     }
 }
 
@@ -194,11 +194,11 @@ prop_compose! {
         labels in btree_map(text(), text(), 0..3),
         key in proptest::collection::vec(any::<u8>(), 0..8),
         manager in proptest::option::of((any::<u64>(), text())),
-        (address, agent_key) in (text(), proptest::collection::vec(any::<u8>(), 0..8)),
+        (address, agent_key, stale_since) in (text(), proptest::collection::vec(any::<u8>(), 0..8), any::<Option<u64>>()),
     ) -> Node {
         let manager = manager.map(|(raft, address)| RaftMember { raft, address });
         let spec = NodeSpec { role, availability, labels };
-        Node { id, meta, description, state, spec, key, manager, address, agent_key }
+        Node { id, meta, description, state, spec, key, manager, address, agent_key, stale_since }
     }
 }
 

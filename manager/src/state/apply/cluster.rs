@@ -50,7 +50,8 @@ impl Draft<'_> {
 
     pub(super) fn put_node(&mut self, node: Node) {
         self.events.insert(Event::Node(node.id));
-        self.state.nodes.insert(node.id, Node { meta: self.updated_meta(node.meta), ..node });
+        let stale_since = node.stale_since.or((node.state == NodeState::Down).then_some(self.version));
+        self.state.nodes.insert(node.id, Node { meta: self.updated_meta(node.meta), stale_since, ..node });
     }
 
     /// Marks a node as ready and stores its description. In a swarm the node must have been admitted first. A
@@ -81,6 +82,14 @@ impl Draft<'_> {
             if state == NodeState::Ready {
                 self.trigger_auto_rebalance();
             }
+        }
+        Ok(())
+    }
+
+    pub(super) fn node_caught_up(&mut self, id: NodeId) -> Result<(), ApplyError> {
+        let node = self.node(id)?;
+        if node.state == NodeState::Ready && node.stale_since.is_some() {
+            self.put_node(Node { stale_since: None, ..node });
         }
         Ok(())
     }

@@ -179,6 +179,7 @@ impl Draft<'_> {
             Command::SetRebalance { service, on, expected_version } => {
                 self.set_rebalance(*service, *on, *expected_version)
             }
+            Command::NodeCaughtUp { node } => self.node_caught_up(*node),
             Command::NodeLeft { node } => self.node_left(*node),
             Command::ForceNewCluster(refound) => self.force_new_cluster(refound),
             Command::RotateCa(next) => self.rotate_ca(next),

@@ -273,6 +273,7 @@ impl TryFrom<wire::Command> for Command {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetRebalance { service, on, expected_version }
             }
+            Wire::NodeCaughtUp(node) => Self::NodeCaughtUp { node: parse(node)? },
             Wire::NodeLeft(node) => Self::NodeLeft { node: parse(node)? },
             Wire::SetFirewallRule(wire::SetFirewallRule { rule, remove }) => {
                 let FirewallRule { clients, access } = required(rule, "rule")?;

@@ -191,6 +191,7 @@ impl From<Command> for wire::Command {
             Command::SetRebalance { service, on, expected_version } => {
                 Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }
+            Command::NodeCaughtUp { node } => Wire::NodeCaughtUp(node.to_string()),
             Command::NodeLeft { node } => Wire::NodeLeft(node.to_string()),
             Command::ForceNewCluster(refound) => Wire::ForceNewCluster((*refound).into()),
             Command::SetFirewallRule { clients, access } => {

@@ -79,7 +79,7 @@ fn duplicate_wireguard_key_is_rejected() {
     }
     let register = |id, key| {
         let (key, address) = (MeshKey::new([key; 32]), [192, 0, 2, 1].into());
-        let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None });
+        let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None });
         let description = NodeDescription { hostname: format!("host{id}"), mesh, ..description() };
         Command::RegisterNode { node: node(id), description }
     };

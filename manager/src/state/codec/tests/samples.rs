@@ -369,6 +369,7 @@ pub fn mesh_commands() -> Vec<Command> {
         port: 7_000,
         images: None,
         mtu: None,
+        stale_since: None,
     };
     let description = NodeDescription { mesh: Some(end), ..description() };
     let mut commands = cluster_commands();
@@ -390,6 +391,7 @@ pub fn mesh_state() -> State {
         port: 7_000,
         images: None,
         mtu: None,
+        stale_since: None,
     };
     state.nodes.modify(NODE, |node| {
         node.description.mesh = Some(end);
