@@ -83,6 +83,7 @@ mod unlock_key;
 mod update_config;
 pub mod user;
 mod volume;
+mod volume_access;
 mod volume_move;
 
 pub use address::*;
@@ -131,4 +132,5 @@ pub use time::*;
 pub use unlock_key::*;
 pub use update_config::*;
 pub use volume::*;
+pub use volume_access::*;
 pub use volume_move::*;

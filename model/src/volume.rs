@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::volume_access::is_per_task;
 use crate::{ContainerSpec, MountSource, NodeId, Service, TemplateContext, VolumeId};
 
 /// The label that marks a volume, or all volumes of a service, as disposable if it is `true`. Such a volume does not
@@ -63,8 +64,7 @@ impl<'a> SlotVolume<'a> {
         container.mounts.iter().filter_map(move |mount| {
             let MountSource::Volume { name: Some(template), spec, .. } = &mount.source else { return None };
             let can_move = !service.spec.mode.is_global() && service.spec.placement.node.is_none();
-            let is_per_task = template.contains(".Task.ID") || template.contains(".Task.Name");
-            let is_disposable = is_per_task || is_cache(&spec.labels) || is_cache(&service.spec.labels);
+            let is_disposable = is_per_task(template) || is_cache(&spec.labels) || is_cache(&service.spec.labels);
             (can_move && spec.driver_opts.is_empty() && !is_disposable).then_some(Self { service, slot, template })
         })
     }

@@ -13,7 +13,7 @@ use crate::mounts::{Volumes, payloads_exist};
 use crate::offload::blocking;
 use crate::record::TaskRef;
 use crate::task::Event;
-use crate::worker::{self, Action, Observed, ObservedContainer, first_revision};
+use crate::worker::{self, Action, Observed, ObservedContainer, VolumeWriter, first_revision};
 use crate::{Result, clock, signal};
 
 /// The environment variable that passes the fencing token to a container.
@@ -99,6 +99,9 @@ impl ContainerManagerInner {
                 intent: entry.record.intent,
                 is_idle: !entry.machine.is_active(),
                 keeps_volumes: entry.record.task.is_some_and(|owner| owner.volumes_since.is_some()),
+                writer: entry.record.task.and_then(|owner| {
+                    VolumeWriter::new(owner.service, owner.slot, &entry.record.spec.mounts, entry.machine.may_run())
+                }),
             };
             (entry.record.id, observed)
         });

@@ -193,6 +193,9 @@ fn lifecycle_to_wire(lifecycle: PersistedState) -> wire::LifecycleState {
             DesiredState::Ready => wire::lifecycle_state::Goal::Ready(true),
             DesiredState::Run => wire::lifecycle_state::Goal::Run(true),
             DesiredState::AwaitLease => wire::lifecycle_state::Goal::Hold(true),
+            DesiredState::AwaitVolumes { writer } => {
+                wire::lifecycle_state::Goal::AwaitVolumes(writer.map(|id| id.to_string()).unwrap_or_default())
+            }
             DesiredState::Shutdown => wire::lifecycle_state::Goal::End(true),
             DesiredState::Remove { volumes, force } => {
                 wire::lifecycle_state::Goal::Remove(wire::Remove { volumes, force })
@@ -238,6 +241,7 @@ fn lifecycle_from_wire(lifecycle: wire::LifecycleState) -> DecodeResult<Persiste
             wire::lifecycle_state::Goal::Ready(_) => DesiredState::Ready,
             wire::lifecycle_state::Goal::Run(_) => DesiredState::Run,
             wire::lifecycle_state::Goal::Hold(_) => DesiredState::AwaitLease,
+            wire::lifecycle_state::Goal::AwaitVolumes(id) => DesiredState::AwaitVolumes { writer: id.parse().ok() },
             wire::lifecycle_state::Goal::End(_) => DesiredState::Shutdown,
             wire::lifecycle_state::Goal::Remove(wire::Remove { volumes, force }) => {
                 DesiredState::Remove { volumes, force }

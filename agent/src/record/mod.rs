@@ -206,6 +206,12 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
             let image = record.spec.image.split('@').next().unwrap_or_default();
             format!("preparing image {image}, volumes and networks")
         }
+        (ContainerState::Prepared | ContainerState::Exited, _)
+            if let DesiredState::AwaitVolumes { writer: Some(writer) } = machine.desired_state() =>
+        {
+            let volumes = Vec::from_iter(record.spec.mounts.iter().filter_map(model::Mount::exclusive_volume));
+            format!("waiting for container {} to stop writing to volume {}", writer.short(), volumes.join(" or "))
+        }
         (ContainerState::Prepared, _) => "ready to start".into(),
         (ContainerState::Starting, _) => "starting".into(),
         (ContainerState::Running { .. }, _) => match machine.hook() {

@@ -259,10 +259,9 @@ impl StateMachine {
         if keep || self.desired_state == desired_state {
             return;
         }
-        // A container that was only waiting for a lease starts again regardless of its restart policy.
-        if (self.desired_state, desired_state) == (DesiredState::AwaitLease, DesiredState::Run)
-            && !self.is_task_finished()
-        {
+        // A container that was only waiting for a lease or a volume starts again regardless of its restart policy.
+        let was_waiting = matches!(self.desired_state, DesiredState::AwaitLease | DesiredState::AwaitVolumes { .. });
+        if was_waiting && desired_state == DesiredState::Run && !self.stopped && !self.is_task_finished() {
             self.rerun = self.rerun || self.state == ContainerState::Exited || self.is_stopping();
         }
         self.desired_state = desired_state;
@@ -461,12 +460,12 @@ impl StateMachine {
             }
             DesiredState::Created => Vec::new(),
             // A container that should stay stopped is prepared too, as with `docker create`.
-            DesiredState::Ready | DesiredState::AwaitLease | DesiredState::Run if self.state == ContainerState::New => {
+            _ if self.state == ContainerState::New => {
                 self.state = ContainerState::Preparing;
                 self.advance(TaskState::Preparing);
                 vec![Action::Prepare]
             }
-            DesiredState::Ready => {
+            DesiredState::Ready | DesiredState::AwaitVolumes { .. } => {
                 if self.state == ContainerState::Exited && self.rerun {
                     self.advance(TaskState::Ready);
                 }
@@ -511,7 +510,9 @@ impl StateMachine {
             DesiredState::Run => self.stopped || self.rerun,
             DesiredState::AwaitLease | DesiredState::Shutdown | DesiredState::Remove { .. } => true,
             // The container was adopted by a task that may not run yet.
-            DesiredState::Ready | DesiredState::Created => self.stopped || self.rerun,
+            DesiredState::Ready | DesiredState::Created | DesiredState::AwaitVolumes { .. } => {
+                self.stopped || self.rerun
+            }
         };
         // A run whose `post_start` hooks failed is stopped too.
         if must_stop || self.post_start_killed || self.post_start_failed || self.must_stop_unhealthy() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{Health, TaskState, Timestamp};
+use model::{ContainerId, Health, TaskState, Timestamp};
 
 /// The state that a container should reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -16,6 +16,11 @@ pub enum DesiredState {
     Run,
     /// The container is prepared, but does not run until the node has a lease. Its task stays active meanwhile.
     AwaitLease,
+    /// The container is prepared, but does not start while an earlier container may write to one of its volumes.
+    AwaitVolumes {
+        /// The container to wait for, or `None` until the node has looked for one.
+        writer: Option<ContainerId>,
+    },
     /// The container is stopped, and its files are kept.
     Shutdown,
     /// The container is stopped and removed.

@@ -90,6 +90,11 @@ impl StateMachine {
         matches!(self.state, ContainerState::Starting | ContainerState::Running { .. } | ContainerState::Waiting { .. })
     }
 
+    /// Returns whether the container runs, or could start without a change of its desired state.
+    pub fn may_run(&self) -> bool {
+        self.is_active() || self.desired_state == DesiredState::Run && !self.task_state.is_terminal()
+    }
+
     /// Returns the container's status as Docker reports it.
     pub fn phase(&self) -> ContainerPhase {
         match self.state {

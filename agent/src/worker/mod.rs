@@ -5,12 +5,15 @@
 
 #[cfg(test)]
 mod tests;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Assignments, ContainerId, RunRequest, Task, TaskId, TaskState, Timestamp};
 
 use crate::task::DesiredState;
+pub use writers::VolumeWriter;
+use writers::Writers;
 
 /// The observed state of the tasks on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub struct ObservedContainer {
     pub is_idle: bool,
     /// Whether the container's anonymous volumes are kept for the next container in its slot.
     pub keeps_volumes: bool,
+    /// Set for a task's container that mounts a named volume writable.
+    pub writer: Option<VolumeWriter>,
 }
 
 /// A change needed to make the containers match the assignments.
@@ -68,8 +73,18 @@ pub fn first_revision(task: &Task, now: Timestamp) -> u64 {
     u64::try_from(now.0).unwrap_or(1).max(task.status.revision.saturating_add(REVISION_MARGIN))
 }
 
-/// Returns the desired state of a task's container, given whether the node has a lease.
+/// Returns the desired state of a container that a task creates or adopts, given whether the node has a lease. Only
+/// [`reconcile`] lets a container with an exclusive volume run.
 pub fn desired_state_of(task: &Task, leased: bool) -> DesiredState {
+    let is_writer = task.spec.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
+    match assigned_state(task, leased) {
+        DesiredState::Run if is_writer => DesiredState::AwaitVolumes { writer: None },
+        state => state,
+    }
+}
+
+/// Returns the state that the managers want for a task's container.
+fn assigned_state(task: &Task, leased: bool) -> DesiredState {
     match task.desired {
         TaskState::Remove | TaskState::Orphaned => removal(task.volumes_since.is_some()),
         state if state.is_terminal() => DesiredState::Shutdown,
@@ -98,15 +113,18 @@ pub fn after_removal(last: &Assignments) -> Assignments {
     kept
 }
 
-/// Returns the actions needed to make the containers match the assignments.
+/// Returns the actions needed to make the containers match the assignments. Stops and removals come first.
 pub fn reconcile(desired: &Assignments, observed: &Observed) -> Vec<Action> {
     let mut actions = Vec::new();
     let by_task: BTreeMap<TaskId, (&ContainerId, &ObservedContainer)> =
         observed.containers.iter().filter_map(|(id, c)| Some((c.task?, (id, c)))).collect();
     let mut adopted = BTreeSet::new();
+    let mut writers = Writers::new(desired, observed);
     for task in desired.tasks.values() {
         match by_task.get(&task.id) {
-            Some((id, container)) => reconcile_existing(task, (**id, container), observed.leased, &mut actions),
+            Some((id, container)) => {
+                reconcile_existing(task, (**id, container), observed.leased, &mut writers, &mut actions)
+            }
             None => {
                 let action = reconcile_missing(task, &by_task, observed);
                 if let Some(Action::Adopt { container, .. }) = action {
@@ -124,16 +142,24 @@ pub fn reconcile(desired: &Assignments, observed: &Observed) -> Vec<Action> {
     }
     let unassigned = observed.reports.keys().filter(|task| !desired.tasks.contains_key(task));
     actions.extend(unassigned.copied().map(Action::DropReport));
+
+    actions.sort_by_key(|action| !stops_container(action));
     actions
 }
 
-fn reconcile_existing(
+fn stops_container(action: &Action) -> bool {
+    let Action::SetDesiredState { desired_state, .. } = action else { return false };
+    matches!(desired_state, DesiredState::Shutdown | DesiredState::Remove { .. })
+}
+
+fn reconcile_existing<'a>(
     task: &Task,
-    (id, container): (ContainerId, &ObservedContainer),
+    (id, container): (ContainerId, &'a ObservedContainer),
     leased: bool,
+    writers: &mut Writers<'a>,
     actions: &mut Vec<Action>,
 ) {
-    let desired_state = desired_state_of(task, leased);
+    let mut desired_state = assigned_state(task, leased);
     if matches!(container.desired_state, DesiredState::Remove { .. }) {
         return;
     }
@@ -146,7 +172,16 @@ fn reconcile_existing(
     // A new leader may not know yet that the task was already ordered to shut down.
     let is_shutting_down = container.desired_state == DesiredState::Shutdown
         && matches!(desired_state, DesiredState::Ready | DesiredState::AwaitLease | DesiredState::Run);
-    if container.desired_state != desired_state && !is_shutting_down {
+    if container.desired_state == desired_state || is_shutting_down {
+        return;
+    }
+
+    if desired_state == DesiredState::Run
+        && let Err(writer) = writers.admit(id, container)
+    {
+        desired_state = DesiredState::AwaitVolumes { writer: Some(writer) };
+    }
+    if container.desired_state != desired_state {
         actions.push(Action::SetDesiredState { container: id, desired_state });
     }
 }

@@ -46,6 +46,7 @@ fn container(name: &str, task: Option<u8>, desired_state: DesiredState) -> Obser
         intent: RunRequest::default(),
         is_idle: true,
         keeps_volumes: false,
+        writer: None,
     }
 }
 
@@ -177,6 +178,65 @@ fn first_revision_increases_after_clock_is_set_back() {
 
 fn states() -> impl Strategy<Value = TaskState> {
     prop_oneof![Just(TaskState::Ready), Just(TaskState::Running), Just(TaskState::Shutdown), Just(TaskState::Remove)]
+}
+
+fn data_mount(read_only: bool, shared: bool) -> model::Mount {
+    let labels = [(model::SHARED_VOLUME_LABEL.to_owned(), shared.to_string())].into();
+    let spec = model::VolumeSpec { labels, ..Default::default() };
+    let source = model::MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec };
+    model::Mount { target: "/data".into(), read_only, source }
+}
+
+/// Returns the container of task `n`, which runs or has just been created.
+fn mounting(n: u8, service: u128, slot: u32, mount: model::Mount, runs: bool) -> (ContainerId, ObservedContainer) {
+    let state = if runs { DesiredState::Run } else { DesiredState::AwaitVolumes { writer: None } };
+    let writer = VolumeWriter::new(ServiceId::from_random(service), slot, &[mount], runs);
+    (id(n), ObservedContainer { writer, ..container(&n.to_string(), Some(n), state) })
+}
+
+fn set(n: u8, desired_state: DesiredState) -> Action {
+    Action::SetDesiredState { container: id(n), desired_state }
+}
+
+#[test]
+fn writer_waits_only_for_its_slot_and_for_unassigned_writers() {
+    let wait = DesiredState::AwaitVolumes { writer: Some(id(2)) };
+    for (service, slot, assigned, expected) in [
+        (1, 1, Some(TaskState::Running), wait),
+        (1, 1, Some(TaskState::Shutdown), wait),
+        (1, 2, None, wait),
+        (2, 1, Some(TaskState::Remove), wait),
+        (1, 2, Some(TaskState::Shutdown), DesiredState::Run),
+        (1, 2, Some(TaskState::Remove), DesiredState::Run),
+        (2, 1, Some(TaskState::Running), DesiredState::Run),
+    ] {
+        let tasks = assigned.map(|state| task(2, "2", state)).into_iter().chain([task(1, "1", TaskState::Running)]);
+        let mount = data_mount(false, false);
+        let now = observed([mounting(1, 1, 1, mount.clone(), false), mounting(2, service, slot, mount, true)]);
+        assert_eq!(reconcile(&desired(tasks), &now).last(), Some(&set(1, expected)), "{service} {slot} {assigned:?}");
+    }
+}
+
+#[test]
+fn readers_shared_volumes_and_stopped_writers_cause_no_wait() {
+    for (new, old, runs) in [
+        (data_mount(true, false), data_mount(false, false), true),
+        (data_mount(false, false), data_mount(true, false), true),
+        (data_mount(false, true), data_mount(false, false), true),
+        (data_mount(false, false), data_mount(false, false), false),
+    ] {
+        let now = observed([mounting(1, 1, 1, new, false), mounting(2, 1, 1, old, runs)]);
+        let actions = reconcile(&desired([task(1, "1", TaskState::Running)]), &now);
+        assert_eq!(actions, [set(2, REMOVE), set(1, DesiredState::Run)]);
+    }
+}
+
+#[test]
+fn one_pass_admits_one_writer_of_a_slot() {
+    let tasks = desired([task(1, "1", TaskState::Running), task(2, "2", TaskState::Running)]);
+    let now = observed([1, 2].map(|n| mounting(n, 1, 1, data_mount(false, false), false)));
+    let wait = DesiredState::AwaitVolumes { writer: Some(id(1)) };
+    assert_eq!(reconcile(&tasks, &now), [set(1, DesiredState::Run), set(2, wait)]);
 }
 
 /// Applies actions immediately, simulating the I/O layer.

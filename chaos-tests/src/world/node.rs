@@ -139,7 +139,8 @@ impl Node {
             let is_idle = !machine.is_active();
             let (name, task, intent) = (record.name.clone(), Some(record.task), record.intent);
             let desired_state = machine.desired_state();
-            Some((*id, ObservedContainer { name, task, desired_state, intent, is_idle, keeps_volumes: false }))
+            let writer = super::volumes::writer(record, machine.may_run());
+            Some((*id, ObservedContainer { name, task, desired_state, intent, is_idle, keeps_volumes: false, writer }))
         };
         Observed {
             containers: self.containers.iter().filter_map(container).collect(),

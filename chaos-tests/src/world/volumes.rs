@@ -1,10 +1,23 @@
 //! Simulates the data in the nodes' volumes. An ID stands for the contents of one copy.
 
+use agent::worker::VolumeWriter;
 use model::{ContainerId, VolumeId};
 
 use super::World;
+use super::node::ContainerRecord;
 use crate::mutant::Mutant;
 use crate::stacks::named_volumes;
+
+/// Describes the volumes that a container writes to, as the agent observes them.
+pub(super) fn writer(record: &ContainerRecord, may_run: bool) -> Option<VolumeWriter> {
+    let mut mounts = record.spec.mounts.clone();
+    for mount in &mut mounts {
+        if let model::MountSource::Volume { name: Some(name), .. } = &mut mount.source {
+            *name = name.replace("{{.Task.Slot}}", &record.slot.to_string());
+        }
+    }
+    VolumeWriter::new(record.service, record.slot, &mounts, may_run)
+}
 
 impl World {
     /// Mounts a container's volumes, and creates those that are missing. Returns `false` if the node lacks data that

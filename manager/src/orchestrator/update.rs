@@ -36,6 +36,10 @@ pub fn active_config(service: &Service) -> UpdateConfig {
     if service.spec.canary().is_some() {
         config.order = model::UpdateOrder::StartFirst;
     }
+    // The node would hold the new task back until the old one has stopped.
+    if service.spec.has_exclusive_volume() {
+        config.order = model::UpdateOrder::StopFirst;
+    }
     config
 }
 

@@ -1,0 +1,75 @@
+//! The rule that a task never writes to a local volume together with its predecessor (ADR 80).
+//!
+//! A container with such a volume gets the desired state `Run` only when its predecessors have exited and cannot start
+//! again. Desired states are persisted in order, so the rule also holds for restarts and after a reboot.
+
+use std::collections::BTreeSet;
+
+use model::{Assignments, ContainerId, Mount, ServiceId, Task, TaskState, has_shared_label};
+
+use super::{Observed, ObservedContainer};
+
+/// The named volumes that a task's container mounts writable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeWriter {
+    pub service: ServiceId,
+    pub slot: u32,
+    /// The names of the volumes.
+    pub volumes: BTreeSet<String>,
+    /// Those of the volumes for which the container waits for its predecessors.
+    pub exclusive: BTreeSet<String>,
+    /// Whether the container runs, or could start without a change of its desired state.
+    pub may_run: bool,
+}
+
+impl VolumeWriter {
+    /// Describes a container with `mounts`, whose templates must be expanded. Returns `None` if it writes to no volume.
+    pub fn new(service: ServiceId, slot: u32, mounts: &[Mount], may_run: bool) -> Option<Self> {
+        let volumes: BTreeSet<String> = mounts.iter().filter_map(Mount::writable_volume).map(Into::into).collect();
+        let exclusive = mounts.iter().filter_map(Mount::exclusive_volume).map(Into::into).collect();
+        (!volumes.is_empty()).then_some(Self { service, slot, volumes, exclusive, may_run })
+    }
+}
+
+/// The containers that may write to volumes, including those that the current pass has admitted.
+pub(super) struct Writers<'a> {
+    desired: &'a Assignments,
+    admitted: Vec<(ContainerId, &'a ObservedContainer)>,
+}
+
+impl<'a> Writers<'a> {
+    pub(super) fn new(desired: &'a Assignments, observed: &'a Observed) -> Self {
+        let containers = observed.containers.iter().map(|(id, container)| (*id, container));
+        let admitted = containers.filter(|(_, container)| container.writer.as_ref().is_some_and(|it| it.may_run));
+        Self { desired, admitted: admitted.collect() }
+    }
+
+    /// Lets a container run, or fails with the container that it must wait for.
+    pub(super) fn admit(&mut self, id: ContainerId, container: &'a ObservedContainer) -> Result<(), ContainerId> {
+        let Some(writer) = container.writer.as_ref().filter(|writer| !writer.may_run) else { return Ok(()) };
+
+        let service = self.desired.endpoints.get(&writer.service);
+        let is_shared = service.is_some_and(|service| has_shared_label(&service.labels));
+        if !is_shared && let Some((other, _)) = self.admitted.iter().find(|(_, other)| self.precedes(other, writer)) {
+            return Err(*other);
+        }
+
+        self.admitted.push((id, container));
+        Ok(())
+    }
+
+    /// Returns whether `next` takes over a volume from `container`, rather than sharing it on purpose.
+    fn precedes(&self, container: &ObservedContainer, next: &VolumeWriter) -> bool {
+        let Some(writer) = &container.writer else { return false };
+        let is_same_service = writer.service == next.service;
+        // A service that is renamed, or removed and created again, has a new ID. `up` removes such containers first.
+        let is_withdrawn = |task: &Task| {
+            let is_removed = task.desired == TaskState::Remove && !is_same_service && !task.is_compose_container();
+            is_removed || task.status.state == TaskState::Orphaned
+        };
+
+        let task = container.task.and_then(|task| self.desired.tasks.get(&task));
+        let is_earlier = is_same_service && writer.slot == next.slot || task.is_none_or(|task| is_withdrawn(task));
+        is_earlier && !writer.volumes.is_disjoint(&next.exclusive)
+    }
+}

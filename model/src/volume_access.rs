@@ -1,0 +1,65 @@
+//! Which volumes are local to a node, and which of them allow only one writer per slot (ADR 80).
+
+use std::collections::BTreeMap;
+
+use crate::{Mount, MountSource, ServiceSpec, VolumeSpec};
+
+/// The label that lets a task write to a volume while its predecessor still does, if it is `true`. On a service, it
+/// applies to all volumes.
+pub const SHARED_VOLUME_LABEL: &str = "io.orca.volume.shared";
+
+/// The types of network and cluster file systems, without the prefix `fuse.`.
+const NETWORK_FILE_SYSTEMS: &str = "9p afs beegfs ceph ceph-fuse cifs davfs gcsfuse gfs2 glusterfs gpfs juicefs \
+    lustre mfs nfs nfs4 ocfs2 rclone s3fs seaweedfs smb3 sshfs virtiofs";
+
+/// Returns whether a file system of this type, as in mount(8), has the same files on every node that mounts it.
+pub fn is_network_file_system(kind: &str) -> bool {
+    let kind = kind.strip_prefix("fuse.").unwrap_or(kind);
+    NETWORK_FILE_SYSTEMS.split(' ').any(|known| known == kind)
+}
+
+/// Returns whether the labels of a volume or service set [`SHARED_VOLUME_LABEL`].
+pub fn has_shared_label(labels: &BTreeMap<String, String>) -> bool {
+    labels.get(SHARED_VOLUME_LABEL).is_some_and(|value| value == "true")
+}
+
+/// Returns whether each task expands this volume name differently.
+pub(crate) fn is_per_task(template: &str) -> bool {
+    template.contains(".Task.ID") || template.contains(".Task.Name")
+}
+
+impl VolumeSpec {
+    /// Returns whether the options mount a network file system.
+    pub fn is_network(&self) -> bool {
+        self.driver_opts.get("type").is_some_and(|kind| is_network_file_system(kind))
+    }
+
+    /// Returns whether the data is on a disk of one node, as far as the options tell. Only the node knows whether the
+    /// directory of a bind-backed volume is on a network file system.
+    pub fn is_local(&self) -> bool {
+        let is_in_memory = self.driver_opts.get("type").is_some_and(|kind| kind == "tmpfs" || kind == "ramfs");
+        !is_in_memory && !self.is_network()
+    }
+}
+
+impl Mount {
+    /// Returns the name of the volume, if this is a writable mount of a named volume.
+    pub fn writable_volume(&self) -> Option<&str> {
+        let MountSource::Volume { name, .. } = &self.source else { return None };
+        name.as_deref().filter(|_| !self.read_only)
+    }
+
+    /// Returns the name of the volume, if this is a writable mount of a named local volume that is not marked as
+    /// shared, and that the next task of the slot would mount too.
+    pub fn exclusive_volume(&self) -> Option<&str> {
+        let MountSource::Volume { spec, .. } = &self.source else { return None };
+        self.writable_volume().filter(|name| spec.is_local() && !has_shared_label(&spec.labels) && !is_per_task(name))
+    }
+}
+
+impl ServiceSpec {
+    /// Returns whether a task must stop before its replacement starts, because both would write to one local volume.
+    pub fn has_exclusive_volume(&self) -> bool {
+        !has_shared_label(&self.labels) && self.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some())
+    }
+}
