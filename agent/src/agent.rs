@@ -166,6 +166,7 @@ impl Agent {
             tracing::info!(volume = record.name, "found a volume that is missing from the database");
             db.save_volume(&record);
         }
+        volumes.set_bindings(&networks.assignments().volumes);
         let image_sources =
             Arc::new(ImageSources::new(registries, ImagePeers::new(managers.clone(), networks.clone())));
         let lease = Arc::new(Lease::load(paths.lease()));
@@ -211,6 +212,7 @@ impl Agent {
         containers.recover(contents.containers).await;
         networks.finish_restore(used).await;
         loops.spawn(containers.clone().run_timer());
+        loops.spawn(containers.clone().watch_missing_volumes());
         loops.spawn(remove_build_containers(containers.clone()));
         loops.spawn(tag_replicator(&node).run_tag_sync());
         let mover = Arc::new(VolumeMover::new(node.clone(), managers.clone()));
@@ -378,7 +380,7 @@ async fn reconcile_loop(
     contents: watch::Sender<Arc<Assignments>>,
     handled_tx: watch::Sender<(MessageId, u64)>,
 ) {
-    let Node { containers, networks, proxy, events, .. } = &*node;
+    let Node { containers, networks, proxy, events, volumes, .. } = &*node;
     let mut changes = containers.changes();
     let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
     loop {
@@ -390,6 +392,10 @@ async fn reconcile_loop(
                 let with_contents = session.borrow().view.as_ref().is_some_and(|view| view.persists_secrets);
                 // Save the assignments before writing any state that is derived from them.
                 db.save_assigned(&assigned, with_contents);
+                if volumes.set_bindings(&assigned.volumes) {
+                    db.save_networks(&assigned);
+                    containers.on_volumes_changed();
+                }
                 contents.send_replace(assigned.clone());
                 let before = networks.assignments();
                 emit_network_events(events, &before, &assigned);

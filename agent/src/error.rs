@@ -103,6 +103,10 @@ pub enum Error {
     VolumeMounted { name: String, container: String },
     #[error("volume {0} is being moved between nodes: try again when the move has finished")]
     VolumeMoving(String),
+    #[error(
+        "volume {name} is in use by service {services}: remove the service, or first give up its data with `orca volume rm --cluster --accept-data-loss {name}` on a manager"
+    )]
+    VolumeBound { name: String, services: String },
     #[error("volume {volume} has no snapshot named {name}: see `orca volume snapshot ls {volume}`")]
     NoSuchSnapshot { volume: String, name: String },
     #[error("volume {name}: {reason}")]
@@ -236,6 +240,7 @@ impl Error {
             | Self::NotConnected { .. }
             | Self::VolumeMounted { .. }
             | Self::VolumeMoving(_)
+            | Self::VolumeBound { .. }
             | Self::VolumeInUse { .. } => ErrorCategory::Conflict,
             Self::AmbiguousContainer { .. }
             | Self::Name(_)

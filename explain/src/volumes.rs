@@ -41,12 +41,8 @@ impl ClusterVolumes {
         for node in &nodes {
             let names = node.description.volumes.iter().map(|name| (node.id, name.clone()));
             copies.extend(names.filter(|key| !recorded.contains(key)).map(|(_, name)| ClusterVolume {
-                name,
-                node: node.id,
-                hostname: node.name(),
-                id: None,
                 may_have_data: true,
-                users: BTreeSet::new(),
+                ..ClusterVolume::new(name, node.id, node.name())
             }));
         }
         copies.sort_by(|a, b| (natural_key(&a.name), &a.hostname).cmp(&(natural_key(&b.name), &b.hostname)));

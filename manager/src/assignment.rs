@@ -6,6 +6,7 @@ mod drain_barrier;
 mod routes;
 mod shared;
 mod tracker;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -49,6 +50,7 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
         peers: BTreeMap::new(),
         peer_endpoints: peer_containers(state, shared, node),
         moves: state.moves.iter().filter(|it| it.involves(node)).map(|it| model::VolumeMove::clone(it)).collect(),
+        volumes: volumes::all_bindings(state, node),
         data_path_port: data_path_port(state),
         hosts: routes::credentials(state, state.route_hosts()),
         proxy_ports: state.proxy_ports(),

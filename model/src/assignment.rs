@@ -10,7 +10,7 @@ use crate::proxy::{HostCredentials, ProxyPorts};
 use crate::{
     AddressClaim, Attachment, ConfigId, ContainerPhase, EndpointMode, Firewall, IpSubnet, LoadBalancingPolicy,
     NetworkId, NodeId, PortSpec, RouteSpec, SecretData, SecretId, ServiceId, StackMember, StandaloneEndpoint, Task,
-    TaskId, TaskState, VolumeMove, WireGuardEndpoint,
+    TaskId, TaskState, VolumeBinding, VolumeMove, WireGuardEndpoint,
 };
 
 /// The tasks that one node must run, and the cluster state that it needs to run them.
@@ -36,6 +36,8 @@ pub struct Assignments {
     pub peer_endpoints: BTreeMap<NodeId, Vec<StandaloneEndpoint>>,
     /// The moves of volumes from or to this node.
     pub moves: Vec<VolumeMove>,
+    /// The volumes that services are bound to, by name.
+    pub volumes: BTreeMap<String, VolumeBinding>,
     /// The private keys and password hashes of each routed host. They are as sensitive as `secrets`.
     pub hosts: BTreeMap<String, HostCredentials>,
     /// The ports on which the HTTP proxy listens while any endpoint has routes.
@@ -220,6 +222,7 @@ pub struct AssignmentsDiff {
     pub removed_peers: Vec<NodeId>,
     pub removed_peer_endpoints: Vec<NodeId>,
     pub removed_hosts: Vec<String>,
+    pub removed_volumes: Vec<String>,
     /// The new ports of the HTTP proxy, if they changed.
     pub proxy_ports: Option<ProxyPorts>,
     /// The new data path port, if it changed. `Some(None)` means that the node stops listening.
@@ -244,6 +247,7 @@ impl Assignments {
             firewall,
             peer_endpoints,
             moves,
+            volumes,
             hosts,
             proxy_ports,
         } = self;
@@ -259,6 +263,7 @@ impl Assignments {
                 firewall: Firewall::default(),
                 peer_endpoints: upserts(peer_endpoints, &next.peer_endpoints),
                 moves: Vec::new(),
+                volumes: upserts(volumes, &next.volumes),
                 hosts: upserts(hosts, &next.hosts),
                 proxy_ports: ProxyPorts::default(),
             },
@@ -270,6 +275,7 @@ impl Assignments {
             removed_peers: removed(peers, &next.peers),
             removed_peer_endpoints: removed(peer_endpoints, &next.peer_endpoints),
             removed_hosts: removed(hosts, &next.hosts),
+            removed_volumes: removed(volumes, &next.volumes),
             proxy_ports: (proxy_ports != &next.proxy_ports).then_some(next.proxy_ports),
             data_path_port: (data_path_port != &next.data_path_port).then_some(next.data_path_port),
             firewall: (firewall != &next.firewall).then(|| next.firewall.clone()),
@@ -292,6 +298,7 @@ impl Assignments {
             firewall,
             moves,
             removed_hosts,
+            removed_volumes,
             proxy_ports,
         } = diff;
         apply_changes(&mut self.tasks, upserts.tasks, &removed_tasks);
@@ -302,6 +309,7 @@ impl Assignments {
         apply_changes(&mut self.peers, upserts.peers, &removed_peers);
         apply_changes(&mut self.peer_endpoints, upserts.peer_endpoints, &removed_peer_endpoints);
         apply_changes(&mut self.hosts, upserts.hosts, &removed_hosts);
+        apply_changes(&mut self.volumes, upserts.volumes, &removed_volumes);
         self.proxy_ports = proxy_ports.unwrap_or(self.proxy_ports);
         self.data_path_port = data_path_port.unwrap_or(self.data_path_port);
         if let Some(firewall) = firewall {

@@ -129,7 +129,8 @@ impl ServiceSpec {
     ///
     /// A task can move without downtime only if its replacement can start first and it stores no data on its node.
     pub fn rebalance_blocker(&self) -> Option<&'static str> {
-        let is_local_volume = |mount: &crate::Mount| matches!(&mount.source, MountSource::Volume { spec, .. } if spec.driver_opts.is_empty());
+        let is_local_volume =
+            |mount: &crate::Mount| matches!(&mount.source, MountSource::Volume { spec, .. } if spec.is_local());
         let has_static_ip = |on: &crate::AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
         let has_host_port = || self.ports.iter().any(|port| port.mode == PublishMode::Host && port.published.is_some());
         match self.mode {

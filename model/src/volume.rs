@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::volume_access::is_per_task;
-use crate::{ContainerSpec, MountSource, NodeId, Service, TemplateContext, VolumeId};
+use crate::{ContainerSpec, MountSource, NodeId, Service, TemplateContext, VolumeId, has_shared_label};
 
 /// The label that marks a volume, or all volumes of a service, as disposable if it is `true`. Such a volume does not
 /// affect placement, so a task may find it empty.
@@ -23,10 +23,62 @@ pub struct ClusterVolume {
     pub hostname: String,
     /// The identity of the data. `None` until a task has started on the volume, and after its last service is removed.
     pub id: Option<VolumeId>,
+    /// The identity that the data had when its last service was removed. Tasks do not require it, but it still finds
+    /// the data if the machine joins as another node.
+    pub released_id: Option<VolumeId>,
     /// Whether a task may have written to the volume. Until then, the record only reserves the node.
     pub may_have_data: bool,
     /// The slots that are bound to this copy, including those of services that were scaled down or removed.
     pub users: BTreeSet<VolumeUser>,
+}
+
+impl ClusterVolume {
+    /// Creates the record of a copy without identity or users.
+    pub fn new(name: String, node: NodeId, hostname: String) -> Self {
+        Self { name, node, hostname, id: None, released_id: None, may_have_data: false, users: BTreeSet::new() }
+    }
+}
+
+/// An ID consists of a lineage (64 bits), a generation (16 bits) and 48 bits that tell copies of one generation apart.
+/// All are random in a volume's first copy, so only a node that has had the volume can claim a newer copy.
+impl VolumeId {
+    const LINEAGE_SHIFT: u32 = 64;
+    const GENERATION_SHIFT: u32 = 48;
+
+    fn lineage(self) -> u128 {
+        self.bits() >> Self::LINEAGE_SHIFT
+    }
+
+    fn generation(self) -> u16 {
+        (self.bits() >> Self::GENERATION_SHIFT) as u16
+    }
+
+    /// Returns an ID for the copy that takes the place of this one.
+    pub fn successor(self, random: u128) -> Self {
+        let generation = u128::from(self.generation().wrapping_add(1)) << Self::GENERATION_SHIFT;
+        let unique = random % (1 << Self::GENERATION_SHIFT);
+        Self::from_random((self.lineage() << Self::LINEAGE_SHIFT) | generation | unique)
+    }
+
+    /// Returns whether this is a later generation of `other`. Generations wrap around, as in RFC 1982.
+    pub fn supersedes(self, other: Self) -> bool {
+        self.lineage() == other.lineage() && self.generation().wrapping_sub(other.generation()).cast_signed() > 0
+    }
+}
+
+/// What the managers tell a node about one volume name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct VolumeBinding {
+    /// The services that are bound to this node's copy, whether or not they have tasks.
+    pub services: BTreeSet<String>,
+    /// The identity that those services require.
+    pub id: Option<VolumeId>,
+    /// The abandoned copy whose [successor](VolumeId::successor) this node's copy becomes.
+    pub replaces: Option<VolumeId>,
+    /// An identity that an operator has given up, and that this node's copy must lose.
+    pub abandoned: Option<VolumeId>,
+    /// The hostname of a node whose copy services use, if none uses this node's.
+    pub elsewhere: Option<String>,
 }
 
 /// A service slot that uses a volume.
@@ -51,13 +103,14 @@ pub struct SlotVolume<'a> {
     slot: u32,
     /// The volume's name before its templates are expanded.
     template: &'a str,
+    is_exclusive: bool,
 }
 
 impl<'a> SlotVolume<'a> {
     /// Returns the volumes of `container` that tie `slot` to a node.
     ///
-    /// Global services and Compose projects have none, because their tasks cannot change nodes. Caches, volumes with
-    /// driver options and volumes that are named after a single task are also excluded.
+    /// Global services and Compose projects have none, because their tasks cannot change nodes. Caches, volumes that
+    /// are not local and volumes that are named after a single task are also excluded.
     pub fn all(service: &'a Service, container: &'a ContainerSpec, slot: u32) -> impl Iterator<Item = Self> {
         let is_cache =
             |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
@@ -65,13 +118,29 @@ impl<'a> SlotVolume<'a> {
             let MountSource::Volume { name: Some(template), spec, .. } = &mount.source else { return None };
             let can_move = !service.spec.mode.is_global() && service.spec.placement.node.is_none();
             let is_disposable = is_per_task(template) || is_cache(&spec.labels) || is_cache(&service.spec.labels);
-            (can_move && spec.driver_opts.is_empty() && !is_disposable).then_some(Self { service, slot, template })
+            let is_exclusive = mount.exclusive_volume().is_some() && !has_shared_label(&service.spec.labels);
+            (can_move && spec.is_local() && !is_disposable).then_some(Self { service, slot, template, is_exclusive })
         })
+    }
+
+    /// Returns whether the slot writes to the volume, and the volume is not marked as shared.
+    pub fn is_exclusive(&self) -> bool {
+        self.is_exclusive
+    }
+
+    /// Returns whether each slot has its own name for the volume.
+    pub fn is_per_slot(&self) -> bool {
+        self.template.contains(".Task.Slot")
+    }
+
+    /// Returns whether `copy` is a copy of this volume.
+    pub fn matches(&self, copy: &ClusterVolume) -> bool {
+        copy.name == self.name_on(copy.node, &copy.hostname)
     }
 
     /// Returns the slot as it is recorded in [`ClusterVolume::users`].
     pub fn user(&self) -> VolumeUser {
-        let is_whole_job = self.service.spec.mode.is_job() && !self.template.contains(".Task.Slot");
+        let is_whole_job = self.service.spec.mode.is_job() && !self.is_per_slot();
         VolumeUser { service: self.service.spec.name.clone(), slot: if is_whole_job { 0 } else { self.slot } }
     }
 

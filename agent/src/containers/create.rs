@@ -90,6 +90,7 @@ impl ContainerManagerInner {
         record.volumes = inherited;
         self.resolve_image_mounts(&mut mounts).await?;
         warnings.extend(volumes_from::warnings(&mounts, crate::mounts::has_selinux()));
+        warnings.extend(mounts.iter().filter_map(|mount| self.executor.volumes().mount_warning(mount)));
         record.spec.mounts = mounts;
         let machine = StateMachine::new(apply_image_config(&mut record, &image)?, DesiredState::Created);
         self.executor.check_paths(&record.spec, image.clone()).await?;

@@ -403,12 +403,13 @@ impl ContainerManager {
     /// Removes an unused volume.
     ///
     /// # Errors
-    /// Returns [`Error::VolumeInUse`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`] if the volume does not exist
-    /// and `force` is false.
+    /// Returns [`Error::VolumeInUse`], [`Error::VolumeBound`] or [`Error::Io`]. Returns [`Error::NoSuchVolume`] if the
+    /// volume does not exist and `force` is false.
     pub async fn remove_volume(&self, name: &str, force: bool) -> Result<()> {
         let _not_copied = self.lock_volume(name).await;
         if !self.shared.closed.load(Ordering::Acquire) {
             self.shared.executor.volumes().check_not_fenced(name)?;
+            self.shared.executor.volumes().check_not_bound(name)?;
         }
         match self.shared.remove_volume(name, None).await {
             Err(Error::NoSuchVolume(_)) if force => return Ok(()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use model::{ContainerId, MoveId};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
@@ -10,6 +11,9 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner};
 use crate::{Error, Result};
+
+/// How often the node looks for the missing data of a service.
+const MISSING_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The lock of one volume. Container starts and health probes share it.
 #[derive(Debug, Default)]
@@ -104,6 +108,26 @@ impl ContainerManager {
         Err(Error::Volume { name: name.into(), reason })
     }
 
+    /// Makes the node report its volumes again.
+    pub(crate) fn on_volumes_changed(&self) {
+        self.shared.changes.send_modify(|count| *count += 1);
+    }
+
+    /// Reports missing data that has come back, such as a disk that was mounted late. Runs until the agent shuts down.
+    pub(crate) async fn watch_missing_volumes(self) {
+        loop {
+            tokio::time::sleep(MISSING_POLL_INTERVAL).await;
+            for name in self.shared.executor.volumes().missing() {
+                let executor = self.shared.executor.clone();
+                let found =
+                    crate::offload::blocking("reading a volume", move || Ok(executor.volumes().reload_id(&name)));
+                if matches!(found.await, Ok(Some(_))) {
+                    self.on_volumes_changed();
+                }
+            }
+        }
+    }
+
     /// Fetches the image of a task that will run on this node.
     pub(crate) async fn prefetch_image(&self, reference: &str) -> Result<()> {
         let on_pulled = |name: &image::Reference| self.shared.event_log.record_image_transfer("pull", name);
@@ -120,7 +144,7 @@ impl ContainerManager {
             self.shared.executor.volumes().get(name).iter().for_each(|record| self.shared.db.save_volume(record));
         }
         self.shared.emit_volume_events("create", &[name.to_owned()]);
-        self.shared.changes.send_modify(|count| *count += 1);
+        self.on_volumes_changed();
         self.shared.db.flush().await
     }
 
@@ -143,7 +167,7 @@ impl ContainerManager {
             tracing::warn!(volume = name, %error, "failed to delete the old copy of a moved volume");
         }
         self.shared.emit_volume_events("destroy", &[name.to_owned()]);
-        self.shared.changes.send_modify(|count| *count += 1);
+        self.on_volumes_changed();
         self.shared.db.flush().await
     }
 }

@@ -324,7 +324,7 @@ pub fn read_local_network(wire: wire::LocalNetworkRecord) -> DecodeResult<LocalN
     Ok(wire.network.ok_or_else(|| missing("network"))?.try_into()?)
 }
 
-/// Encodes only the networks, endpoints and peer nodes of the assignments. The other parts have separate rows.
+/// Encodes only the networks, endpoints, peer nodes and volume bindings. The other assignments have separate rows.
 pub fn networks(assignments: &Assignments) -> Vec<u8> {
     let Assignments {
         tasks: _,
@@ -340,6 +340,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         peer_endpoints,
         // A node acts only on moves that a manager has just sent.
         moves: _,
+        volumes,
     } = assignments.clone();
     let kept = Assignments {
         networks,
@@ -348,6 +349,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         data_path_port,
         firewall,
         peer_endpoints,
+        volumes,
         proxy_ports,
         ..Assignments::default()
     };

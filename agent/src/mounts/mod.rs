@@ -21,6 +21,8 @@ mod secrets;
 mod spec_mounts;
 mod templated;
 mod user_database;
+mod volume_bindings;
+mod volume_disk;
 mod volume_identity;
 mod volume_moves;
 mod volume_snapshots;

@@ -160,11 +160,20 @@ pub fn is_mounted(point: &Path) -> Result<bool> {
     Ok(mount_points()?.contains(&point))
 }
 
-/// Returns all mount points in mount order (proc_pid_mountinfo(5)).
+/// Returns all mount points in mount order.
 fn mount_points() -> Result<Vec<PathBuf>> {
+    Ok(mount_table()?.into_iter().map(|(point, _)| point).collect())
+}
+
+/// Returns all mount points in mount order, each with its file system type (proc_pid_mountinfo(5)).
+pub(super) fn mount_table() -> Result<Vec<(PathBuf, String)>> {
     let path = Path::new("/proc/self/mountinfo");
     let text = fs::read_to_string(path).map_err(Error::io("read", path))?;
-    Ok(text.lines().filter_map(|line| line.split(' ').nth(4)).map(unescape).collect())
+    let parse = |line: &str| {
+        let kind = line.split_once(" - ")?.1.split(' ').next()?;
+        Some((unescape(line.split(' ').nth(4)?), kind.to_owned()))
+    };
+    Ok(text.lines().filter_map(parse).collect())
 }
 
 /// Returns `point` as it appears in the mount table. Only its parent is canonicalized, because the mount itself may

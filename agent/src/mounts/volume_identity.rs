@@ -21,11 +21,19 @@ pub(super) fn id_file(data: &Path) -> PathBuf {
 
 /// Reads the ID of the volume whose files are in `data`. Returns `None` if the ID or the directory is gone.
 pub(super) fn read_id(data: &Path) -> Option<VolumeId> {
-    fs::read_to_string(id_file(data)).ok()?.trim().parse().ok().filter(|_| data.is_dir())
+    read_id_file(&id_file(data)).filter(|_| data.is_dir())
+}
+
+fn read_id_file(path: &Path) -> Option<VolumeId> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 pub(super) fn write_id(data: &Path, id: VolumeId) -> Result<()> {
-    write_durably(&id_file(data), 0o600, format!("{id}\n").as_bytes()).map_err(Error::io("write", id_file(data)))
+    write_id_file(&id_file(data), id)
+}
+
+fn write_id_file(path: &Path, id: VolumeId) -> Result<()> {
+    write_durably(path, 0o600, format!("{id}\n").as_bytes()).map_err(Error::io("write", path))
 }
 
 impl Volumes {
@@ -40,8 +48,35 @@ impl Volumes {
         names.filter_map(|name| Some((name.clone(), *ids.get(name)?))).collect()
     }
 
-    fn reload_id(&self, name: &str) -> Option<VolumeId> {
-        let id = self.directory(name).and_then(|data| read_id(&data));
+    /// Returns the file with a volume's ID. It has another name if the volume has driver options, so that such a volume
+    /// is not rediscovered as a plain one.
+    fn id_path(&self, name: &str) -> PathBuf {
+        self.directory(name).map_or_else(|| self.home(name).join("device-id"), |data| id_file(&data))
+    }
+
+    pub(super) fn set_id(&self, name: &str, id: VolumeId) -> Result<()> {
+        write_id_file(&self.id_path(name), id)?;
+        sync_dir(&self.root)?;
+        self.ids.lock().insert(name.to_owned(), id);
+        Ok(())
+    }
+
+    /// Removes a volume's identity and the record of its disk, if the identity is `id`.
+    pub(super) fn remove_id(&self, name: &str, id: VolumeId) -> Result<()> {
+        if self.get(name).is_none() || read_id_file(&self.id_path(name)) != Some(id) {
+            return Ok(());
+        }
+
+        self.ids.lock().remove(name);
+        let mut files = [self.disk_file(name), self.id_path(name)].into_iter().filter(|file| file.exists());
+        files.try_for_each(|file| fs::remove_file(&file).map_err(Error::io("remove", &file)))
+    }
+
+    /// Reads a volume's ID from disk. Returns `None` if the ID, the files or their disk is gone.
+    pub fn reload_id(&self, name: &str) -> Option<VolumeId> {
+        let id = self.backing_path(name).and_then(|files| {
+            read_id_file(&self.id_path(name)).filter(|_| self.check_disk(name).is_ok() && files.exists())
+        });
         match id {
             Some(id) => self.ids.lock().insert(name.to_owned(), id),
             None => self.ids.lock().remove(name),
@@ -56,31 +91,37 @@ impl Volumes {
     pub fn verify(&self, claims: &VolumeClaims) -> Result<()> {
         let lost = claims.iter().find(|(name, id)| id.is_some() && self.reload_id(name) != **id);
         let Some((name, _)) = lost else { return Ok(()) };
+        self.check_disk(name)?;
+
         let reason = format!(
-            "the service's data was deleted or replaced on this node; restore {} and restart the daemon, or run \
+            "the service's data was deleted or replaced on this node; restore {}, import a backup, or run \
              `orca volume rm --cluster --accept-data-loss {name}` on a manager",
-            self.root.join(name).display()
+            self.backing_path(name).filter(|_| self.directory(name).is_none()).unwrap_or(self.home(name)).display()
         );
         Err(Error::Volume { name: name.clone(), reason })
     }
 
-    /// Verifies a task's volumes, and gives an ID to each that has none. Call it before the task can write.
+    /// Verifies a task's volumes, and gives an ID to each local one that has none. Call it before the task can write.
     ///
     /// # Errors
     /// Fails like [`verify`](Self::verify), or with [`Error::Io`].
     pub fn identify(&self, claims: &VolumeClaims) -> Result<()> {
         self.verify(claims)?;
-        for name in claims.keys().filter(|name| self.directory(name).is_some()) {
-            self.with_source(name, "identify", |data, _| {
+        for name in claims.keys() {
+            let lock = self.volume_locks.get(name.clone());
+            let _alone = lock.lock();
+            self.check_disk(name)?;
+            if self.directory(name).is_some() {
+                self.check_not_fenced(name)?;
+                self.create_data_dir(name)?;
                 self.clear_arrival(name);
-                if self.reload_id(name).is_none() {
-                    let id = VolumeId::from_random(random::bits128()?);
-                    write_id(data, id)?;
-                    sync_dir(&self.root)?;
-                    self.ids.lock().insert(name.clone(), id);
-                }
-                Ok(())
-            })?;
+            }
+
+            if self.record_disk(name)? && self.reload_id(name).is_none() {
+                let bits = random::bits128()?;
+                let replaces = self.binding(name).replaces;
+                self.set_id(name, replaces.map_or(VolumeId::from_random(bits), |old| old.successor(bits)))?;
+            }
         }
         Ok(())
     }
@@ -161,6 +202,43 @@ mod tests {
         assert!(volumes.ids().is_empty());
         first_start(&volumes);
         assert!(volumes.verify(&claims).is_err());
+    }
+
+    #[test]
+    fn volume_is_missing_while_its_disk_is_not_mounted() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = open(dir.path());
+        let data = volumes.mountpoint("data");
+        fs::create_dir_all(&data).unwrap();
+        let mount = || rustix::mount::mount_bind(&data, &data).unwrap();
+        let unmount = || nix::mount::umount2(&data, nix::mount::MntFlags::MNT_DETACH).unwrap();
+
+        mount();
+        let claims = first_start(&volumes);
+        unmount();
+        assert!(volumes.verify(&claims).unwrap_err().to_string().contains("is not mounted"));
+        assert!(volumes.source("data", "other").is_err());
+
+        mount();
+        let verified = volumes.verify(&claims);
+        unmount();
+        verified.unwrap();
+    }
+
+    #[test]
+    fn abandoned_copy_loses_its_identity_and_its_replacement_is_newer() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = open(dir.path());
+        let claims = first_start(&volumes);
+        let old = claims["data"];
+
+        let binding = model::VolumeBinding { abandoned: old, replaces: old, ..Default::default() };
+        volumes.set_bindings(&[("data".to_owned(), binding)].into());
+        assert!(volumes.verify(&claims).is_err());
+
+        let new = first_start(&volumes)["data"].unwrap();
+        assert!(new.supersedes(old.unwrap()));
+        assert!(!old.unwrap().supersedes(new));
     }
 
     #[test]

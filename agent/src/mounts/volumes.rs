@@ -39,6 +39,8 @@ pub struct Volumes {
     pub(super) root: PathBuf,
     /// A cache of the ID files, by volume name.
     pub(super) ids: Mutex<BTreeMap<String, model::VolumeId>>,
+    /// What the managers last said about each volume name.
+    pub(super) bindings: Mutex<BTreeMap<String, model::VolumeBinding>>,
     /// The names that are reserved for volumes that move to this node.
     pub(super) incoming: Mutex<BTreeSet<String>>,
     pub(super) records: Mutex<BTreeMap<String, VolumeRecord>>,
@@ -53,6 +55,7 @@ impl Volumes {
         Self {
             root,
             ids: Mutex::default(),
+            bindings: Mutex::default(),
             incoming: Mutex::default(),
             records: Mutex::new(records),
             volume_locks: KeyedLocks::default(),
@@ -100,11 +103,12 @@ impl Volumes {
         self.records.lock().values().cloned().collect()
     }
 
-    /// Returns the names of the volumes whose data exists only on this node: named volumes without driver options.
+    /// Returns the names of the volumes whose data exists only on this node: named volumes without driver options, and
+    /// others that were found to be on a local disk when a task started.
     pub fn node_local_names(&self) -> BTreeSet<String> {
         let records = self.records.lock();
         let here = records.values().filter(|volume| !volume.anonymous && volume.spec.driver_opts.is_empty());
-        here.map(|volume| volume.name.clone()).collect()
+        here.map(|volume| volume.name.clone()).chain(self.ids().into_keys()).collect()
     }
 
     /// Returns whether the volume is a bind mount of a host directory.
@@ -209,6 +213,7 @@ impl Volumes {
         let lock = self.volume_locks.get(name.to_owned());
         let _alone = lock.lock();
         let record = self.get(name).ok_or_else(|| Error::NoSuchVolume(name.into()))?;
+        self.check_disk(name)?;
         let data = self.mountpoint(name);
         match Driver::from_spec(name, &record.spec)? {
             Driver::Path(path) => match rustix::fs::access(&path, rustix::fs::Access::EXISTS) {

@@ -200,6 +200,8 @@ pub async fn import_volume(
             node.volumes.create_from(record, &staging)?;
             block_on(node.containers.save_new_volume(&name)).map(|()| None)?
         };
+        node.volumes.accept_import(&name)?;
+        node.containers.on_volumes_changed();
         node.events.record(EventType::Volume, "import", &name, &[]);
         Ok(wire::ReplaceVolumeResponse { previous })
     })

@@ -101,7 +101,8 @@ pub async fn prune_volumes(
         if record.owner.as_ref().is_some_and(|owner| is_reserved_for_slot(owner, record.created_at.0, &slots, newest)) {
             continue;
         }
-        if !node.containers.users_of_volume(&record.name).is_empty() || node.volumes.awaits_task(&record.name) {
+        let is_bound = node.volumes.check_not_bound(&record.name).is_err() || node.volumes.awaits_task(&record.name);
+        if is_bound || !node.containers.users_of_volume(&record.name).is_empty() {
             continue;
         }
         let (counted, name) = (node.volumes.clone(), record.name.clone());
@@ -112,7 +113,9 @@ pub async fn prune_volumes(
                 reply.removed.push(record.name);
             }
             // The volume came into use or was removed in the meantime.
-            Err(Error::VolumeInUse { .. } | Error::VolumeMoving(_) | Error::NoSuchVolume(_)) => {}
+            Err(
+                Error::VolumeInUse { .. } | Error::VolumeBound { .. } | Error::VolumeMoving(_) | Error::NoSuchVolume(_),
+            ) => {}
             Err(error) if reply.removed.is_empty() => return Err(error.into()),
             // Still report the volumes already removed. The next prune returns the error for this one.
             Err(error) => tracing::warn!(volume = record.name, %error, "failed to remove volume"),

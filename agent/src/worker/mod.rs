@@ -109,6 +109,7 @@ pub fn after_removal(last: &Assignments) -> Assignments {
     kept.endpoints.retain(|id, _| kept.tasks.values().any(|task| task.service == *id));
     kept.hosts.retain(|host, _| kept.endpoints.values().flat_map(|it| &it.routes).any(|route| route.host == *host));
     kept.networks.values_mut().for_each(|network| network.remote_prefixes.clear());
+    kept.volumes.clear();
     (kept.peers, kept.peer_endpoints) = Default::default();
     kept
 }

@@ -224,6 +224,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             firewall,
             moves,
             removed_hosts,
+            removed_volumes,
             proxy_ports,
         } = diff;
         // The ports, the firewall rules and the moves come from the diff's own fields, not from `upserts`.
@@ -239,6 +240,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             moves: _,
             peer_endpoints,
             hosts,
+            volumes,
             proxy_ports: _,
         } = upserts;
         Self {
@@ -267,7 +269,9 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             removed_peer_endpoints: strings(removed_peer_endpoints),
             hosts: hosts.into_iter().map(|(host, credentials)| (host, credentials.into())).collect(),
             removed_hosts,
+            removed_volumes,
             proxy_ports: proxy_ports.map(Into::into),
+            volumes: volumes.into_iter().map(|(name, binding)| (name, binding.into())).collect(),
             moves: moves.map(|moves| types::VolumeMoves { moves: to_wire_list(moves) }),
             data_path_port: data_path_port.map(|port| port.unwrap_or_default().into()),
             firewall: firewall
@@ -299,7 +303,9 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             removed_peer_endpoints,
             moves,
             hosts,
+            volumes,
             removed_hosts,
+            removed_volumes,
             proxy_ports,
         } = diff;
         let rules = |firewall: types::FirewallRules| {
@@ -332,6 +338,10 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             data_path_port: None,
             firewall: model::Firewall::default(),
             moves: Vec::new(),
+            volumes: volumes
+                .into_iter()
+                .map(|(name, binding)| Ok((name, binding.try_into()?)))
+                .collect::<Result<_, Error>>()?,
             hosts: hosts.into_iter().map(|(host, credentials)| (host, credentials.into())).collect(),
             proxy_ports: model::proxy::ProxyPorts::default(),
             peer_endpoints: index_by_id(
@@ -355,6 +365,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             data_path_port: data_path_port.map(port).transpose()?,
             firewall: firewall.map(rules).transpose()?,
             removed_hosts,
+            removed_volumes,
             proxy_ports: proxy_ports.map(TryInto::try_into).transpose()?,
             moves: moves.map(|list| from_wire_list(list.moves)).transpose()?,
         })

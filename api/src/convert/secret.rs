@@ -97,6 +97,8 @@ impl fmt::Debug for types::AssignmentsDiff {
             peer_endpoints,
             removed_peer_endpoints,
             moves,
+            volumes,
+            removed_volumes,
             hosts,
             removed_hosts,
             proxy_ports,
@@ -120,6 +122,8 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("peer_endpoints", peer_endpoints)
             .field("removed_peer_endpoints", removed_peer_endpoints)
             .field("moves", moves)
+            .field("volumes", volumes)
+            .field("removed_volumes", removed_volumes)
             .field("hosts", hosts)
             .field("removed_hosts", removed_hosts)
             .field("proxy_ports", proxy_ports)

@@ -28,9 +28,10 @@ pub(super) fn claims_from_wire(claims: Strings) -> Result<VolumeClaims, Error> {
 
 impl From<model::ClusterVolume> for types::ClusterVolume {
     fn from(volume: model::ClusterVolume) -> Self {
-        let model::ClusterVolume { name, node, hostname, id, may_have_data, users } = volume;
+        let model::ClusterVolume { name, node, hostname, id, released_id, may_have_data, users } = volume;
         let (node, id) = (node.to_string(), id.map(|id| id.to_string()));
-        Self { name, node, hostname, id, may_have_data, users: to_wire_list(users) }
+        let released_id = released_id.map(|id| id.to_string());
+        Self { name, node, hostname, id, released_id, may_have_data, users: to_wire_list(users) }
     }
 }
 
@@ -38,9 +39,46 @@ impl TryFrom<types::ClusterVolume> for model::ClusterVolume {
     type Error = Error;
 
     fn try_from(volume: types::ClusterVolume) -> Result<Self, Error> {
-        let types::ClusterVolume { name, node, hostname, id, may_have_data, users } = volume;
+        let types::ClusterVolume { name, node, hostname, id, released_id, may_have_data, users } = volume;
         let (node, id) = (parse_field("cluster_volume.node", node)?, parse_optional("cluster_volume.id", id)?);
-        Ok(Self { name, node, hostname, id, may_have_data, users: from_wire_list(users)?.into_iter().collect() })
+        let released_id = parse_optional("cluster_volume.released_id", released_id)?;
+        Ok(Self {
+            name,
+            node,
+            hostname,
+            id,
+            released_id,
+            may_have_data,
+            users: from_wire_list(users)?.into_iter().collect(),
+        })
+    }
+}
+
+impl From<model::VolumeBinding> for types::VolumeBinding {
+    fn from(binding: model::VolumeBinding) -> Self {
+        let model::VolumeBinding { services, id, replaces, abandoned, elsewhere } = binding;
+        Self {
+            services: services.into_iter().collect(),
+            id: id.map(|id| id.to_string()),
+            replaces: replaces.map(|id| id.to_string()),
+            abandoned: abandoned.map(|id| id.to_string()),
+            elsewhere,
+        }
+    }
+}
+
+impl TryFrom<types::VolumeBinding> for model::VolumeBinding {
+    type Error = Error;
+
+    fn try_from(binding: types::VolumeBinding) -> Result<Self, Error> {
+        let types::VolumeBinding { services, id, replaces, abandoned, elsewhere } = binding;
+        Ok(Self {
+            services: services.into_iter().collect(),
+            id: parse_optional("volume_binding.id", id)?,
+            replaces: parse_optional("volume_binding.replaces", replaces)?,
+            abandoned: parse_optional("volume_binding.abandoned", abandoned)?,
+            elsewhere,
+        })
     }
 }
 

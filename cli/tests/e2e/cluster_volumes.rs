@@ -65,3 +65,25 @@ fn task_waits_for_its_data_until_the_loss_is_accepted() {
     first.ok(&["volume", "rm", "--cluster", "--accept-data-loss", "data"]);
     wait_for_starts(&cluster, "db.1", 1);
 }
+
+#[test]
+fn node_protects_and_restores_the_volume_of_a_stopped_service() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    cluster.form(1, 0);
+    let host = cluster.host(1);
+    create_database(host, "data", &[]);
+    wait_for_starts(&cluster, "db.1", 1);
+
+    host.ok(&["service", "scale", "db=0"]);
+    cluster.wait_for("the container is removed", || host.ok(&["ps", "-aq"]).is_empty());
+    host.ok(&["volume", "prune", "-af"]);
+    assert!(host.fails(&["volume", "rm", "data"]).contains("in use by service db"));
+
+    let archive = host.data_dir().join("data.tar").display().to_string();
+    host.ok(&["volume", "export", "data", "-o", &archive]);
+    std::fs::remove_dir_all(host.data_dir().join("volumes/data")).unwrap();
+    host.ok(&["volume", "import", "data", &archive]);
+    host.ok(&["service", "scale", "db=1"]);
+    wait_for_starts(&cluster, "db.1", 2);
+}

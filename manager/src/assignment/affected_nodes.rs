@@ -49,6 +49,8 @@ pub struct Changes {
     pub networks: BTreeSet<NetworkId>,
     /// Hosts whose routes or credentials changed.
     pub hosts: BTreeSet<String>,
+    /// Volumes whose bindings changed.
+    pub volumes: BTreeSet<String>,
     /// Whether any node's standalone containers may have changed.
     pub containers: bool,
 }
@@ -64,19 +66,21 @@ impl Changes {
         if self.everything {
             return;
         }
-        let Self { everything, tasks: _, services, networks, hosts, containers } = &affected.changes;
+        let Self { everything, tasks: _, services, networks, hosts, volumes, containers } = &affected.changes;
         self.tasks.extend(of_node(&affected.tasks, node));
         self.networks.extend(of_node(&affected.leases, node));
         self.everything = *everything;
         self.services.extend(services);
         self.networks.extend(networks);
         self.hosts.extend(hosts.iter().cloned());
+        self.volumes.extend(volumes.iter().cloned());
         self.containers |= containers;
         self.collapse_if_large();
     }
 
     fn collapse_if_large(&mut self) {
-        let count = self.tasks.len() + self.services.len() + self.networks.len() + self.hosts.len();
+        let count =
+            self.tasks.len() + self.services.len() + self.networks.len() + self.hosts.len() + self.volumes.len();
         if self.everything || count > MAX_INCREMENTAL_CHANGES {
             *self = Self::everything();
         }
@@ -115,6 +119,9 @@ impl AffectedNodes {
         for changed in after.moves.iter().rev().take_while(|it| before.volume_move(it.id) != Some(it)) {
             affected.direct.extend([changed.source, changed.target]);
             affected.changes.everything = true;
+        }
+        for (name, node) in before.volumes.changes(&after.volumes) {
+            affected.add_volume(name, node);
         }
         affected.add_credentials(before, after);
         affected.finish(after);
@@ -156,6 +163,12 @@ impl AffectedNodes {
     fn add_service(&mut self, before: &State, old: Option<&Service>, after: &State, new: Option<&Service>) {
         self.changes.services.extend(old.or(new).map(|service| service.id));
         self.add_routes(old, new);
+        let volume_user = |it: &Service| (!it.removing).then(|| it.spec.name.clone());
+        if old.and_then(volume_user) != new.and_then(volume_user) {
+            for volume in old.into_iter().chain(new).flat_map(|it| after.volumes.of_service(&it.spec.name)) {
+                self.add_volume(volume.name.clone(), volume.node);
+            }
+        }
         let canary = |it: &Service| it.unfinished_canary().map(|canary| (canary.release, canary.phase));
         if spec_and_endpoint(old) != spec_and_endpoint(new) || old.and_then(canary) != new.and_then(canary) {
             let attachments = old.into_iter().chain(new).flat_map(|service| service.spec.network.attachments());
@@ -166,6 +179,13 @@ impl AffectedNodes {
             let tasks = new.into_iter().flat_map(|service| after.tasks_of(service.id));
             self.nodes.extend(tasks.filter_map(|task| task.node));
         }
+    }
+
+    /// Marks a copy of a volume as changed. Every node learns where the volume is.
+    fn add_volume(&mut self, name: String, node: NodeId) {
+        self.all_nodes = true;
+        self.direct.insert(node);
+        self.changes.volumes.insert(name);
     }
 
     fn add_network(&mut self, state: &State, old: Option<&Network>, new: Option<&Network>) {

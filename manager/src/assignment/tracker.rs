@@ -9,7 +9,7 @@ use model::{Assignments, AssignmentsDiff, NodeId, ServiceId, Task, TaskId};
 
 use super::{
     Changes, SharedTables, View, endpoint_view, is_assigned_to, network_assignments, own_assignments, peer_containers,
-    routes, secret_and_config_ids, secrets_and_configs,
+    routes, secret_and_config_ids, secrets_and_configs, volumes,
 };
 use crate::state::State;
 
@@ -95,6 +95,8 @@ impl AssignmentTracker {
         }
         before.networks = pick(&sent.networks, &due.networks);
         next.networks = network_assignments(state, due.networks.iter().filter_map(|id| state.networks.get(id)), node);
+        before.volumes = pick(&sent.volumes, &due.volumes);
+        next.volumes = volumes::bindings(state, node, &due.volumes);
         before.hosts = pick(&sent.hosts, &due.hosts);
         next.hosts = routes::credentials(state, due.hosts.iter().map(String::as_str));
         if secret_and_config_ids(&before.tasks) != secret_and_config_ids(&next.tasks) {

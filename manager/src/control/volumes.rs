@@ -17,6 +17,9 @@ use crate::store::id_source;
 pub fn list(state: &State) -> ListClusterVolumesResponse {
     let current = |mut volume: ClusterVolume| {
         volume.users.retain(|user| state.service_named(&user.service).is_some());
+        if let Some(node) = state.nodes.get(&volume.node) {
+            volume.hostname = node.name();
+        }
         volume.into()
     };
     ListClusterVolumesResponse {

@@ -331,7 +331,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             let reasons = affinity.nodes.iter().filter_map(|node| self.rejection_reason(task, *node));
             let reasons = Vec::from_iter(reasons.collect::<BTreeSet<_>>()).join("; ");
             let reasons = if reasons.is_empty() { reasons } else { format!(" ({reasons})") };
-            format!("{}{reasons}; {}", affinity.location, volume_affinity::CHOICES)
+            format!("{}{reasons}; {}", affinity.location, affinity.remedy)
         }))
     }
 

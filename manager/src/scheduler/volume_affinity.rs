@@ -1,8 +1,8 @@
-//! Volume affinity: schedules a task on the node that holds its data (ADR 60).
+//! Volume affinity: schedules a task on the node that holds its data (ADRs 60 and 80).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Availability, ClusterVolume, Node, NodeId, Service, SlotVolume, Task};
+use model::{Availability, ClusterVolume, Node, NodeId, Service, SlotVolume, Task, VolumeUser};
 
 use crate::state::{State, Volumes};
 
@@ -12,10 +12,12 @@ pub struct VolumeAffinity {
     pub nodes: BTreeSet<NodeId>,
     /// Where the data is, such as `volume data is on host1`.
     pub location: String,
+    /// What an operator can do if none of the nodes suits the task.
+    pub remedy: String,
 }
 
 /// The operator's choices for a task that cannot run on the node with its data.
-pub const CHOICES: &str = "make that node available to the task, move the data with `orca volume move`, \
+const CHOICES: &str = "make that node available to the task, move the data with `orca volume move`, \
     or start without the data: `orca volume rm --cluster --accept-data-loss VOLUME`";
 
 /// Returns the nodes that the task's volumes allow, or `None` if they allow all nodes. `volumes` includes the bindings
@@ -23,46 +25,118 @@ pub const CHOICES: &str = "make that node available to the task, move the data w
 pub fn required(state: &State, volumes: &Volumes, service: &Service, task: &Task) -> Option<VolumeAffinity> {
     let wanted = SlotVolume::all(service, &task.spec.container, task.slot);
     let each = wanted.filter_map(|wanted| match volumes.bound(&wanted) {
-        Some(volume) => Some(later_use(state, volume, &wanted)),
+        Some(volume) => Some(later_use(state, volumes, volume, &wanted)),
         None => first_use(state, volumes, service, &wanted),
     });
     each.reduce(|one, other| VolumeAffinity {
         nodes: &one.nodes & &other.nodes,
         location: format!("{}, and {}", one.location, other.location),
+        remedy: if other.nodes.is_empty() { other.remedy } else { one.remedy },
     })
 }
 
 /// Restricts a slot to the copy that it is bound to.
-fn later_use(state: &State, volume: &ClusterVolume, wanted: &SlotVolume<'_>) -> VolumeAffinity {
+fn later_use(state: &State, volumes: &Volumes, volume: &ClusterVolume, wanted: &SlotVolume<'_>) -> VolumeAffinity {
+    if let Some(newer) = state.nodes.values().find(|node| volumes.has_newer_copy(node, volume)) {
+        let mut choice = undecided(&volume.name, &[volume.hostname.clone(), newer.name()]);
+        choice.location += &format!(", of which the one on {} is newer", newer.name());
+        return choice;
+    }
+
     match state.nodes.get(&volume.node) {
         Some(node) if wanted.name_on(node.id, &node.description.hostname) != volume.name => {
             let location =
                 format!("volume {} is named after {}, whose hostname has changed", volume.name, volume.hostname);
-            VolumeAffinity { nodes: BTreeSet::new(), location }
+            VolumeAffinity { nodes: BTreeSet::new(), location, remedy: CHOICES.into() }
         }
         _ => affinity(state, &volume.name, &[volume], &[]),
     }
 }
 
-/// Chooses among the copies of a volume for a slot that has never used it.
+/// Chooses among the copies of a volume for a slot that has never used it, or whose copy was given up.
 fn first_use(state: &State, volumes: &Volumes, service: &Service, wanted: &SlotVolume<'_>) -> Option<VolumeAffinity> {
     let name = wanted.name();
-    let recorded: Vec<&ClusterVolume> = volumes.named(&name).collect();
+    let lost = volumes.all_abandoned().find(|copy| wanted.matches(copy) && copy.users.contains(&wanted.user()));
+    let taken = lost.map(|lost| sibling_nodes(volumes, wanted, lost)).unwrap_or_default();
+    let recorded: Vec<&ClusterVolume> = volumes.named(&name).filter(|copy| !taken.contains(&copy.node)).collect();
+
     let uses_all = recorded.iter().all(|copy| copy.users.iter().any(|user| user.service == service.spec.name));
     let is_shared = state.services_sharing(&wanted.sharing_key()).any(|other| other.id != service.id);
     // As in Swarm, further replicas get a separate copy on each node. Services that share the volume must see the same
     // files, unless a per-node limit asks for the replicas to be spread.
-    let may_add_copy = uses_all && (!is_shared || service.spec.placement.max_replicas > 0);
+    let may_spread = !is_shared || service.spec.placement.max_replicas > 0;
+    let may_add_copy = uses_all && may_spread;
     if !recorded.is_empty() && !may_add_copy {
         return Some(affinity(state, &name, &recorded, &[]));
     }
+
     // An operator may have created or restored the volume.
-    let is_unrecorded =
-        |node: &&Node| node.description.volumes.contains(&name) && volumes.get(&name, node.id).is_none();
-    // A further replica does not wait for a copy that was left behind on a drained node.
-    let may_wait = |node: &&Node| recorded.is_empty() || node.spec.availability == Availability::Active;
-    let unrecorded: Vec<&Node> = state.nodes.values().filter(is_unrecorded).filter(may_wait).collect();
-    (!unrecorded.is_empty()).then(|| affinity(state, &name, &recorded, &unrecorded))
+    let mut spare = spare_copies(state, volumes, &name);
+    if !recorded.is_empty() {
+        // A further replica does not wait for a copy that was left behind on a drained node.
+        spare.retain(|node| node.spec.availability == Availability::Active);
+    }
+
+    // There is nothing to choose if each copy that the constraints allow gets a replica.
+    let needed = match lost {
+        Some(_) => unreplaced_copies(volumes, &name),
+        None if may_spread && !wanted.is_per_slot() => service.spec.mode.slots().unwrap_or(1) as usize,
+        None => 1,
+    };
+    let allowed = spare.iter().filter(|node| service.spec.placement.unmet(node).is_none());
+    let allowed: Vec<String> = allowed.map(|node| node.name()).collect();
+    if recorded.is_empty() && allowed.len() > needed.max(1) {
+        return Some(undecided(&name, &allowed));
+    }
+    if !spare.is_empty() {
+        return Some(affinity(state, &name, &recorded, &spare));
+    }
+
+    (!taken.is_empty()).then(|| VolumeAffinity {
+        nodes: state.nodes.values().map(|node| node.id).filter(|node| !taken.contains(node)).collect(),
+        location: format!("its copy of volume {name} was given up, and it needs a node without another replica's copy"),
+        remedy: "add such a node, or make one available to the task".into(),
+    })
+}
+
+/// Returns the nodes whose copy belongs to other replicas than those that used the `lost` copy.
+fn sibling_nodes(volumes: &Volumes, wanted: &SlotVolume<'_>, lost: &ClusterVolume) -> BTreeSet<NodeId> {
+    let service = wanted.user().service;
+    let is_sibling = |user: &VolumeUser| user.service == service && !lost.users.contains(user);
+    let copies = volumes.of_service(&service).filter(|copy| wanted.is_exclusive() && wanted.matches(copy));
+    copies.filter(|copy| copy.users.iter().any(is_sibling)).map(|copy| copy.node).collect()
+}
+
+/// Counts the abandoned copies of a volume whose slots are not bound to another copy yet.
+fn unreplaced_copies(volumes: &Volumes, name: &str) -> usize {
+    let lost = volumes.all_abandoned().filter(|lost| lost.name == name && !lost.users.is_empty());
+    lost.filter(|lost| volumes.named(name).all(|copy| copy.users.is_disjoint(&lost.users))).count()
+}
+
+/// Returns the nodes with a spare copy of a volume. A machine that has left and joined again counts once.
+fn spare_copies<'a>(state: &'a State, volumes: &Volumes, name: &str) -> Vec<&'a Node> {
+    let has_rejoined = |node: &Node| {
+        state.has_left(node) && state.nodes.values().any(|other| !state.has_left(other) && other.name() == node.name())
+    };
+    state.nodes.values().filter(|node| volumes.is_spare(name, node) && !has_rejoined(node)).collect()
+}
+
+/// Allows no node until an operator has chosen among the copies on `hosts`.
+fn undecided(name: &str, hosts: &[String]) -> VolumeAffinity {
+    /// The number of copies that are named, which limits the length of the message.
+    const LISTED: usize = 5;
+
+    let listed = &hosts[..hosts.len().min(LISTED)];
+    let command = |host: &String| format!("`orca volume rm --cluster --accept-data-loss --node {host} {name}`");
+    let commands: Vec<String> = listed.iter().map(command).collect();
+    VolumeAffinity {
+        nodes: BTreeSet::new(),
+        location: format!("volume {name} has {} candidate copies", hosts.len()),
+        remedy: format!(
+            "choose by giving up each copy that you do not want, which deletes no files: {}",
+            commands.join(" or ")
+        ),
+    }
 }
 
 fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: &[&Node]) -> VolumeAffinity {
@@ -72,7 +146,7 @@ fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: 
         places.push(match state.nodes.get(&volume.node).filter(|node| !state.has_left(node)) {
             None => format!("on {}, which must join the cluster again", volume.hostname),
             Some(node) if volume.id.is_some() && !state.holds_volume(node, volume) => {
-                format!("missing on {}, where it was deleted or replaced", node.name())
+                format!("missing on {}, where it was deleted or replaced, or its disk is not mounted", node.name())
             }
             Some(node) => {
                 nodes.insert(node.id);
@@ -80,11 +154,11 @@ fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: 
             }
         });
     }
-    VolumeAffinity { nodes, location: format!("volume {name} is {}", places.join(" and ")) }
+    VolumeAffinity { nodes, location: format!("volume {name} is {}", places.join(" and ")), remedy: CHOICES.into() }
 }
 
 /// Returns the nodes on which the task's new volumes would also suit the services that share them, directly or through
-/// other volumes. Returns `None` if there are no such services.
+/// other volumes. Without such services, returns the nodes with abandoned files, which are better than none.
 pub fn preferred(state: &State, volumes: &Volumes, service: &Service, task: &Task) -> Option<BTreeSet<NodeId>> {
     let mut keys: Vec<String> =
         SlotVolume::all(service, &task.spec.container, task.slot).map(|wanted| wanted.sharing_key()).collect();
@@ -98,7 +172,13 @@ pub fn preferred(state: &State, volumes: &Volumes, service: &Service, task: &Tas
         }
     }
     if group.is_empty() {
-        return None;
+        let is_usable = |copy: &&ClusterVolume| {
+            SlotVolume::all(service, &task.spec.container, task.slot).any(|wanted| wanted.matches(copy))
+                && volumes.get(&copy.name, copy.node).is_none()
+                && state.nodes.get(&copy.node).is_some_and(|node| node.description.volumes.contains(&copy.name))
+        };
+        let nodes: BTreeSet<NodeId> = volumes.all_abandoned().filter(is_usable).map(|copy| copy.node).collect();
+        return (!nodes.is_empty()).then_some(nodes);
     }
     let has =
         |node: &Node, name: &String| volumes.get(name, node.id).is_some() || node.description.volumes.contains(name);

@@ -61,6 +61,14 @@ fn redeploy(world: &mut TestCluster) {
     world.finish();
 }
 
+/// Replaces the task of `db`. An update would leave it running if its replacement fits nowhere.
+fn restart_database(world: &mut TestCluster) {
+    for count in [0, 1] {
+        world.update("db", |spec| spec.mode = replicas(count));
+        world.finish();
+    }
+}
+
 /// Returns the node of each slot.
 fn nodes(world: &TestCluster, key: &str) -> Vec<Option<NodeId>> {
     world.live(key).iter().map(|task| task.node).collect()
@@ -144,7 +152,7 @@ fn task_waits_for_replaced_data_and_follows_it_to_another_node() {
     let mut world = with_database();
     let description = world.state.nodes[&node(1)].description.clone();
     report_volumes(&mut world, 1, &["data"]);
-    redeploy(&mut world);
+    restart_database(&mut world);
     assert!(reason(&world).starts_with("volume data is missing on n1"), "{}", reason(&world));
     run(&mut world, Command::RegisterNode { node: node(4), description });
     assert_eq!(nodes(&world, "db"), [Some(node(4))]);
@@ -189,7 +197,7 @@ fn renamed_node_does_not_give_a_slot_a_new_volume() {
     deploy(&mut world, [with_volumes("db", 1, &["data-{{.Node.Hostname}}"])]);
     let description = NodeDescription { hostname: "new".into(), ..world.state.nodes[&node(1)].description.clone() };
     run(&mut world, Command::RegisterNode { node: node(1), description });
-    redeploy(&mut world);
+    restart_database(&mut world);
     assert!(reason(&world).starts_with("volume data-n1 is named after n1"), "{}", reason(&world));
 }
 
@@ -203,4 +211,91 @@ fn scheduled_backup_runs_only_on_the_node_with_the_data() {
         world.converge();
         assert_eq!(world.task("backup").node, expected);
     }
+}
+
+fn abandon(world: &mut TestCluster, number: u128) {
+    run(world, Command::AbandonVolume { name: "data".into(), node: node(number) });
+}
+
+#[test]
+fn lost_member_never_takes_the_copy_of_a_sibling() {
+    for name in ["data", "data-{{.Node.Hostname}}"] {
+        let mut world = cluster();
+        deploy(&mut world, [with_volumes("db", 3, &[name])]);
+        run(&mut world, Command::RemoveNode { node: node(3), force: true, volumes: NodeVolumes::Abandon });
+        assert!(reason(&world).contains("a node without another replica's copy"), "{}", reason(&world));
+        assert_eq!(decode_state(&encode_state(&world.state)).unwrap().volumes, world.state.volumes);
+
+        report_volumes(&mut world, 4, &[]);
+        world.finish();
+        assert_eq!(nodes(&world, "db"), [1, 2, 4].map(|number| Some(node(number))));
+    }
+}
+
+#[test]
+fn task_waits_until_one_of_several_copies_is_chosen() {
+    let mut world = with_database();
+    let lost = world.state.volumes.get("data", node(1)).unwrap().id;
+    (2..=3).for_each(|number| report_volumes(&mut world, number, &["data"]));
+    run(&mut world, Command::RemoveNode { node: node(1), force: true, volumes: NodeVolumes::Abandon });
+    assert!(reason(&world).contains("--accept-data-loss --node n2 data`"), "{}", reason(&world));
+
+    world.apply([Command::AbandonVolume { name: "data".into(), node: node(2) }]);
+    report_volumes(&mut world, 2, &["data"]);
+    world.reconcile();
+    let binding = |number| crate::assignment::assignments(&world.state, node(number)).volumes["data"].clone();
+    assert_eq!(binding(3).replaces, lost);
+    assert_eq!(binding(2), model::VolumeBinding { elsewhere: Some("n3".into()), ..Default::default() });
+
+    world.finish();
+    assert_eq!(nodes(&world, "db"), [Some(node(3))]);
+    assert_eq!(world.state.volumes.all_abandoned().count(), 0);
+}
+
+#[test]
+fn replicas_need_no_choice_if_each_gets_a_prepared_copy() {
+    let mut world = cluster();
+    (2..=3).for_each(|number| report_volumes(&mut world, number, &["data"]));
+    deploy(&mut world, [with_volumes("db", 2, &["data"])]);
+    assert_eq!(nodes(&world, "db"), [Some(node(2)), Some(node(3))]);
+}
+
+#[test]
+fn restored_record_of_a_replaced_copy_needs_a_choice() {
+    for (given_up, chosen) in [(1, 2), (2, 1)] {
+        let mut world = with_database();
+        let mut description =
+            NodeDescription { hostname: "n2".into(), ..world.state.nodes[&node(1)].description.clone() };
+        description.volume_ids.values_mut().for_each(|id| *id = id.successor(7));
+        run(&mut world, Command::RegisterNode { node: node(2), description });
+        assert_eq!(nodes(&world, "db"), [None]);
+        assert!(reason(&world).contains("the one on n2 is newer"), "{}", reason(&world));
+
+        report_volumes(&mut world, 1, &["data"]);
+        abandon(&mut world, given_up);
+        assert_eq!(nodes(&world, "db"), [Some(node(chosen))]);
+    }
+}
+
+#[test]
+fn recreated_service_finds_a_machine_that_has_joined_again() {
+    let mut world = with_database();
+    let mut description = world.state.nodes[&node(1)].description.clone();
+    run(&mut world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() });
+    run(&mut world, Command::RemoveNode { node: node(1), force: true, volumes: NodeVolumes::Keep });
+    run(&mut world, Command::RegisterNode { node: node(4), description: description.clone() });
+    deploy(&mut world, [with_volumes("db", 1, &["data"])]);
+    assert_eq!(nodes(&world, "db"), [Some(node(4))]);
+
+    description.hostname = "new".into();
+    run(&mut world, Command::RegisterNode { node: node(4), description });
+    assert_eq!(world.state.volumes.get("data", node(4)).unwrap().hostname, "new");
+}
+
+#[test]
+fn missing_data_can_be_given_up_while_its_task_still_runs() {
+    let mut world = with_database();
+    (1..=2).for_each(|number| report_volumes(&mut world, number, &["data"]));
+    abandon(&mut world, 1);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
 }

@@ -1,5 +1,6 @@
 //! The table of cluster volumes, indexed by name, node and user.
 
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use model::{ClusterVolume, Node, NodeId, SlotVolume, VolumeUser};
 
@@ -11,6 +12,8 @@ pub struct Volumes {
     records: OrdMap<(String, NodeId), ClusterVolume>,
     by_node: OrdSet<(NodeId, String)>,
     by_user: OrdSet<(VolumeUser, String, NodeId)>,
+    /// The copies that an operator has given up, until their slots and their nodes have moved on.
+    abandoned: OrdMap<(String, NodeId), ClusterVolume>,
 }
 
 impl Volumes {
@@ -46,7 +49,49 @@ impl Volumes {
     pub fn bound(&self, wanted: &SlotVolume<'_>) -> Option<&ClusterVolume> {
         let user = wanted.user();
         let own = self.bindings_from(user.clone()).take_while(|(other, _)| **other == user);
-        own.map(|(_, volume)| volume).find(|volume| volume.name == wanted.name_on(volume.node, &volume.hostname))
+        own.map(|(_, volume)| volume).find(|volume| wanted.matches(volume))
+    }
+
+    /// Returns all copies that an operator has given up.
+    pub fn all_abandoned(&self) -> impl Iterator<Item = &ClusterVolume> {
+        self.abandoned.values()
+    }
+
+    /// Returns the copy of the volume `name` on `node`, if an operator has given it up.
+    pub fn abandoned(&self, name: &str, node: NodeId) -> Option<&ClusterVolume> {
+        self.abandoned.get(&(name.to_owned(), node))
+    }
+
+    /// Returns whether `node` has a copy of the volume `name` that is neither bound nor given up.
+    pub fn is_spare(&self, name: &str, node: &Node) -> bool {
+        node.description.volumes.contains(name) && self.get(name, node.id).or(self.abandoned(name, node.id)).is_none()
+    }
+
+    /// Returns whether `node` has a spare copy that took the place of `volume`. The records miss such a change only if
+    /// they were restored from an older backup.
+    pub fn has_newer_copy(&self, node: &Node, volume: &ClusterVolume) -> bool {
+        let (Some(old), Some(&new)) = (volume.id, node.description.volume_ids.get(&volume.name)) else { return false };
+        new.supersedes(old)
+            && self.is_spare(&volume.name, node)
+            && self.named(&volume.name).all(|copy| copy.id != Some(new))
+    }
+
+    /// Returns the name and node of each copy that differs in `next`.
+    pub fn changes(&self, next: &Self) -> Vec<(String, NodeId)> {
+        let changed = self.records.diff(&next.records).chain(self.abandoned.diff(&next.abandoned));
+        changed
+            .map(|(DiffItem::Add(key, _) | DiffItem::Remove(key, _) | DiffItem::Update { new: (key, _), .. })| {
+                key.clone()
+            })
+            .collect()
+    }
+
+    pub(super) fn insert_abandoned(&mut self, volume: ClusterVolume) {
+        self.abandoned.insert((volume.name.clone(), volume.node), volume);
+    }
+
+    pub(super) fn remove_abandoned(&mut self, volume: &ClusterVolume) {
+        self.abandoned.remove(&(volume.name.clone(), volume.node));
     }
 
     fn bindings_from(&self, user: VolumeUser) -> impl Iterator<Item = (&VolumeUser, &ClusterVolume)> {
@@ -61,8 +106,7 @@ impl Volumes {
         self.by_node.insert((node, name.clone()));
         self.by_user.insert((wanted.user(), name.clone(), node));
         let entry = self.records.entry((name.clone(), node));
-        let users = Default::default();
-        let volume = entry.or_insert(ClusterVolume { name, node, hostname, id: None, may_have_data: false, users });
+        let volume = entry.or_insert(ClusterVolume::new(name, node, hostname));
         volume.users.insert(wanted.user());
         volume
     }

@@ -421,10 +421,16 @@ prop_compose! {
             firewall: Firewall::default(),
             peer_endpoints,
             moves: Vec::new(),
+            volumes: hosts.keys().map(|name| (name.clone(), volume_binding(name))).collect(),
             hosts,
             proxy_ports: Default::default(),
         }
     }
+}
+
+fn volume_binding(name: &str) -> model::VolumeBinding {
+    let [id, replaces, abandoned] = [1, 2, 3].map(|bits| Some(model::VolumeId::from_random(bits)));
+    model::VolumeBinding { services: [name.to_owned()].into(), id, replaces, abandoned, elsewhere: Some(name.into()) }
 }
 
 prop_compose! {
@@ -441,6 +447,7 @@ prop_compose! {
         (removed_hosts, proxy_ports) in (few(text()), maybe((1u16.., 1u16..))).boxed(),
     ) -> AssignmentsDiff {
         AssignmentsDiff {
+            removed_volumes: upserts.volumes.keys().cloned().collect(),
             upserts, removed_tasks, removed_networks, removed_endpoints, removed_secrets, removed_configs,
             removed_peers, removed_peer_endpoints, data_path_port: port, firewall, moves, removed_hosts,
             proxy_ports: proxy_ports.map(|(http, https)| model::proxy::ProxyPorts { http, https }),

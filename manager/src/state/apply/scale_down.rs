@@ -37,7 +37,7 @@ fn has_slot_identity(container: &ContainerSpec) -> bool {
     let has_number = |text: &String| text.contains(".Task.Slot");
     container.env.values().chain(&container.hostname).any(has_number)
         || container.mounts.iter().any(|mount| match &mount.source {
-            MountSource::Volume { name: Some(name), spec, .. } => spec.driver_opts.is_empty() || has_number(name),
+            MountSource::Volume { name: Some(name), spec, .. } => spec.is_local() || has_number(name),
             MountSource::Bind { path, .. } => has_number(path),
             _ => false,
         })

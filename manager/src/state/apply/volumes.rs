@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{ClusterVolume, Node, NodeId, NodeState, SlotVolume, Task, TaskState, VolumeClaims, VolumeId};
+use model::{ClusterVolume, Node, NodeId, NodeState, SlotVolume, Task, TaskState, VolumeClaims, VolumeId, VolumeUser};
 
 use super::{ApplyError, Draft};
 use crate::state::{Event, NodeVolumes};
@@ -37,7 +37,9 @@ impl Draft<'_> {
                 continue;
             };
             let has_started = status.container.as_ref().is_some_and(|container| container.started_at.is_set());
-            if let Some(id) = status.volumes.get(name) {
+            // The last report of an earlier task must not bring back an identity that was given up.
+            let abandoned = self.state.volumes.abandoned(name, node).and_then(|it| it.id).filter(|_| !task.is_live());
+            if let Some(id) = status.volumes.get(name).filter(|id| Some(**id) != abandoned) {
                 self.confirm_volume(volume, *id);
             } else if status.state == TaskState::Running {
                 // A node identifies every local volume before a task starts, so this volume is on shared storage.
@@ -57,7 +59,8 @@ impl Draft<'_> {
             task.volumes.insert(volume.name.clone(), Some(id));
             self.put_task(task);
         }
-        self.state.volumes.insert(ClusterVolume { id: Some(id), may_have_data: true, ..volume });
+        self.state.volumes.insert(ClusterVolume { id: Some(id), released_id: None, may_have_data: true, ..volume });
+        self.expire_abandoned();
     }
 
     fn drop_volume(&mut self, name: &str, node: NodeId) {
@@ -102,21 +105,62 @@ impl Draft<'_> {
         }
         let unrecorded = reported.volume_ids.keys().filter(|name| before.volumes.get(name, node.id).is_none());
         let elsewhere = unrecorded.flat_map(|name| before.volumes.named(name));
-        before.volumes.on(node.id).chain(elsewhere).for_each(|volume| self.follow_data(volume));
+        before.volumes.on(node.id).chain(elsewhere).for_each(|volume| {
+            self.follow_data(volume);
+            if before.volumes.has_newer_copy(node, volume) {
+                self.stop_users(volume);
+            }
+        });
+
+        // A volume that is named after its node keeps the hostname that identifies it.
+        let is_renamed = |it: &&ClusterVolume| it.hostname != reported.hostname && !it.name.contains(&it.hostname);
+        for volume in self.state.volumes.clone().on(node.id).filter(is_renamed) {
+            self.state.volumes.insert(ClusterVolume { hostname: reported.hostname.clone(), ..volume.clone() });
+        }
+        self.expire_abandoned();
+    }
+
+    /// Shuts down the tasks on a copy that is outdated or missing.
+    fn stop_users(&mut self, volume: &ClusterVolume) {
+        for task in self.active_users(&volume.name, volume.node).into_iter().filter(Task::is_live) {
+            self.put_task(Task { desired: TaskState::Shutdown, ..task });
+        }
+    }
+
+    /// Forgets the abandoned copies that affect no further decision. Their files then count as spare copies.
+    fn expire_abandoned(&mut self) {
+        let volumes = self.state.volumes.clone();
+        let is_waiting = |name: &str, user: &VolumeUser| {
+            let has_moved_on = volumes.named(name).any(|copy| copy.id.is_some() && copy.users.contains(user));
+            !has_moved_on && self.state.service_named(&user.service).is_some()
+        };
+        let waiting = volumes.all_abandoned().filter(|it| it.users.iter().any(|user| is_waiting(&it.name, user)));
+        let waiting: BTreeSet<&String> = waiting.map(|volume| &volume.name).collect();
+
+        for volume in volumes.all_abandoned().filter(|volume| !waiting.contains(&volume.name)) {
+            let is_chosen = volumes.named(&volume.name).any(|copy| copy.id.is_some());
+            let matters = |node: &Node| {
+                self.state.holds_volume(node, volume) || !is_chosen && node.description.volumes.contains(&volume.name)
+            };
+            if !self.state.nodes.get(&volume.node).is_some_and(matters) {
+                self.state.volumes.remove_abandoned(volume);
+            }
+        }
     }
 
     /// Moves a record to the node that now has its data, such as a removed machine that has joined again. A worker
     /// can claim only data that it has had, because it learns no other IDs.
     fn follow_data(&mut self, volume: &ClusterVolume) {
         let state = &self.state;
-        if volume.id.is_none() || state.nodes.get(&volume.node).is_some_and(|node| state.holds_volume(node, volume)) {
+        let data = ClusterVolume { id: volume.id.or(volume.released_id), ..volume.clone() };
+        if data.id.is_none() || state.nodes.get(&volume.node).is_some_and(|node| state.holds_volume(node, &data)) {
             return;
         }
         if state.move_of(&volume.name, volume.node).is_some_and(|it| it.phase >= model::MovePhase::Releasing) {
             return;
         }
         let is_new_home =
-            |node: &&Node| state.holds_volume(node, volume) && state.volumes.get(&volume.name, node.id).is_none();
+            |node: &&Node| state.holds_volume(node, &data) && state.volumes.get(&volume.name, node.id).is_none();
         let Some(home) = state.nodes.values().find(is_new_home) else { return };
         // If the volume is named after its node, tasks on the new node would mount a volume with another name.
         let is_renamed = home.description.hostname != volume.hostname && volume.name.contains(&volume.hostname);
@@ -134,8 +178,13 @@ impl Draft<'_> {
         let mut seen = BTreeSet::new();
         let own = before.volumes.of_service(service).filter(|volume| seen.insert((&volume.name, volume.node)));
         for volume in own.filter(|volume| !before.is_volume_in_use(volume)) {
-            self.state.volumes.insert(ClusterVolume { id: None, ..volume.clone() });
+            self.state.volumes.insert(ClusterVolume {
+                id: None,
+                released_id: volume.id.or(volume.released_id),
+                ..volume.clone()
+            });
         }
+        self.expire_abandoned();
     }
 
     /// Unbinds all slots from a copy of a volume, so that they may start on another copy or on an empty volume.
@@ -145,19 +194,43 @@ impl Draft<'_> {
         if self.state.volumes.get(name, id).is_none() && !is_reported {
             return Err(ApplyError::NotFound { kind: "volume", name: name.to_owned() });
         }
-        if let Some(mut node) = node {
-            if let Some(task) = self.active_users(name, id).pop().filter(|_| node.state != NodeState::Down) {
-                return Err(ApplyError::VolumeInUse { volume: name.to_owned(), task: task.name });
-            }
-            // Otherwise the scheduler would choose the same copy again.
-            node.description.volumes.remove(name);
-            node.description.volume_ids.remove(name);
-            self.put_node(node);
+        let is_up = node.as_ref().is_some_and(|node| node.state != NodeState::Down);
+        let is_missing =
+            |it: &&ClusterVolume| it.id.is_some() && node.as_ref().is_some_and(|at| !self.state.holds_volume(at, it));
+        if let Some(missing) = self.state.volumes.get(name, id).filter(is_missing).cloned().filter(|_| is_up) {
+            // An update leaves these tasks running, because their replacements fit nowhere.
+            self.stop_users(&missing);
+        } else if let Some(task) = self.active_users(name, id).pop().filter(|_| is_up) {
+            return Err(ApplyError::VolumeInUse { volume: name.to_owned(), task: task.name });
         }
+
         self.events.insert(Event::VolumesAbandoned(id));
         self.abandon_move(name, id)?;
+        if let Some(node) = &node {
+            self.accept_older_copies(name, node);
+        }
+
+        let spare = node.map(|node| ClusterVolume {
+            id: node.description.volume_ids.get(name).copied(),
+            ..ClusterVolume::new(name.to_owned(), id, node.description.hostname)
+        });
+        let known = self.state.volumes.get(name, id).or(self.state.volumes.abandoned(name, id));
+        if let Some(volume) = known.cloned().or(spare) {
+            self.state.volumes.insert_abandoned(volume);
+        }
         self.drop_volume(name, id);
         Ok(())
+    }
+
+    /// Lets slots run on the copies that the one on `node` had replaced, and that lost their identity at that time.
+    fn accept_older_copies(&mut self, name: &str, node: &Node) {
+        let volumes = self.state.volumes.clone();
+        for volume in volumes.named(name).filter(|volume| volumes.has_newer_copy(node, volume)) {
+            let home = self.state.nodes.get(&volume.node).map(|home| &home.description);
+            if home.is_some_and(|home| home.volumes.contains(name) && !home.volume_ids.contains_key(name)) {
+                self.state.volumes.insert(ClusterVolume { id: None, ..volume.clone() });
+            }
+        }
     }
 
     /// Removes a node at a user's request, and applies `policy` to the records of its volumes.
@@ -173,7 +246,11 @@ impl Draft<'_> {
         let volumes: Vec<String> = self.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
         match policy {
             NodeVolumes::Protect if !volumes.is_empty() => Err(ApplyError::NodeHasVolumes { node, volumes }),
-            NodeVolumes::Protect | NodeVolumes::Keep => Ok(()),
+            NodeVolumes::Protect | NodeVolumes::Keep => {
+                // The machine may already have joined again.
+                self.state.volumes.clone().on(id).for_each(|volume| self.follow_data(volume));
+                Ok(())
+            }
             NodeVolumes::Abandon => volumes.iter().try_for_each(|name| self.abandon_volume(name, id)),
         }
     }

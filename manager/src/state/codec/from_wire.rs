@@ -379,6 +379,7 @@ impl TryFrom<wire::State> for State {
             requests,
             import_approvals,
             volumes,
+            abandoned_volumes,
             moves,
             users,
             user_ca,
@@ -408,6 +409,9 @@ impl TryFrom<wire::State> for State {
         }
         for volume_move in moves {
             state.moves.push_back(model::VolumeMove::try_from(volume_move)?.into());
+        }
+        for volume in abandoned_volumes {
+            state.volumes.insert_abandoned(volume.try_into()?);
         }
         for volume in volumes {
             state.volumes.insert(volume.try_into()?);

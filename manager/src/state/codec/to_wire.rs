@@ -337,6 +337,7 @@ impl From<State> for wire::State {
             secrets: secrets.into_iter().map(|(_, secret)| Arc::unwrap_or_clone(secret).into()).collect(),
             configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),
             volumes: volumes.values().cloned().map(Into::into).collect(),
+            abandoned_volumes: volumes.all_abandoned().cloned().map(Into::into).collect(),
             moves: moves.iter().map(|it| model::VolumeMove::clone(it).into()).collect(),
             audit_log: audit_log.events().cloned().map(Into::into).collect(),
             releases: releases.map(|release| (*release).clone().into()).collect(),

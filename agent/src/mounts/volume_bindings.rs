@@ -1,0 +1,82 @@
+//! Applies the managers' volume bindings to the commands that run on a node (ADR 80).
+
+use std::collections::BTreeMap;
+
+use model::{Mount, MountSource, VolumeBinding};
+
+use super::Volumes;
+use crate::{Error, Result};
+
+fn services(binding: &VolumeBinding) -> Option<String> {
+    (!binding.services.is_empty()).then(|| Vec::from_iter(binding.services.iter().cloned()).join(", "))
+}
+
+impl Volumes {
+    /// Stores the bindings, and returns whether they have changed. A copy that was given up loses its identity, so that
+    /// managers that are restored from a backup cannot take it for the current one.
+    pub fn set_bindings(&self, bindings: &BTreeMap<String, VolumeBinding>) -> bool {
+        if *self.bindings.lock() == *bindings {
+            return false;
+        }
+
+        for (name, id) in bindings.iter().filter_map(|(name, binding)| Some((name, binding.abandoned?))) {
+            if let Err(error) = self.remove_id(name, id) {
+                tracing::error!(volume = name, %error, "failed to remove the identity of an abandoned volume");
+            }
+        }
+        self.bindings.lock().clone_from(bindings);
+        true
+    }
+
+    pub(super) fn binding(&self, name: &str) -> VolumeBinding {
+        self.bindings.lock().get(name).cloned().unwrap_or_default()
+    }
+
+    /// Checks that no service is bound to this node's copy of a volume.
+    ///
+    /// # Errors
+    /// Returns [`Error::VolumeBound`].
+    pub fn check_not_bound(&self, name: &str) -> Result<()> {
+        let services = services(&self.binding(name)).filter(|_| self.get(name).is_some());
+        services.map_or(Ok(()), |services| Err(Error::VolumeBound { name: name.into(), services }))
+    }
+
+    /// Returns the warning for a standalone container with `mount`, if services use a volume of that name.
+    pub fn mount_warning(&self, mount: &Mount) -> Option<String> {
+        let MountSource::Volume { name: Some(name), .. } = &mount.source else { return None };
+        let binding = self.binding(name);
+        if let Some(host) = &binding.elsewhere {
+            return Some(format!(
+                "services use volume {name} on {host}, and this container gets a separate copy without their data; \
+                 run it on {host}, or use `orca volume export {name}` on a manager"
+            ));
+        }
+
+        let services = services(&binding)?;
+        if self.missing().contains(name) {
+            return Some(format!("the data of service {services} in volume {name} is missing on this node"));
+        }
+
+        let is_shared = self.get(name).is_some_and(|volume| model::has_shared_label(&volume.spec.labels));
+        (!mount.read_only && !is_shared).then(|| {
+            format!("volume {name} belongs to service {services}; mount it read-only unless the service is stopped")
+        })
+    }
+
+    /// Returns the volumes that lacked the identity that their services require when they were last read.
+    pub fn missing(&self) -> Vec<String> {
+        let ids = self.ids();
+        let bindings = self.bindings.lock();
+        let missing =
+            bindings.iter().filter(|(name, binding)| binding.id.is_some_and(|id| ids.get(*name) != Some(&id)));
+        missing.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Makes imported files the data of the services that are bound to this node's copy of the volume.
+    ///
+    /// # Errors
+    /// Returns [`Error::Io`].
+    pub fn accept_import(&self, name: &str) -> Result<()> {
+        self.binding(name).id.map_or(Ok(()), |id| self.set_id(name, id))
+    }
+}
