@@ -26,6 +26,7 @@ pub async fn plan(session: &Session, request: ApplyStackRequest, save: bool) -> 
     version_skew::warn_for_stack(session, &request).await?;
     let request = PlanRequest { change: Some(Change::ApplyStack(request)), save };
     let reply = session.control().plan(request).await?.into_inner();
+    reply.warnings.iter().for_each(|warning| session.reporter().warn(warning));
     let nodes = session.control().cluster_with_all_nodes().await?.nodes;
     Ok(Plan { name, reply, nodes })
 }

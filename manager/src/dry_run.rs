@@ -76,6 +76,8 @@ pub struct DryRunResult {
     pub restored: Vec<ServiceSpec>,
     /// The names of the running services that have no running task at some point of the change.
     pub interrupted: BTreeSet<String>,
+    /// The risks of the change to the data in volumes.
+    pub warnings: Vec<String>,
 }
 
 /// Predicts the effects of `command` on a stack or, if `stack` is empty, on the services that the command affects.
@@ -146,7 +148,8 @@ pub fn dry_run(
     let restored = restored.map(|service| service.spec.clone()).collect();
     interrupted.extend(interrupted_services(state, &draft, touched.iter()));
     let services = service_diff::diff_services(state, &declared, &draft, &touched);
-    Ok(DryRunResult { steps, services, restored, interrupted })
+    let warnings = crate::volume_warnings::between(state, &declared);
+    Ok(DryRunResult { steps, services, restored, interrupted, warnings })
 }
 
 /// Returns the names of those `services` that have a serving task in `before`, but none in `after`. Ignores jobs.

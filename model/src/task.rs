@@ -242,6 +242,9 @@ pub struct TaskStatus {
     /// The IDs of the local volumes that the container mounts, by name.
     #[serde(skip)]
     pub volumes: BTreeMap<String, VolumeId>,
+    /// Whether the container has an anonymous volume, which its image may have declared.
+    #[serde(skip)]
+    pub has_anonymous_volume: bool,
 }
 
 /// The observed state of a container.

@@ -242,5 +242,6 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         error: machine.error().map(Into::into),
         container: Some(container),
         volumes: BTreeMap::new(),
+        has_anonymous_volume: record.volumes.iter().any(|volume| volume.anonymous),
     }
 }

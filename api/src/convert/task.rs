@@ -134,7 +134,8 @@ impl TryFrom<types::TaskSpec> for model::TaskSpec {
 
 impl From<model::TaskStatus> for types::TaskStatus {
     fn from(status: model::TaskStatus) -> Self {
-        let model::TaskStatus { state, revision, at, message, error, container, volumes } = status;
+        let model::TaskStatus { state, revision, at, message, error, container, volumes, has_anonymous_volume } =
+            status;
         let container = container.map(Into::into);
         Self {
             state: u32::from(state as u16),
@@ -144,6 +145,7 @@ impl From<model::TaskStatus> for types::TaskStatus {
             error,
             container,
             volumes: ids_to_wire(volumes),
+            has_anonymous_volume,
         }
     }
 }
@@ -152,7 +154,8 @@ impl TryFrom<types::TaskStatus> for model::TaskStatus {
     type Error = Error;
 
     fn try_from(status: types::TaskStatus) -> Result<Self, Error> {
-        let types::TaskStatus { state: number, revision, at, message, error, container, volumes } = status;
+        let types::TaskStatus { state: number, revision, at, message, error, container, volumes, has_anonymous_volume } =
+            status;
         Ok(Self {
             state: state("task_status.state", number)?,
             revision,
@@ -161,6 +164,7 @@ impl TryFrom<types::TaskStatus> for model::TaskStatus {
             error,
             container: container.map(TryInto::try_into).transpose()?,
             volumes: ids_from_wire("task_status.volumes", volumes)?,
+            has_anonymous_volume,
         })
     }
 }

@@ -243,6 +243,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
             message: text("ended"),
             error: some("exit code 137"),
             container: Some(container),
+            has_anonymous_volume: false,
         },
     }
 }

@@ -64,6 +64,7 @@ impl Preview {
     ) -> Result<Self> {
         let Proposal { revision, operation, command, mut notes, before, mut after, .. } = proposal;
         notes.extend(side_effects(&plan)?);
+        notes.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}.")));
         for spec in plan.specs {
             after.push(spec.try_into()?);
         }

@@ -118,7 +118,7 @@ fn plan_move(api: &ControlApi, state: &State, request: MoveVolumeRequest) -> Res
 pub fn dry_run_reply(state: &State, stack: &str, command: Command) -> Result<PlanResponse, Status> {
     let mut ids = id_source().map_err(|error| to_status(&error))?;
     let result = dry_run(state, stack, command, now(), &mut ids);
-    let DryRunResult { steps, services, restored, interrupted } =
+    let DryRunResult { steps, services, restored, interrupted, warnings } =
         result.map_err(|refusal| to_status(&refusal.into()))?;
     Ok(PlanResponse {
         steps: steps.into_iter().map(step_to_proto).collect(),
@@ -128,6 +128,7 @@ pub fn dry_run_reply(state: &State, stack: &str, command: Command) -> Result<Pla
         specs: restored.into_iter().map(Into::into).collect(),
         volume_move: None,
         interrupted: interrupted.into_iter().collect(),
+        warnings,
     })
 }
 

@@ -10,6 +10,7 @@ use tonic::Status;
 use super::{ControlApi, parse, to_status};
 use crate::state::{Command, State};
 use crate::store::id_source;
+use crate::volume_warnings;
 
 fn parse_spec(state: &State, spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>, Status> {
     let spec =
@@ -62,7 +63,8 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
     let service = applied.after.service_named(&name);
     let service =
         service.ok_or_else(|| Status::aborted(format!("service {name} was removed right after it was created")))?;
-    Ok(CreateServiceResponse { id: service.id.to_string(), version: applied.after.version })
+    let warnings = volume_warnings::between(&applied.before, &applied.after);
+    Ok(CreateServiceResponse { id: service.id.to_string(), version: applied.after.version, warnings })
 }
 
 /// Converts the request to a state machine command.
@@ -78,7 +80,9 @@ pub fn update_command(state: &State, request: UpdateServiceRequest) -> Result<Co
 
 pub async fn update(api: &ControlApi, request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
     let command = update_command(&api.store.snapshot(), request)?;
-    Ok(UpdateServiceResponse { version: api.propose(command).await?.after.version })
+    let applied = api.propose(command).await?;
+    let warnings = volume_warnings::between(&applied.before, &applied.after);
+    Ok(UpdateServiceResponse { version: applied.after.version, warnings })
 }
 
 pub async fn remove(api: &ControlApi, request: RemoveServiceRequest) -> Result<RemoveServiceResponse, Status> {

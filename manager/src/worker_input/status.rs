@@ -29,7 +29,8 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         return None;
     }
     // Destructure without `..`, so that adding a field fails to compile until it is validated here.
-    let TaskStatus { state: reached, revision, at, message, error, mut container, mut volumes } = status;
+    let TaskStatus { state: reached, revision, at, message, error, mut container, mut volumes, has_anonymous_volume } =
+        status;
     volumes.retain(|name, _| task.volumes.contains_key(name));
     if let Some(container) = container.as_mut().filter(|_| sender.is_worker()) {
         if state.tasks_with_container(container.id).any(|other| other.node != task.node) {
@@ -39,7 +40,7 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
     }
     let (message, error) =
         (sanitize_multiline(&message, MESSAGE_MAX), error.map(|error| sanitize_multiline(&error, ERROR_MAX)));
-    Some(TaskStatus { state: reached, revision, at, message, error, container, volumes })
+    Some(TaskStatus { state: reached, revision, at, message, error, container, volumes, has_anonymous_volume })
 }
 
 fn own_attachments(state: &State, task: &Task, reported: &[Attachment]) -> Vec<Attachment> {

@@ -259,8 +259,9 @@ prop_compose! {
         error in maybe(text()),
         container in maybe(container_status()),
         volumes in btree_map(text(), super::id(model::VolumeId::from_random), 0..3),
+        has_anonymous_volume in any::<bool>(),
     ) -> TaskStatus {
-        TaskStatus { state, revision, at, message, error, container, volumes }
+        TaskStatus { state, revision, at, message, error, container, volumes, has_anonymous_volume }
     }
 }
 

@@ -37,6 +37,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     compose::version_skew::warn_for_services(&reporter::session(&client), std::slice::from_ref(&spec)).await?;
     let reply = client.control.create_service(CreateServiceRequest { spec: Some(spec) }).await;
     let reply = reply.map_err(change_failed)?.into_inner();
+    reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
     format::write(&format!("{}\n", reply.id))?;
     progress::wait(&mut client, parse_service_id(&reply.id)?, reply.version, Operation::Update, &wait).await
 }

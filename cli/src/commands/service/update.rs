@@ -1,6 +1,9 @@
 //! `orca service update`.
 
-use api::control::UpdateServiceRequest;
+use std::io::IsTerminal;
+
+use api::control::plan_request::Change;
+use api::control::{PlanRequest, UpdateServiceRequest};
 use model::{Service, ServiceSpec};
 
 use super::progress::{self, Operation};
@@ -9,8 +12,8 @@ use super::update_spec::UpdateArgs;
 use super::wait::change_failed;
 use crate::client::services::fetch;
 use crate::client::{Client, DaemonTarget};
-use crate::error::Result;
-use crate::output::{format, reporter};
+use crate::error::{Error, Result};
+use crate::output::{format, options, reporter, terminal};
 use crate::registry::{pin_image, pull_private};
 
 /// Maximum number of retries when an update conflicts with a concurrent one.
@@ -24,26 +27,48 @@ pub async fn update_with_retry(
     edit: impl Fn(&Service) -> Result<ServiceSpec>,
 ) -> Result<(Service, u64)> {
     let mut retries = 0;
+    let mut confirmed = Vec::new();
     loop {
         let service = fetch(client, name).await?;
-        let spec = Some(edit(&service)?.into());
-        let (id, expected_version) = (service.id.to_string(), service.meta.version);
-        match client
-            .control
-            .update_service(UpdateServiceRequest {
-                service: id,
-                spec,
-                expected_version,
-                rollback: false,
-                promote: false,
-            })
-            .await
-        {
-            Ok(reply) => return Ok((service, reply.into_inner().version)),
+        let spec = edit(&service)?;
+        let scales_down = spec.mode.slots() < service.spec.mode.slots();
+        let request = UpdateServiceRequest {
+            service: service.id.to_string(),
+            spec: Some(spec.into()),
+            expected_version: service.meta.version,
+            rollback: false,
+            promote: false,
+        };
+        if scales_down && confirmed.is_empty() {
+            confirmed = confirm_warnings(client, &request).await?;
+        }
+
+        match client.control.update_service(request).await.map(tonic::Response::into_inner) {
+            Ok(reply) => {
+                reply.warnings.iter().filter(|it| !confirmed.contains(it)).for_each(|it| options::warn(it));
+                return Ok((service, reply.version));
+            }
             Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => retries += 1,
             Err(status) => return Err(change_failed(status)),
         }
     }
+}
+
+/// Shows the warnings for a change before it is made, and returns those that the user has confirmed. Does nothing
+/// without a terminal.
+async fn confirm_warnings(client: &mut Client, request: &UpdateServiceRequest) -> Result<Vec<String>> {
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return Ok(Vec::new());
+    }
+
+    // If the change is rejected, the update itself says why.
+    let plan = client.control.plan(PlanRequest { change: Some(Change::UpdateService(request.clone())), save: false });
+    let warnings = plan.await.map(|reply| reply.into_inner().warnings).unwrap_or_default();
+    warnings.iter().for_each(|warning| options::warn(warning));
+    if warnings.is_empty() || terminal::confirm_on_stderr("Continue?")? {
+        return Ok(warnings);
+    }
+    Err(Error::Local { action: "scale the service", reason: "the change was not confirmed".into() })
 }
 
 /// Updates a service and waits for it to converge.

@@ -69,7 +69,9 @@ pub async fn create(
     let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;
     warnings.extend(prepare_image(&mut engine, &mut spec, version, &headers).await);
     let request = CreateServiceRequest { spec: Some(spec.into()) };
-    let id = engine.control.create_service(request).await.map_err(rejected)?.into_inner().id;
+    let created = engine.control.create_service(request).await.map_err(rejected)?.into_inner();
+    warnings.extend(created.warnings);
+    let id = created.id;
     // The service exists even if no address or port is left for it.
     let _ = tokio::time::timeout(ALLOCATION_TIMEOUT, allocated(&mut engine, id.clone())).await;
     Ok((StatusCode::CREATED, Json(SwarmObjectCreated { id, warnings })))
@@ -131,7 +133,7 @@ pub async fn update(
     if !matches!(query.get("registryAuthFrom"), None | Some("spec" | "previous-spec")) {
         return Err(ApiError::bad_request("unsupported registryAuthFrom value: expected spec or previous-spec"));
     }
-    let (spec, warnings) = match query.get("rollback") {
+    let (spec, mut warnings) = match query.get("rollback") {
         Some("previous") => (None, Vec::new()),
         None | Some("none") => {
             let (mut spec, mut warnings) = accept(&mut engine, given, Some(&current.spec)).await?;
@@ -148,7 +150,7 @@ pub async fn update(
         spec,
         expected_version,
     };
-    engine.control.update_service(request).await.map_err(rejected)?;
+    warnings.extend(engine.control.update_service(request).await.map_err(rejected)?.into_inner().warnings);
     Ok(Json(ServiceUpdateResponse { warnings }))
 }
 

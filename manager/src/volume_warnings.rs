@@ -1,0 +1,124 @@
+//! Warns about what a change of services means for the data in their volumes (ADR 80). Pure.
+
+use std::collections::BTreeSet;
+
+use imbl::ordmap::DiffItem;
+use model::{Mount, MountSource, SHARED_VOLUME_LABEL, Service, ServiceSpec, UpdateOrder, has_shared_label};
+
+use crate::state::State;
+
+/// Returns the warnings for the services that were created or changed between two states.
+pub fn between(before: &State, after: &State) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for change in before.services.diff(&after.services) {
+        match change {
+            DiffItem::Add(_, new) => warnings.extend(overlap(&new.spec)),
+            DiffItem::Update { old: (_, old), new: (_, new) } if old.spec != new.spec => {
+                let replaces_tasks = old.spec_version != new.spec_version;
+                let warning = overlap(&new.spec);
+                if replaces_tasks || warning != overlap(&old.spec) {
+                    warnings.extend(warning);
+                }
+                warnings.extend(scale_down(before, old, new));
+            }
+            DiffItem::Update { .. } | DiffItem::Remove(..) => {}
+        }
+    }
+    warnings
+}
+
+/// Warns if the start-first order would let two containers of a slot write to the same files.
+fn overlap(spec: &ServiceSpec) -> Option<String> {
+    let starts_first = spec.update.iter().chain(&spec.rollback).any(|config| config.order == UpdateOrder::StartFirst);
+    if !starts_first || !spec.uses_rolling_updates() || has_shared_label(&spec.labels) {
+        return None;
+    }
+
+    let name = &spec.name;
+    if let Some(volume) = spec.container.mounts.iter().find_map(Mount::exclusive_volume) {
+        return Some(format!(
+            "service {name} uses stop-first instead of start-first, because two containers would write to volume \
+             {volume}; if that is safe, give the volume the label {SHARED_VOLUME_LABEL}=true"
+        ));
+    }
+
+    let files = spec.container.mounts.iter().filter(|mount| !mount.read_only).find_map(unprotected_files)?;
+    Some(format!(
+        "service {name} uses start-first, so its old and new containers both write to {files}; use stop-first, or if \
+         that overlap is safe, give the service the label {SHARED_VOLUME_LABEL}=true"
+    ))
+}
+
+/// Names the source of a mount for which nodes do not enforce one writer.
+fn unprotected_files(mount: &Mount) -> Option<String> {
+    match &mount.source {
+        MountSource::Bind { path, .. } => Some(format!("the bind mount {path}")),
+        MountSource::Volume { name, spec, .. } if spec.is_network() && !has_shared_label(&spec.labels) => {
+            Some(format!("the network volume {}", name.as_ref().unwrap_or(&mount.target)))
+        }
+        _ => None,
+    }
+}
+
+/// Warns if the replicas that a service loses have anonymous volumes. Those of a Compose project are kept.
+fn scale_down(state: &State, old: &Service, new: &Service) -> Option<String> {
+    let replicas = new.spec.mode.slots().filter(|count| Some(*count) < old.spec.mode.slots())?;
+    let kept: BTreeSet<u32> = new.slots.numbers(replicas).collect();
+    let mut removed = state.tasks_of(old.id).filter(|task| !kept.contains(&task.slot) && !task.is_compose_container());
+
+    removed.any(|task| task.status.has_anonymous_volume).then(|| {
+        format!(
+            "scaling service {} to {replicas} deletes the anonymous volumes of the removed replicas; use a named volume \
+             for data that must be kept",
+            new.spec.name
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{TaskState, VolumeSpec};
+
+    use super::*;
+    use crate::test_fixture::{TestCluster, replicas, rolling, stack};
+
+    #[test]
+    fn start_first_falls_back_only_for_a_writable_local_volume() {
+        for (kind, read_only, shared, expected) in [
+            ("none", false, false, Some("stop-first instead")),
+            ("none", true, false, None),
+            ("none", false, true, None),
+            ("tmpfs", false, false, None),
+            ("nfs", false, false, Some("the network volume data")),
+        ] {
+            let spec = VolumeSpec {
+                labels: [(SHARED_VOLUME_LABEL.into(), shared.to_string())].into(),
+                driver_opts: [("type".into(), kind.into())].into(),
+                external: false,
+            };
+            let source = MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec };
+            let mut db = rolling("db", |update| update.order = UpdateOrder::StartFirst);
+            db.container.mounts.push(Mount { target: "/data".into(), read_only, source });
+
+            assert_eq!(db.has_exclusive_volume(), expected == Some("stop-first instead"));
+            match expected {
+                Some(text) => assert!(overlap(&db).unwrap().contains(text)),
+                None => assert_eq!(overlap(&db), None),
+            }
+        }
+    }
+
+    #[test]
+    fn scaling_down_warns_about_anonymous_volumes() {
+        for (has_volume, count, expected) in [(true, 0, 1), (true, 2, 0), (false, 0, 0)] {
+            let mut world = TestCluster::new(1);
+            world.up(stack([rolling("db", |_| ())])).unwrap();
+            world.finish();
+            world.report(&world.task("db"), TaskState::Running, |status| status.has_anonymous_volume = has_volume);
+
+            let before = world.state.clone();
+            world.update("db", |spec| spec.mode = replicas(count));
+            assert_eq!(between(&before, &world.state).len(), expected);
+        }
+    }
+}
