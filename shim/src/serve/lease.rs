@@ -76,8 +76,10 @@ impl Supervisor {
         if !self.lease.as_ref().is_some_and(LeaseWatch::is_expired) || matches!(self.phase, Phase::Exited) {
             return;
         }
+        // Kill first, because the log may be on a hung disk.
+        let killed = self.kill(super::clients::Role::Control, libc::SIGKILL, true);
         self.log_warning("the node's lease has expired; killing the container");
-        if let Err(error) = self.kill(super::clients::Role::Control, libc::SIGKILL, true) {
+        if let Err(error) = killed {
             self.log_warning(&error.to_string());
         }
     }
