@@ -1,6 +1,6 @@
 //! Agent startup and shutdown, and the background loops that run in between.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
 
+use crate::conditions::avoid_unreachable;
 use crate::containers::ContainerManager;
 use crate::db::{Db, startable_assignments};
 use crate::events::Events;
@@ -135,7 +136,8 @@ impl Agent {
             let find = move || executor::load_id_map(&users, &dir, kernel);
             host.users = Some(blocking("reading subordinate ids", find).await?);
         }
-        let description = NodeDescription { labels, generic, ..executor::describe(&host) };
+        let boot_id = crate::identity::boot_id(&paths.secrets())?;
+        let description = NodeDescription { boot_id, labels, generic, ..executor::describe(&host) };
         let events = Arc::new(Events::default());
         let repairs = DriftReporter::new(identity.id, events.clone());
         let current_id = CurrentId { local: identity.id, managers: managers.clone() };
@@ -198,6 +200,8 @@ impl Agent {
             events,
             host,
             conditions: watch::Sender::default(),
+            unreachable_peers: watch::Sender::default(),
+            last_clone: watch::Sender::default(),
             default_log,
             runtimes,
             build_caches: KeyedLocks::default(),
@@ -225,6 +229,8 @@ impl Agent {
             local_id: identity.id,
             description: description.clone(),
             conditions: node.conditions.subscribe(),
+            unreachable_peers: node.unreachable_peers.subscribe(),
+            last_clone: node.last_clone.clone(),
             managers,
             status: session,
             containers,
@@ -383,11 +389,16 @@ async fn reconcile_loop(
     let Node { containers, networks, proxy, events, volumes, .. } = &*node;
     let mut changes = containers.changes();
     let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
+    let mut unreachable_peers = node.unreachable_peers.subscribe();
+    let mut avoided = BTreeSet::new();
     loop {
         let leased = lease.is_held();
+        let unreachable = unreachable_peers.borrow_and_update().clone();
         let update = assignments.borrow_and_update().clone();
         if let Some(ManagerUpdates { message, node, assignments: assigned }) = update {
-            if !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &assigned)) {
+            // The assignments that the previous daemon saved may be too old to route by.
+            let must_reroute = unreachable != avoided && message != MessageId::default();
+            if must_reroute || !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &assigned)) {
                 known = Some(assigned.clone());
                 let with_contents = session.borrow().view.as_ref().is_some_and(|view| view.persists_secrets);
                 // Save the assignments before writing any state that is derived from them.
@@ -397,20 +408,23 @@ async fn reconcile_loop(
                     containers.on_volumes_changed();
                 }
                 contents.send_replace(assigned.clone());
+
+                avoided = unreachable;
+                let routed = avoid_unreachable(&assigned, &avoided);
                 let before = networks.assignments();
                 emit_network_events(events, &before, &assigned);
-                if node != networks.node() || network_inputs(&before) != network_inputs(&assigned) {
+                if node != networks.node() || network_inputs(&before) != network_inputs(&routed) {
                     db.save_networks(&assigned);
                     if before.firewall != assigned.firewall {
                         // Otherwise a restarted daemon could reopen a port until it reaches a manager.
                         db.checkpoint().await;
                     }
-                    networks.set_assignments(node, assigned.clone());
+                    networks.set_assignments(node, routed.clone());
                     if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
                         containers.on_claims_updated();
                     }
                 }
-                proxy.configure(proxy_config(&assigned, node, networks.ingress_device()));
+                proxy.configure(proxy_config(&routed, node, networks.ingress_device()));
                 // Only a manager knows whether a fence or a partial copy is still needed.
                 if message != MessageId::default() {
                     mover.assign(node, &assigned.moves);
@@ -424,6 +438,7 @@ async fn reconcile_loop(
             () = lease.wait_for_change(leased) => true,
             changed = assignments.changed() => changed.is_ok(),
             changed = changes.changed() => changed.is_ok(),
+            changed = unreachable_peers.changed() => changed.is_ok(),
         };
         if !changed {
             return;

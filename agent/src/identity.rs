@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use model::NodeId;
@@ -14,7 +14,8 @@ use crate::{Error, Result, random};
 
 /// Name of the identity file in the data directory.
 pub const FILE: &str = "node.json";
-const LOCK: &str = "daemon.lock";
+/// Name of the lock file in the data directory.
+pub(crate) const LOCK: &str = "daemon.lock";
 /// The format version of `node.json`.
 pub(crate) const FORMAT: u32 = 1;
 
@@ -54,6 +55,16 @@ impl Identity {
         let id = read_or_create(data_dir)?;
         Ok(Self { id, key: NodeKey::from_node_id(id), _lock: lock })
     }
+}
+
+/// Returns a number that survives a restart of the daemon, and that no other running machine has.
+///
+/// Nodes in containers share the kernel's boot ID, so the device number of the node's own `tmpfs` is mixed in.
+pub(crate) fn boot_id(tmpfs: &Path) -> Result<u64> {
+    let device = fs::metadata(tmpfs).map_err(Error::io("inspect", tmpfs))?.dev();
+    let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let digits = kernel.chars().filter_map(|digit| digit.to_digit(16));
+    Ok(digits.fold(0, |bits: u64, digit| bits << 4 | u64::from(digit)) ^ device)
 }
 
 fn read_or_create(data_dir: &Path) -> Result<NodeId> {

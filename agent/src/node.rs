@@ -1,6 +1,6 @@
 //! The components of a running node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -32,6 +32,10 @@ pub struct Node {
     pub events: Arc<Events>,
     /// The problems that the node currently observes on itself.
     pub conditions: tokio::sync::watch::Sender<model::NodeConditions>,
+    /// The nodes that have backends for this node and do not respond through the mesh.
+    pub unreachable_peers: tokio::sync::watch::Sender<BTreeSet<model::NodeId>>,
+    /// The other machine that last tried to connect with this node's identity, and when.
+    pub last_clone: tokio::sync::watch::Sender<Option<(String, std::time::Instant)>>,
     /// The host's features, as detected at startup.
     pub host: Arc<HostInfo>,
     /// The log configuration for containers that do not specify a log driver.

@@ -10,12 +10,13 @@ mod reverse_tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{
-    Acknowledge, AgentMessage, CanaryReport, ClusterView, DialRequest, Lease, ManagerMessage, TaskReport,
+    Acknowledge, AgentMessage, CanaryReport, Challenge, ChallengeResponse, ClusterView, DialRequest, Lease,
+    ManagerMessage, TaskReport,
 };
 use api::tables::AssignmentReceiver;
 use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
@@ -46,6 +47,8 @@ const SUBNET_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the first session waits for the node's network to be set up. It must not exceed the time that managers wait
 /// for a node.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval at which a rejected clone tells the managers that it still exists.
+const CLONE_REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The state of the agent's connection to the managers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,6 +61,8 @@ pub struct SessionStatus {
     pub certificate_error: Option<String>,
     /// The node that a manager has reported as removed from the cluster since the last session opened.
     pub removed: Option<NodeId>,
+    /// The node whose identity this machine may not use, because the managers keep another machine that has it.
+    pub clone_of: Option<NodeId>,
 }
 
 /// Information about the cluster, as reported by the managers.
@@ -108,6 +113,10 @@ pub struct Session {
     pub description: NodeDescription,
     /// The node's conditions, which are part of its description.
     pub conditions: watch::Receiver<model::NodeConditions>,
+    /// The nodes that do not respond through the mesh, which are part of the description.
+    pub unreachable_peers: watch::Receiver<BTreeSet<NodeId>>,
+    /// Publishes the other machine that last tried to connect with this node's identity, and when.
+    pub last_clone: watch::Sender<Option<(String, Instant)>>,
     /// The current configuration for reaching the managers.
     pub managers: watch::Receiver<ManagerEndpoints>,
     /// Publishes the state of the connection.
@@ -146,8 +155,9 @@ impl Session {
         let mut receiver = AssignmentReceiver::default();
         for session in 1.. {
             let managers = changes.borrow_and_update().clone();
+            let node = managers.node.unwrap_or(self.local_id);
             if managers.is_removed {
-                self.drop_cluster_tasks(managers.node.unwrap_or(self.local_id));
+                self.drop_cluster_tasks(node, api::removal::message(node));
                 wait_for_manager_change(&mut changes, &managers).await;
                 continue;
             }
@@ -158,6 +168,13 @@ impl Session {
                     continue;
                 }
             };
+            if self.is_clone_of(node) {
+                let _ =
+                    tokio::time::timeout(CLONE_REPORT_INTERVAL, wait_for_manager_change(&mut changes, &managers)).await;
+                attempts.failed(managers.count(), 0);
+                continue;
+            }
+
             let reason = match ended {
                 Ok(()) => "the manager ended the session".to_owned(),
                 Err(error) => error.to_string(),
@@ -171,8 +188,12 @@ impl Session {
         }
     }
 
-    fn drop_cluster_tasks(&self, node: NodeId) {
-        self.status.send_modify(|status| status.error = Some(api::removal::message(node)));
+    fn is_clone_of(&self, node: NodeId) -> bool {
+        self.status.borrow().clone_of == Some(node)
+    }
+
+    fn drop_cluster_tasks(&self, node: NodeId, reason: String) {
+        self.status.send_modify(|status| status.error = Some(reason));
         let kept = self.assigned.borrow().as_ref().map(|last| crate::worker::after_removal(&last.assignments));
         self.assigned.send_replace(Some(ManagerUpdates::restored(node, kept.unwrap_or_default())));
     }
@@ -192,18 +213,23 @@ impl Session {
         let claims = self.containers.claims().await;
         let last_sent = NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
         let node = managers.node.unwrap_or(self.local_id);
-        send(&outgoing, protocol::hello(node, last_sent.clone(), receiver.start_session())).await?;
+        send(&outgoing, protocol::hello(node, last_sent.clone(), receiver.start_session(), self.is_clone_of(node)))
+            .await?;
         let mut incoming = match protocol::open(channel, messages, attempts).await {
             Ok(incoming) => incoming,
-            Err(status) => return Err(self.handle_rejection(status).await),
+            Err(status) => return Err(self.handle_rejection(node, status).await),
         };
         let period = await_handshake(&mut incoming).await?;
         attempts.succeeded();
-        self.status.send_modify(|status| (status.error, status.removed) = (None, None));
+        self.status.send_modify(|status| {
+            status.error = None;
+            status.removed = None;
+            status.clone_of = None;
+        });
         tracing::info!(%node, "session with the manager opened");
         let call = |call: DialRequest| self.tunnel.open(managers.clone(), failures, call);
         tokio::select! {
-            done = self.receive((session, node), &mut incoming, receiver, &call) => done,
+            done = self.receive((session, node), &mut incoming, &outgoing, receiver, &call) => done,
             done = self.acknowledge(session, &outgoing) => done,
             done = self.report(&outgoing) => done,
             done = self.report_canaries(&outgoing) => done,
@@ -227,8 +253,12 @@ impl Session {
         let images = latest.iter().map(image::Digest::short).collect();
         let volume_ids = self.volumes.ids();
         let conditions = *self.conditions.borrow();
+        let last_clone = self.last_clone.borrow().clone().filter(|_| conditions.cloned);
+        let unreachable_peers = self.unreachable_peers.borrow().clone();
         NodeDescription {
             conditions,
+            unreachable_peers,
+            rejected_clone: last_clone.map(|(machine, _)| machine).unwrap_or_default(),
             port_conflicts: self.networks.port_conflicts(),
             proxy: self.proxy.status(),
             mesh,
@@ -259,6 +289,7 @@ impl Session {
     ) -> Result<()> {
         let mut managers = self.managers.clone();
         let mut conditions = self.conditions.clone();
+        let mut unreachable_peers = self.unreachable_peers.clone();
         // Container changes can add or remove volumes.
         let mut containers = self.containers.changes();
         // An address claim may have been added since the hello.
@@ -274,6 +305,7 @@ impl Session {
             let changed = tokio::select! {
                 changed = mesh.changed() => changed,
                 changed = conditions.changed() => changed,
+                changed = unreachable_peers.changed() => changed,
                 changed = managers.changed() => changed,
                 changed = moves.changed() => changed,
                 changed = coalesced(&mut containers) => changed,
@@ -308,6 +340,7 @@ impl Session {
         &self,
         (session, node): (u64, NodeId),
         incoming: &mut tonic::Streaming<ManagerMessage>,
+        outgoing: &mpsc::Sender<AgentMessage>,
         receiver: &mut AssignmentReceiver,
         call: &impl Fn(DialRequest),
     ) -> Result<()> {
@@ -315,7 +348,7 @@ impl Session {
             let message = match incoming.message().await {
                 Ok(Some(ManagerMessage { message })) => message,
                 Ok(None) => return Ok(()),
-                Err(status) => return Err(self.handle_rejection(status).await),
+                Err(status) => return Err(self.handle_rejection(node, status).await),
             };
             let message = match message {
                 Some(FromManager::Assignments(message)) => message,
@@ -325,6 +358,11 @@ impl Session {
                 }
                 Some(FromManager::Lease(Lease { heartbeat, duration })) => {
                     self.lease.renew(Duration::from_nanos(heartbeat.saturating_add(duration)));
+                    continue;
+                }
+                Some(FromManager::Challenge(Challenge { machine })) => {
+                    self.last_clone.send_replace(Some((machine, Instant::now())));
+                    send(outgoing, ToManager::ChallengeResponse(ChallengeResponse {})).await?;
                     continue;
                 }
                 Some(FromManager::DialRequest(called)) => {
@@ -345,7 +383,12 @@ impl Session {
 
     /// Converts a session failure to an error. If the manager rejected this node because another node has its WireGuard
     /// key, generates a new key for the next attempt.
-    async fn handle_rejection(&self, status: tonic::Status) -> Error {
+    async fn handle_rejection(&self, node: NodeId, status: tonic::Status) -> Error {
+        if api::cloned::is_rejection(&status) && !self.is_clone_of(node) {
+            tracing::error!(reason = status.message(), "stopping the cluster's tasks");
+            self.status.send_modify(|status| status.clone_of = Some(node));
+            self.drop_cluster_tasks(node, status.message().to_owned());
+        }
         if let Some(node) = api::removal::removed_node(&status) {
             self.status.send_modify(|status| status.removed = Some(node));
         }

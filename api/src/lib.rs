@@ -18,6 +18,7 @@
 pub mod aead;
 pub mod blocking_io;
 pub mod client;
+pub mod cloned;
 pub mod convert;
 mod error;
 pub mod exec_fastpath;

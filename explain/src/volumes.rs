@@ -59,11 +59,12 @@ impl ClusterVolumes {
         self.moves.iter().find(|it| it.involves(copy.node) && it.volumes.contains_key(&copy.name))
     }
 
-    /// Returns `available`, `missing`, `node down` or `node removed`.
+    /// Returns `available`, `missing`, `disk failed`, `node down` or `node removed`.
     pub fn status(&self, copy: &ClusterVolume) -> &'static str {
         match self.nodes.get(&copy.node) {
             None => "node removed",
             Some(node) if node.state != NodeState::Ready => "node down",
+            Some(node) if node.has_failed_disk() => "disk failed",
             Some(node) if copy.id.is_some() && node.description.volume_ids.get(&copy.name) != copy.id.as_ref() => {
                 "missing"
             }

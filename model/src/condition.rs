@@ -1,6 +1,9 @@
-//! Node conditions: problems of a node that still sends heartbeats (ADR 58).
+//! Node conditions: problems of a node that still sends heartbeats (ADR 58, ADR 82).
 
 use crate::{Node, NodeRole, NodeState};
+
+const PEER_UNREACHABLE: &str = "PeerUnreachable";
+const CLONED: &str = "Cloned";
 
 /// The conditions of a node. The default value is a healthy node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -13,6 +16,12 @@ pub struct NodeConditions {
     pub mesh_unreachable: bool,
     /// The node's manager has no disk space for its Raft log.
     pub raft_stalled: bool,
+    /// Writes to the data directory hang or fail.
+    pub disk_failed: bool,
+    /// A node that has backends for this one does not respond through the mesh.
+    pub peer_unreachable: bool,
+    /// Another machine is trying to connect with this node's identity.
+    pub cloned: bool,
 }
 
 /// One of the [`NodeConditions`], for display.
@@ -31,14 +40,31 @@ impl NodeConditions {
         self == Self::default()
     }
 
+    /// Returns whether other nodes are a better place for new tasks. Conditions that another machine can cause do not
+    /// count, because a worker could use them to attract tasks.
+    pub fn is_impaired(self) -> bool {
+        !Self { peer_unreachable: false, cloned: false, ..self }.is_empty()
+    }
+
     /// Returns every condition, active or not, in a fixed order.
-    pub fn all(self) -> [NodeCondition; 4] {
-        let Self { disk_pressure, memory_pressure, mesh_unreachable, raft_stalled } = self;
+    pub fn all(self) -> [NodeCondition; 7] {
+        let Self {
+            disk_pressure,
+            memory_pressure,
+            mesh_unreachable,
+            raft_stalled,
+            disk_failed,
+            peer_unreachable,
+            cloned,
+        } = self;
         [
             (disk_pressure, "DiskPressure", "the data directory is low on space or inodes; see `orca system df` there"),
             (memory_pressure, "MemoryPressure", "little memory is available; see `orca stats` there"),
             (mesh_unreachable, "MeshUnreachable", "no other node responds over UDP; run `orca network doctor`"),
             (raft_stalled, "RaftLogStalled", "the Raft log has no disk space, which risks the quorum; free some space"),
+            (disk_failed, "DiskFailed", "writes to the data directory hang or fail; see `dmesg` there"),
+            (peer_unreachable, PEER_UNREACHABLE, "the link to another node is broken; run `orca network doctor`"),
+            (cloned, CLONED, "another machine has this node's identity; run `orca swarm leave --force` on the clone"),
         ]
         .map(|(is_active, name, message)| NodeCondition { name, message, is_active })
     }
@@ -58,10 +84,52 @@ impl Node {
     /// Returns the reported conditions that count against this node, given all `nodes` of the cluster. A node that is
     /// not ready has none, because its report is out of date.
     pub fn conditions<'a>(&self, nodes: impl IntoIterator<Item = &'a Self>) -> NodeConditions {
+        if !self.description.conditions.peer_unreachable {
+            return self.conditions_without_links(nodes);
+        }
+
+        let nodes = Vec::from_iter(nodes);
+        let peer_unreachable = nodes.iter().any(|peer| self.has_broken_link_to(peer));
+        NodeConditions { peer_unreachable, ..self.conditions_without_links(nodes) }
+    }
+
+    /// Returns the name and the message of each of [`Self::conditions`]. The messages name the other machines involved.
+    pub fn describe_conditions<'a>(&self, nodes: impl IntoIterator<Item = &'a Self>) -> Vec<(&'static str, String)> {
+        if self.description.conditions.is_empty() {
+            return Vec::new();
+        }
+
+        let nodes = Vec::from_iter(nodes);
+        let peers = Vec::from_iter(nodes.iter().filter(|peer| self.has_broken_link_to(peer)).map(|peer| peer.name()));
+        let describe = |NodeCondition { name, message, .. }| match name {
+            PEER_UNREACHABLE => (name, format!("{message} (no response from {})", peers.join(", "))),
+            CLONED => (name, format!("{message} ({})", self.description.rejected_clone)),
+            _ => (name, message.to_owned()),
+        };
+        self.conditions(nodes).active().map(describe).collect()
+    }
+
+    /// Returns [`NodeConditions::is_impaired`] for [`Self::conditions`], without examining every node.
+    pub fn is_impaired<'a>(&self, nodes: impl IntoIterator<Item = &'a Self>) -> bool {
+        self.conditions_without_links(nodes).is_impaired()
+    }
+
+    /// Returns whether the node is connected but cannot write to its data directory.
+    pub fn has_failed_disk(&self) -> bool {
+        self.state == NodeState::Ready && self.description.conditions.disk_failed
+    }
+
+    /// Returns whether this node cannot reach `peer`, although both are ready and reach other nodes.
+    pub fn has_broken_link_to(&self, peer: &Self) -> bool {
+        let is_in_mesh = |node: &Self| node.state == NodeState::Ready && !node.description.conditions.mesh_unreachable;
+        self.description.unreachable_peers.contains(&peer.id) && is_in_mesh(self) && is_in_mesh(peer)
+    }
+
+    fn conditions_without_links<'a>(&self, nodes: impl IntoIterator<Item = &'a Self>) -> NodeConditions {
         if self.state != NodeState::Ready {
             return NodeConditions::default();
         }
-        let mut conditions = self.description.conditions;
+        let mut conditions = NodeConditions { peer_unreachable: false, ..self.description.conditions };
         conditions.raft_stalled &= self.manager.is_some();
         if conditions.mesh_unreachable {
             // Nodes that are down cannot respond, and a single worker could stay silent on purpose.

@@ -243,6 +243,15 @@ pub struct NodeDescription {
     /// The problems that the node observes. [`Node::conditions`] returns those that count against it.
     #[serde(skip)]
     pub conditions: crate::NodeConditions,
+    /// The nodes that cause the condition `PeerUnreachable`.
+    #[serde(skip)]
+    pub unreachable_peers: BTreeSet<NodeId>,
+    /// The hostname and address of the machine that causes the condition `Cloned`.
+    #[serde(skip)]
+    pub rejected_clone: String,
+    /// A random number that the machine keeps until it reboots. It tells a node from a copy of its disk.
+    #[serde(skip)]
+    pub boot_id: u64,
     /// The node's WireGuard endpoint, if it has one.
     pub mesh: Option<WireGuardEndpoint>,
     /// The labels configured on the node's daemon (`engine.labels`).

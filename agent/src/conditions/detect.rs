@@ -41,17 +41,62 @@ pub struct Sample {
     /// Whether the node has mesh peers, and none has responded since the previous sample.
     pub is_mesh_silent: Option<bool>,
     pub is_raft_stalled: Option<bool>,
+    pub write: Option<WriteProbe>,
+    pub has_unreachable_peer: bool,
+    pub has_clone: bool,
+}
+
+/// The state of a test write to the data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteProbe {
+    Succeeded,
+    Failed,
+    /// The write has not returned yet. Holds the number of writes that the block device has completed, if it is known.
+    Pending(Option<u64>),
+}
+
+/// Tells a hung disk from a busy one, which keeps completing other writes while the probe waits.
+#[derive(Debug, Default)]
+struct Stall {
+    /// The number of samples for which the probe has been pending.
+    pending: u32,
+    /// The number of samples since the device completed a write.
+    idle: u32,
+    device_writes: Option<u64>,
+}
+
+impl Stall {
+    /// The limits in samples: for a device that completes nothing, for one without statistics, and for a busy one.
+    const IDLE_MAX: u32 = 10;
+    const UNKNOWN_MAX: u32 = 25;
+    const BUSY_MAX: u32 = 150;
+
+    /// Returns whether the disk is failing, or `None` if it is too early to tell.
+    fn is_failing(&mut self, probe: Option<WriteProbe>) -> Option<bool> {
+        let Some(WriteProbe::Pending(device_writes)) = probe else {
+            *self = Self::default();
+            return probe.map(|probe| probe == WriteProbe::Failed);
+        };
+
+        self.pending = self.pending.saturating_add(1);
+        self.idle = if device_writes == self.device_writes { self.idle.saturating_add(1) } else { 0 };
+        self.device_writes = device_writes;
+
+        let idle_max = if device_writes.is_some() { Self::IDLE_MAX } else { Self::UNKNOWN_MAX };
+        (self.idle >= idle_max || self.pending >= Self::BUSY_MAX).then_some(true)
+    }
 }
 
 /// A flag that changes only after several consecutive samples disagree with it.
 #[derive(Debug, Default)]
-struct Debounced<const SET_AFTER: u8, const CLEAR_AFTER: u8> {
-    is_set: bool,
-    disagreeing: u8,
+pub struct Debounced<const SET_AFTER: u8, const CLEAR_AFTER: u8> {
+    pub is_set: bool,
+    pub disagreeing: u8,
 }
 
 impl<const SET_AFTER: u8, const CLEAR_AFTER: u8> Debounced<SET_AFTER, CLEAR_AFTER> {
-    fn update(&mut self, sample: Option<bool>) -> bool {
+    /// Records a sample and returns the flag.
+    pub fn update(&mut self, sample: Option<bool>) -> bool {
         self.disagreeing = if sample == Some(!self.is_set) { self.disagreeing + 1 } else { 0 };
         if self.disagreeing >= if self.is_set { CLEAR_AFTER } else { SET_AFTER } {
             *self = Self { is_set: !self.is_set, disagreeing: 0 };
@@ -68,18 +113,34 @@ pub struct Detector {
     /// Five samples outlast a lost WireGuard handshake, which is retried after 5 s.
     mesh: Debounced<5, 2>,
     raft: Debounced<1, 2>,
+    stall: Stall,
+    write: Debounced<2, 2>,
 }
 
 impl Detector {
+    /// Returns whether the disk has failed, or its latest test write has.
+    pub fn suspects_disk(&self) -> bool {
+        self.write.is_set || self.write.disagreeing > 0
+    }
+
     /// Records a sample and returns the resulting conditions.
     pub fn step(&mut self, sample: Sample) -> NodeConditions {
         let is_disk_low = sample.disk.map(|disk| disk.is_low(self.disk.is_set));
         let is_memory_low = sample.memory.map(|memory| memory.is_low(5, 256 << 20, self.memory.is_set));
+
+        // The samples between two results must not restart the count.
+        if let Some(is_failing) = self.stall.is_failing(sample.write) {
+            self.write.update(Some(is_failing));
+        }
+
         NodeConditions {
             disk_pressure: self.disk.update(is_disk_low),
             memory_pressure: self.memory.update(is_memory_low),
             mesh_unreachable: self.mesh.update(sample.is_mesh_silent),
             raft_stalled: self.raft.update(sample.is_raft_stalled),
+            disk_failed: self.write.is_set,
+            peer_unreachable: sample.has_unreachable_peer,
+            cloned: sample.has_clone,
         }
     }
 }
@@ -132,5 +193,30 @@ mod tests {
     fn lost_echoes_and_unknown_samples_do_not_change_the_mesh_condition() {
         let sample = |it| Sample { is_mesh_silent: (it != '?').then_some(it == 's'), ..Sample::default() };
         assert_eq!(timeline("ssss-sssss??-s--".chars().map(sample)), ".........!!!!!!.");
+    }
+
+    fn write(probe: WriteProbe) -> Sample {
+        Sample { write: Some(probe), ..Sample::default() }
+    }
+
+    #[test]
+    fn busy_disk_gets_much_longer_than_a_hung_one() {
+        let fails_at = |writes: fn(u64) -> Option<u64>| {
+            timeline((0..200).map(writes).map(WriteProbe::Pending).map(write)).find('!')
+        };
+
+        assert_eq!(fails_at(|_| Some(7)), Some(11));
+        assert_eq!(fails_at(|_| None), Some(25));
+        assert_eq!(fails_at(|sample| Some(sample / 5)), Some(150));
+    }
+
+    #[test]
+    fn two_results_in_a_row_change_the_disk_condition() {
+        let probe = |it| match it {
+            'x' => WriteProbe::Failed,
+            '-' => WriteProbe::Succeeded,
+            _ => WriteProbe::Pending(None),
+        };
+        assert_eq!(timeline("x-x?x-x-?-".chars().map(probe).map(write)), "....!!!!!.");
     }
 }

@@ -1,53 +1,107 @@
 //! Monitors the node's conditions (ADR 58).
 //!
 //! - `detect`: thresholds and hysteresis. Pure
+//! - `disk`: measures and test-writes the data directory
+//! - `links`: the reachability of other nodes. Pure
 //! - `reclaim`: garbage collection under disk pressure
 
 mod detect;
+mod disk;
+mod links;
 mod reclaim;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::NodeConditions;
 use model::event::EventType;
+use model::{ContainerId, NodeConditions};
 
+use crate::containers::failed_disk::ForcedStop;
 use crate::managers::CurrentId;
 use crate::node::Node;
 use crate::offload::blocking;
-use detect::{Capacity, Detector, Disk, Sample, parse_meminfo};
+use detect::{Detector, Disk, Sample, parse_meminfo};
+use disk::DiskProbe;
+use links::Links;
+pub(crate) use links::avoid_unreachable;
 pub use reclaim::reclaim_under_pressure;
 
 /// The time between two calls of [`Monitor::sample`].
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+/// A clone counts as gone once it has not tried to connect for this long.
+const CLONE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Measures the node and publishes the result in [`Node::conditions`].
 pub struct Monitor {
     node: Arc<Node>,
     id: CurrentId,
-    data_dir: PathBuf,
+    disk: DiskProbe,
+    links: Links,
     detector: Detector,
+    stops: BTreeMap<ContainerId, ForcedStop>,
 }
 
 impl Monitor {
     /// Creates a monitor for a node that has no conditions yet.
     pub fn new(node: Arc<Node>, id: CurrentId, data_dir: PathBuf) -> Self {
-        Self { node, id, data_dir, detector: Detector::default() }
+        Self {
+            node,
+            id,
+            disk: DiskProbe::new(data_dir),
+            links: Links::default(),
+            detector: Detector::default(),
+            stops: BTreeMap::new(),
+        }
     }
 
     /// Takes one sample. `is_raft_stalled` is the state of the local manager, or `None` if it is unknown.
     pub async fn sample(&mut self, has_session: bool, is_raft_stalled: Option<bool>) {
         // Without a session the whole network may be down, and the node should not return with a stale condition.
-        let is_mesh_silent = self.node.networks.is_mesh_silent().await.filter(|is_silent| has_session || !is_silent);
-        let disk = measure_disk(&self.data_dir).await;
+        let is_mesh_silent = self.probe_links().await.filter(|is_silent| has_session || !is_silent);
+        let (disk, write) = self.disk.sample(self.detector.suspects_disk()).await;
         let memory = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_meminfo(&text));
-        let now = self.detector.step(Sample { disk, memory, is_mesh_silent, is_raft_stalled });
+
+        let unreachable = self.links.unreachable();
+        let now = self.detector.step(Sample {
+            disk,
+            memory,
+            is_mesh_silent,
+            is_raft_stalled,
+            write,
+            has_unreachable_peer: !unreachable.is_empty(),
+            has_clone: self.node.last_clone.borrow().as_ref().is_some_and(|(_, at)| at.elapsed() < CLONE_TIMEOUT),
+        });
+
+        if unreachable != *self.node.unreachable_peers.borrow() {
+            self.node.unreachable_peers.send_replace(unreachable);
+        }
         let before = *self.node.conditions.borrow();
         if now != before {
             self.node.conditions.send_replace(now);
             self.announce(before, now);
         }
+
+        if now.disk_failed {
+            self.node.containers.stop_without_disk(&mut self.stops);
+        } else {
+            self.stops.clear();
+        }
+    }
+
+    /// Runs a round of echo requests. Returns whether this node has peers and none has responded, if that is known.
+    async fn probe_links(&mut self) -> Option<bool> {
+        let assigned = self.node.networks.assignments();
+        let targets = self.links.targets(&assigned);
+        if assigned.peers.is_empty() {
+            return Some(false);
+        }
+
+        let responded = self.node.networks.echo(targets.clone()).await?;
+        let is_silent = responded.is_empty();
+        self.links.record(targets, responded);
+        Some(is_silent)
     }
 
     fn announce(&self, before: NodeConditions, now: NodeConditions) {
@@ -65,10 +119,5 @@ impl Monitor {
 
 async fn measure_disk(path: &Path) -> Option<Disk> {
     let path = path.to_owned();
-    let stat = blocking("measuring free disk space", move || Ok(rustix::fs::statvfs(&path).ok())).await.ok()??;
-    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Some(Disk {
-        bytes: Capacity { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) },
-        inodes: Capacity { free: stat.f_favail, total: stat.f_files },
-    })
+    blocking("measuring free disk space", move || Ok(disk::capacity(&path))).await.ok()?
 }

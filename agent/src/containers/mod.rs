@@ -8,6 +8,7 @@ mod confinement;
 mod create;
 mod drain;
 mod driver;
+pub(crate) mod failed_disk;
 mod files;
 mod followers;
 mod hooks;

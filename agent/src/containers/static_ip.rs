@@ -14,6 +14,8 @@ use crate::network::claims::{needs_claim, responses, status};
 use crate::record::ContainerRecord;
 use crate::{Error, Result, clock};
 
+/// How long the node's description waits for the disk. It must also be sent when the disk hangs, to report that.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the managers to decide on a claim. This is longer than a leader election takes.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -53,7 +55,9 @@ impl ContainerManager {
             (state.claims.reported.clone(), responses(&networks.assignments(), networks.node(), holder))
         };
         // Flush before responding, so that a restarted daemon also knows about these claims.
-        if !answers.is_empty() && self.shared.db.flush().await.is_ok() {
+        if !answers.is_empty()
+            && matches!(tokio::time::timeout(FLUSH_TIMEOUT, self.shared.db.flush()).await, Ok(Ok(())))
+        {
             claims.extend(answers);
         }
         claims

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::WireGuardEndpoint;
+use model::{MeshKey, WireGuardEndpoint};
 use net::netd::Client;
 use net::peers::{MIN_MTU, OVERHEAD, PathMtu, PeerState};
 use net::plan::{Drift, DriftKind};
@@ -57,15 +57,11 @@ impl NetworkController {
         })
     }
 
-    /// Returns whether this node has peers and none has responded since the previous call, or `None` if netd cannot be
-    /// queried.
-    pub async fn is_mesh_silent(&self) -> Option<bool> {
-        if self.assignments().peers.is_empty() {
-            return Some(false);
-        }
-        let responded = async { Client::connect(self.paths.run()).await?.echo().await }.await;
-        let responded = responded.inspect_err(|error| tracing::debug!(%error, "netd failed to probe the mesh"));
-        responded.ok().map(|responded| !responded)
+    /// Sends echo requests to `targets`. Returns the peers that have responded since the previous call, or `None` if
+    /// netd cannot be queried.
+    pub async fn echo(&self, targets: BTreeSet<MeshKey>) -> Option<BTreeSet<MeshKey>> {
+        let responded = async { Client::connect(self.paths.run()).await?.echo(targets).await }.await;
+        responded.inspect_err(|error| tracing::debug!(%error, "netd failed to probe the mesh")).ok()
     }
 
     /// Returns the name of the interface that carries container traffic to other nodes, or `None` outside a cluster.

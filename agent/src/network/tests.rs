@@ -89,7 +89,7 @@ fn backend(n: u8, node: u8, last: u8, is_serving: bool) -> Backend {
     }
 }
 
-pub(super) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpoint {
+pub(crate) fn endpoint(mode: EndpointMode, ports: Vec<PortSpec>) -> ServiceEndpoint {
     let vips = if mode == EndpointMode::Vip { vec![IpAddr::from(address(1, 2))] } else { Vec::new() };
     ServiceEndpoint {
         canary: None,

@@ -20,12 +20,13 @@ pub const QUEUE_CAPACITY: usize = 16;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the first message of a session. `table_digests` lists the tables that the manager need not send again.
-pub fn hello(node: NodeId, description: NodeDescription, table_digests: Vec<u8>) -> ToManager {
+pub fn hello(node: NodeId, description: NodeDescription, table_digests: Vec<u8>, is_clone: bool) -> ToManager {
     ToManager::Hello(Hello {
         protocol: SESSION.lowest,
         highest_protocol: SESSION.highest,
         node: node.to_string(),
         description: Some(super::outgoing::description(description)),
+        is_clone,
         supports_tunnels: true,
         supports_tables: true,
         table_digests,

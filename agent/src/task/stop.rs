@@ -2,7 +2,7 @@
 
 use model::TaskState;
 
-use super::{ContainerState, StateMachine, StopOptions};
+use super::{ContainerState, DesiredState, StateMachine, StopOptions};
 
 impl StateMachine {
     /// Handles a user's request to stop the container or to kill its current run.
@@ -34,6 +34,15 @@ impl StateMachine {
                 self.user_signaled = self.user_signaled || !self.stopped && !self.rerun;
             }
             _ => {}
+        }
+    }
+
+    /// Ends a task that should stop and whose processes are gone, although its exit cannot be recorded. A start in
+    /// progress could still run the container, so such a task does not end.
+    pub fn confirm_shutdown(&mut self) {
+        let is_ending = matches!(self.desired_state, DesiredState::Shutdown | DesiredState::Remove { .. });
+        if is_ending && self.state != ContainerState::Starting {
+            self.advance(TaskState::Shutdown);
         }
     }
 }

@@ -33,7 +33,7 @@ same_fields! {
     StackMember { stack, key }
     RaftMember { raft, address }
     RecordedSettings { snapshot_interval, keep_old_snapshots, log_entries_for_slow_followers, force_rotate }
-    NodeConditions { disk_pressure, memory_pressure, mesh_unreachable, raft_stalled }
+    NodeConditions { disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned }
     ConfigSpec { name, labels, stack, data, template }
     RunRequest { stopped, restarts }
     VolumeUser { service, slot }

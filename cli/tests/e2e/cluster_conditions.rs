@@ -22,7 +22,7 @@ fn start_with_disks(managers: usize) -> Cluster {
 }
 
 #[test]
-fn traffic_avoids_a_node_whose_mesh_port_is_blocked() {
+fn traffic_avoids_a_node_whose_link_or_mesh_port_is_blocked() {
     let cluster = start_with_disks(1);
     let first = cluster.host(1);
     let create = "service create -q --name web --mode global -p 8080:80 --stop-grace-period 0s \
@@ -37,6 +37,13 @@ fn traffic_avoids_a_node_whose_mesh_port_is_blocked() {
         });
     };
     wait_for_backends(2, "host1 host2 host3");
+
+    cluster.partition(&[2], &[3]);
+    wait_for_conditions(&cluster, ["", "PeerUnreachable", "PeerUnreachable"]);
+    wait_for_backends(2, "host1 host2");
+    wait_for_backends(1, "host1 host2 host3");
+    assert!(first.ok(&["why", "host2"]).contains("no response from host3"));
+
     cluster
         .host(3)
         .run(&["nft", "table ip cut { chain c { type filter hook input priority 0; udp dport 2378 drop; }; }"]);
@@ -45,6 +52,7 @@ fn traffic_avoids_a_node_whose_mesh_port_is_blocked() {
     wait_for_backends(3, "host3");
     assert!(first.ok(&["why", "web"]).contains("Other nodes cannot reach 1 of them, on node host3."));
     cluster.host(3).run(&["nft", "delete table ip cut"]);
+    cluster.heal();
     wait_for_conditions(&cluster, [""; 3]);
     wait_for_backends(2, "host1 host2 host3");
 }
@@ -64,6 +72,47 @@ fn manager_with_a_full_disk_is_reported_and_gets_no_tasks() {
     assert!(!first.ok(&["stack", "ps", "shop"]).contains("host3"));
     cluster.host(3).free_disk();
     wait_for_conditions(&cluster, [""; 3]);
+}
+
+#[test]
+fn singleton_leaves_a_drained_node_whose_disk_rejects_writes() {
+    let cluster = start_with_disks(1);
+    let first = cluster.host(1);
+    let create = "service create -q --name web --singleton --constraint node.role==worker --stop-grace-period 0s \
+                  busybox sleep 600";
+    first.ok(&["node", "update", "--availability", "pause", "host2"]);
+    first.ok(&Vec::from_iter(create.split(' ')));
+    first.ok(&["node", "update", "--availability", "active", "host2"]);
+
+    // A file system with open files cannot be made read-only, so only the probed file is.
+    let probed = cluster.host(3).data_dir().join("daemon.lock").display().to_string();
+    cluster.host(3).run(&["mount", "-o", "bind,ro", &probed, &probed]);
+    wait_for_conditions(&cluster, ["", "", "DiskFailed"]);
+    first.ok(&["node", "update", "--availability", "drain", "host3"]);
+    cluster.wait_for("the singleton has moved", || !cluster.host(2).ok(&["ps", "-q"]).is_empty());
+
+    cluster.host(3).run(&["umount", "--lazy", &probed]);
+    wait_for_conditions(&cluster, [""; 3]);
+}
+
+#[test]
+fn clone_is_rejected_and_can_join_as_a_node_of_its_own() {
+    let mut cluster = start(3);
+    cluster.form(1, 1);
+    cluster.stop_daemon(3);
+    let [original, copy] = [2, 3].map(|number| cluster.host(number).data_dir().display().to_string());
+    cluster.host(3).run(&["sh", "-c", r#"rm -r "$1/raft" && cp -a "$0/swarm" "$1""#, &original, &copy]);
+    cluster.start_daemon(3);
+
+    let first = cluster.host(1);
+    cluster.wait_for("the clone is rejected", || cluster.host(3).daemon_log().contains("rejected as a clone"));
+    cluster.wait_for("the clone is named", || first.ok(&["why", "host2"]).contains("on the clone (host3"));
+    assert_eq!(first.ok(&["node", "inspect", "-f", "{{.Status.Addr}}", "host2"]).trim(), cluster.host(2).address());
+
+    let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
+    cluster.host(3).ok(&["swarm", "leave", "--force"]);
+    cluster.host(3).ok(&["swarm", "join", "--token", token.trim(), &first.address()]);
+    cluster.wait_for("all nodes are ready", || node_ls(first).concat().matches("Ready").count() == 3);
 }
 
 #[test]

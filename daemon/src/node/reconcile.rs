@@ -16,18 +16,21 @@ use super::state_file::MembershipState;
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The delay before a failed step is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a daemon that starts at a new address waits for a session before it reports that address anyway.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Runs the reconcile loop for the lifetime of the daemon.
 pub async fn run(cluster: Arc<ClusterNode>) {
     let mut memberships = cluster.membership.subscribe();
     let mut status = cluster.status.subscribe();
     let mut backoff = RenewalBackoff::default();
+    let started_at = Instant::now();
     loop {
         memberships.mark_unchanged();
         status.mark_unchanged();
         let mut lock = cluster.manager().await.map(|manager| manager.unlock_key());
         let done = match cluster.membership() {
-            Some(membership) => reconcile(&cluster, &membership, &mut backoff).await,
+            Some(membership) => reconcile(&cluster, &membership, &mut backoff, started_at).await,
             None => true,
         };
         let next = cluster.membership().map(|membership| renewal_time(&membership).since(agent::clock::wall()));
@@ -90,7 +93,12 @@ impl RenewalBackoff {
 }
 
 /// Runs one reconciliation pass. Returns `true` if nothing is left to do.
-async fn reconcile(cluster: &ClusterNode, membership: &MembershipState, backoff: &mut RenewalBackoff) -> bool {
+async fn reconcile(
+    cluster: &ClusterNode,
+    membership: &MembershipState,
+    backoff: &mut RenewalBackoff,
+    started_at: Instant,
+) -> bool {
     if membership.removed {
         return true;
     }
@@ -99,6 +107,14 @@ async fn reconcile(cluster: &ClusterNode, membership: &MembershipState, backoff:
             tracing::warn!(%error, "failed to record that this node was removed");
         }
         return false;
+    }
+    if cluster.is_clone() {
+        // Two managers must not share one vote.
+        let mut running = cluster.running.lock().await;
+        if cluster.is_clone() {
+            cluster.stop_manager(&mut running).await;
+        }
+        return true;
     }
     if let Some(moved) = cluster.detect_address_change(membership) {
         tracing::info!(from = %membership.address, to = %moved.address, "this node's address has changed");
@@ -113,14 +129,17 @@ async fn reconcile(cluster: &ClusterNode, membership: &MembershipState, backoff:
     // Managers reject a node without a valid certificate, so obtaining one comes first.
     let has_certificate = key_locked || cluster.has_valid_certificate();
     let is_manager = membership.role == NodeRole::Manager && role == NodeRole::Manager;
-    if has_certificate && is_manager && !reconcile_manager(cluster, membership).await {
+    let address_reported = membership.registered_address.is_none_or(|address| address == membership.address.ip());
+    // A clone must not replace the address of the original, and only a session shows that this machine is not one.
+    let may_be_clone =
+        has_certificate && !address_reported && view.is_none() && started_at.elapsed() < ADMISSION_TIMEOUT;
+    if has_certificate && is_manager && !reconcile_manager(cluster, membership, may_be_clone).await {
         return false;
     }
     if has_certificate && membership.role == NodeRole::Worker {
         cluster.ensure_worker_listener(membership).await;
     }
     let ca_changed = view.as_ref().is_some_and(|view| !view.ca.is_empty() && view.ca != membership.ca);
-    let address_reported = membership.registered_address.is_none_or(|address| address == membership.address.ip());
     let now = agent::clock::wall();
     let needs_renewal = match key_locked {
         true => ca_changed || is_due(&membership.with_agent_certificate(), now),
@@ -129,7 +148,7 @@ async fn reconcile(cluster: &ClusterNode, membership: &MembershipState, backoff:
         }
     };
     if needs_renewal {
-        if backoff.try_attempt(Instant::now(), (membership.managers.clone(), view)) {
+        if !may_be_clone && backoff.try_attempt(Instant::now(), (membership.managers.clone(), view)) {
             renew(cluster, membership, key_locked).await;
         }
         return false;
@@ -148,10 +167,13 @@ async fn reconcile(cluster: &ClusterNode, membership: &MembershipState, backoff:
 }
 
 /// Ensures that this node's manager is running. Returns whether it is a member of the Raft group.
-async fn reconcile_manager(cluster: &ClusterNode, membership: &MembershipState) -> bool {
+async fn reconcile_manager(cluster: &ClusterNode, membership: &MembershipState, may_be_clone: bool) -> bool {
     let mut running = cluster.running.lock().await;
     if let Err(error) = cluster.ensure_manager(&mut running, membership).await {
         tracing::error!(reason = error.message(), "failed to start this node's manager; retrying");
+        return false;
+    }
+    if may_be_clone {
         return false;
     }
     cluster.ensure_raft_member(&running, membership).await.unwrap_or_else(|error| {

@@ -52,6 +52,12 @@ async fn ask_other_managers(cluster: &ClusterNode) -> Option<model::NodeId> {
 }
 
 impl ClusterNode {
+    /// Returns whether the managers have rejected this machine because another one has the same identity.
+    pub(super) fn is_clone(&self) -> bool {
+        let node = self.node_id();
+        self.status.borrow().clone_of == Some(node)
+    }
+
     /// Stops the manager and the cluster's tasks, and records the removal so that they stay stopped. The Raft log is
     /// kept until `orca swarm leave`.
     pub(super) async fn retire(&self, removed: &MembershipState) -> Result<()> {

@@ -329,6 +329,8 @@ impl ClusterNode {
             )));
         }
         let notified = match running.manager.as_ref().filter(|_| request.force) {
+            // The membership belongs to the original, which must stay in the cluster.
+            _ if self.is_clone() => Ok(String::new()),
             Some(manager) if is_last_manager(manager) => Ok(String::new()),
             Some(manager) if !finds_leader(manager).await => Err(Status::unavailable("the cluster has no leader")),
             _ => self.notify_leave(&membership, request.force).await,

@@ -49,9 +49,12 @@ impl Explainer<'_> {
             }
         };
         let mut lines = vec![format!("Node {} ({}) {state}.", node.name(), node.spec.role)];
-        let conditions = self.state.conditions(node);
-        lines.extend(conditions.active().map(|it| format!("The node has the condition {}: {}.", it.name, it.message)));
-        if !conditions.is_empty() {
+        for (name, message) in node.describe_conditions(self.state.nodes()) {
+            lines.push(format!("The node has the condition {name}: {message}."));
+        }
+        if node.has_failed_disk() {
+            lines.push("The node gets no new tasks until its disk works again.".into());
+        } else if node.is_impaired(self.state.nodes()) {
             lines.push("New tasks go to other nodes where possible.".into());
         }
         if let Some((other, at)) = find_duplicate_address(self.state.nodes(), node) {
@@ -180,5 +183,18 @@ mod tests {
         let state = Objects { nodes: nodes.to_vec(), ..Objects::default() }.into_state();
         let text = Explainer::new(&state, Timestamp(10)).node(&nodes[0]).to_string();
         assert!(text.contains("host2 also advertises the address 192.0.2.1:2378: if one of the nodes"), "{text}");
+    }
+
+    #[test]
+    fn broken_link_names_the_peer_unless_it_is_down_and_does_not_affect_scheduling() {
+        let mut nodes = vec![node(1, "host1"), node(2, "host2")];
+        nodes[0].description.conditions.peer_unreachable = true;
+        nodes[0].description.unreachable_peers = [nodes[1].id].into();
+        let described = nodes[0].describe_conditions(&nodes);
+        assert!(described[0].1.ends_with("(no response from host2)"), "{described:?}");
+        assert!(!nodes[0].is_impaired(&nodes));
+
+        nodes[1].state = NodeState::Down;
+        assert!(nodes[0].conditions(&nodes).is_empty());
     }
 }

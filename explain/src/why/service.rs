@@ -40,6 +40,14 @@ impl Explainer<'_> {
                 lines.push(format!("Other nodes cannot reach {count} of them, on node {}.", node.name()));
             }
         }
+
+        let observers = state.nodes().filter(|node| node.description.conditions.peer_unreachable);
+        let broken_links = observers.filter_map(|node| {
+            let peers = state.tasks_of(service.id).filter(serves).filter_map(|task| state.node_of(task));
+            let count = peers.filter(|peer| node.has_broken_link_to(peer)).count();
+            (count > 0).then(|| format!("Node {0} cannot reach {count} of them: see `orca why {0}`.", node.name()))
+        });
+        lines.extend(broken_links.take(self.limit));
         lines
     }
 

@@ -77,8 +77,8 @@ impl Explainer<'_> {
             let stop_event = self.state.events().rfind(|event| event.id == id && event.action == "stop");
             add(&format!("stopped by {}", stop_event.map_or("a user", |event| event.actor.as_str())));
         }
-        for condition in node.into_iter().flat_map(|node| self.state.conditions(node).active()) {
-            add(&format!("its node has the condition {} ({})", condition.name, condition.message));
+        for (name, message) in node.into_iter().flat_map(|node| node.describe_conditions(self.state.nodes())) {
+            add(&format!("its node has the condition {name} ({message})"));
         }
         if node.is_some_and(|node| node.state == NodeState::Down) {
             add("its node is down");

@@ -270,13 +270,14 @@ impl AffectedNodes {
     /// Marks the services whose backends depend on a changed property of their node.
     fn add_backends_on(&mut self, state: &State, old: Option<&Node>, new: Option<&Node>) {
         let differs = |property: fn(&Node) -> bool| old.is_some_and(property) != new.is_some_and(property);
-        let mesh_changed = differs(|node| node.description.conditions.mesh_unreachable);
+        let health_changed =
+            differs(|node| node.description.conditions.mesh_unreachable) || differs(Node::has_failed_disk);
         let down_changed = differs(|node| node.state == NodeState::Down);
         let is_renamed = old.map(|node| &node.description.hostname) != new.map(|node| &node.description.hostname);
         // A task's hostname can contain that of its node. Orphaned tasks' addresses are distributed only while their
         // node is down, and tasks that are tied to the node lose their traffic meanwhile.
         let tasks = old.or(new).into_iter().flat_map(|node| state.tasks_on(node.id)).filter(|task| {
-            mesh_changed
+            health_changed
                 || is_renamed && task.spec.container.hostname.is_some()
                 || down_changed && (task.status.state == TaskState::Orphaned || task.is_tied_to_node())
         });

@@ -142,8 +142,12 @@ mod tests {
     #[test]
     fn tables_follow_node_descriptions() {
         let (mut world, mut agents) = swarm();
-        let edits: [fn(&mut NodeDescription); 3] =
-            [|it| it.conditions.mesh_unreachable = true, |it| it.mesh = None, |_| ()];
+        let edits: [fn(&mut NodeDescription); 4] = [
+            |it| it.conditions.mesh_unreachable = true,
+            |it| it.mesh = None,
+            |it| it.conditions.disk_failed = true,
+            |_| (),
+        ];
         for edit in edits {
             for number in [1, NODES] {
                 world.apply([register(number, edit)]);

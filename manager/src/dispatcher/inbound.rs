@@ -34,6 +34,7 @@ pub struct Inbound<'a> {
     pub shared: &'a DispatcherState,
     pub caller: Caller,
     pub node: NodeId,
+    pub boot_id: u64,
 }
 
 impl Inbound<'_> {
@@ -84,6 +85,9 @@ impl Inbound<'_> {
                 }
                 Some(FromAgent::CanaryReport(report)) => {
                     self.shared.canaries.record(&self.shared.store, self.node, report)?
+                }
+                Some(FromAgent::ChallengeResponse(_)) => {
+                    self.shared.machines.record_response(self.node, self.boot_id, Instant::now())
                 }
                 Some(FromAgent::Hello(_)) => {
                     return Err(Status::invalid_argument(

@@ -3,6 +3,7 @@
 //!
 //! - `session`: the lifecycle of one stream
 //! - `sessions`: keeps one live session per node
+//! - `machines`: tells a rebooted node from a clone
 //! - `status_batcher`: batches all agents' task statuses into one log entry
 //! - `acks`: tracks the acknowledgements that task shutdowns wait for
 //! - `canary`: stores the request counts of canary releases
@@ -13,6 +14,7 @@
 mod acks;
 mod canary;
 mod inbound;
+mod machines;
 mod outbound;
 mod registrar;
 mod session;
@@ -47,6 +49,7 @@ struct DispatcherState {
     store: Arc<Store>,
     nodes: Arc<NodeMonitor>,
     sessions: Sessions,
+    machines: machines::Machines,
     acks: Arc<AckTracker>,
     status_batcher: StatusBatcher,
     node_proxy: Arc<NodeProxy>,
@@ -69,6 +72,7 @@ impl DispatcherApi {
             store,
             nodes,
             sessions,
+            machines: machines::Machines::default(),
             acks,
             status_batcher,
             node_proxy,

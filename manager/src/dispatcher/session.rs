@@ -21,6 +21,7 @@ use tonic::{Status, Streaming};
 
 use super::DispatcherState;
 use super::inbound::{Inbound, warn_if_truncated};
+use super::machines::{Applicant, Verdict};
 use super::outbound::Encoder;
 use super::sessions::ChangeSignal;
 use crate::assignment::{AssignmentTracker, Event};
@@ -40,6 +41,8 @@ pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 const QUEUE_CAPACITY: usize = 2;
 /// Minimum interval between two diffs.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval between challenges to a machine whose node another machine asks for.
+const CHALLENGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the agent's hello message, registers the node and starts the session.
 pub async fn open(
@@ -55,7 +58,7 @@ pub async fn open(
     let hello =
         hello.map_err(|_| Status::deadline_exceeded("the agent did not send a hello message within 10 s"))??;
     let bytes = hello.as_ref().map_or(0, Message::encoded_len);
-    let ParsedHello { node, description, agent } = parse_hello(hello)?;
+    let ParsedHello { node, description, is_clone, agent } = parse_hello(hello)?;
     if !matches!(caller, Caller::Local) && !matches!(caller, Caller::Node { node: own, .. } if own == node) {
         return Err(Status::permission_denied(format!("the certificate does not belong to node {node}")));
     }
@@ -68,6 +71,11 @@ pub async fn open(
         warn_if_truncated(&state, sender, &description);
         validate_description(&state, sender, description)?
     };
+
+    let is_local = matches!(caller, Caller::Local);
+    let applicant = Applicant { node, description: &description, is_clone, is_local, arrived_at: Instant::now() };
+    admit_machine(&shared, term, &applicant).await?;
+
     // End any older session first. Its pending write of the node description could otherwise overwrite newer data, such
     // as an address reservation.
     shared.sessions.release(&shared.sessions.register(node));
@@ -93,11 +101,28 @@ pub async fn open(
     Ok(Box::pin(ReceiverStream::new(messages)))
 }
 
+/// Waits until it is clear that no other machine runs as the applicant's node.
+async fn admit_machine(shared: &DispatcherState, term: u64, applicant: &Applicant<'_>) -> Result<(), Status> {
+    loop {
+        match shared.machines.admit(&shared.store.snapshot(), term, applicant, Instant::now()) {
+            Verdict::Admit => return Ok(()),
+            Verdict::Reject => return Err(api::cloned::rejection(applicant.node)),
+            // One of the two machines is running, so the wait must not mark the node down.
+            Verdict::Wait => shared.nodes.record_heartbeat(applicant.node),
+        }
+
+        if tokio::time::timeout(CHALLENGE_INTERVAL, wait_for_term_end(shared, term)).await.is_ok() {
+            return Err(Status::unavailable("this manager is no longer the leader: try another one"));
+        }
+    }
+}
+
 /// The agent's capabilities, from the session handshake.
 #[derive(Debug)]
 struct AgentCapabilities {
     /// The negotiated protocol version.
     protocol: u32,
+    boot_id: u64,
     /// Whether the agent opens reverse tunnels on request.
     supports_tunnels: bool,
     encoder: Encoder,
@@ -108,6 +133,7 @@ struct AgentCapabilities {
 struct ParsedHello {
     node: NodeId,
     description: NodeDescription,
+    is_clone: bool,
     agent: AgentCapabilities,
 }
 
@@ -115,8 +141,16 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let Some(AgentMessage { message: Some(FromAgent::Hello(hello)) }) = message else {
         return Err(Status::invalid_argument("protocol error: the first message of a session must be a hello message"));
     };
-    let Hello { protocol, highest_protocol, node, description, supports_tunnels, supports_tables, table_digests } =
-        hello;
+    let Hello {
+        protocol,
+        highest_protocol,
+        node,
+        description,
+        is_clone,
+        supports_tunnels,
+        supports_tables,
+        table_digests,
+    } = hello;
     let supported = Versions::advertised(protocol, highest_protocol);
     let protocol = SESSION
         .negotiate("this manager", ("the agent", supported))
@@ -124,10 +158,17 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let node = node.parse().map_err(|error: model::ParseIdError| Status::invalid_argument(error.to_string()))?;
     let description = description
         .ok_or_else(|| Status::invalid_argument("protocol error: the hello message has no node description"))?;
+    let boot_id = description.boot_id;
     Ok(ParsedHello {
         node,
+        is_clone,
         description: description.try_into()?,
-        agent: AgentCapabilities { protocol, supports_tunnels, encoder: Encoder::new(supports_tables, &table_digests) },
+        agent: AgentCapabilities {
+            protocol,
+            boot_id,
+            supports_tunnels,
+            encoder: Encoder::new(supports_tables, &table_digests),
+        },
     })
 }
 
@@ -148,7 +189,7 @@ async fn run(
     record_event(Event::Started);
     let (heartbeat_channel, heartbeat_rx) = watch::channel(0);
     let (description_tx, description_rx) = watch::channel(unsaved_description);
-    let inbound = Inbound { shared: &shared, caller, node };
+    let inbound = Inbound { shared: &shared, caller, node, boot_id: agent.boot_id };
     let end = tokio::select! {
         biased;
         _ = &mut claim.superseded => Some(superseded()),
@@ -192,6 +233,9 @@ async fn send(
     };
     let message = |message| Ok(ManagerMessage { message: Some(message) });
     outgoing.send(message(ToAgent::SessionAccepted(welcome))).await.ok()?;
+    if !shared.machines.attach(node, agent.boot_id, outgoing) {
+        return Some(superseded());
+    }
     let _presence = shared.node_proxy.register(node, agent.supports_tunnels.then(|| outgoing.clone()));
     let (mut tracker, mut encoder) = (AssignmentTracker::default(), agent.encoder);
     let mut needs_lease = shared.store.snapshot().tasks_on(node).any(|task| task.fencing_token.is_some());
@@ -226,7 +270,10 @@ async fn send(
         // Otherwise the lease could keep a task running that has moved to another node.
         needs_lease = tracker.own().tasks.values().any(|task| task.fencing_token.is_some());
         let heartbeat = *heartbeat_channel.borrow_and_update();
-        let grants_lease = needs_lease && heartbeat != answered && may_have_lease(shared, &state, node);
+        let grants_lease = needs_lease
+            && heartbeat != answered
+            && may_have_lease(shared, &state, node)
+            && shared.machines.try_lease(node, agent.boot_id, start);
         // Thousands of waiting sessions would each keep another version of the state in memory.
         let version = state.version;
         drop((state, turn));

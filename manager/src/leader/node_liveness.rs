@@ -159,7 +159,7 @@ impl NodeMonitor {
         let ready = newly_alive.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Ready });
         let lost = down.iter().map(|node| Command::SetNodeState { node: *node, state: NodeState::Down });
         let mut commands: Vec<Command> = ready.chain(lost).collect();
-        if commands.is_empty() && state.nodes.down().next().is_none() {
+        if commands.is_empty() && state.nodes.down().chain(state.nodes.with_failed_disk()).next().is_none() {
             (inner.next_orphan_at, inner.orphaned_nodes) = Default::default();
             return commands;
         }

@@ -5,13 +5,15 @@
 //! - Most nodes were lost together, which suggests a network failure.
 //! - Only the node's daemon is hung.
 //! - No other node can run the task.
+//!
+//! Also gives up the tasks that a node with a failed disk cannot start or stop (ADR 82).
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use model::{Availability, Node, NodeState, Task, TaskId, TaskState};
+use model::{Availability, ContainerPhase, Mount, MountSource, Node, NodeState, Task, TaskId, TaskState};
 
 use crate::liveness::{Liveness, fencing_delay};
 use crate::state::{Command, State};
@@ -113,7 +115,37 @@ pub fn orphan_tasks(state: &State, liveness: &Liveness, now: Duration) -> Orphan
             }
         }
     }
+
+    for node in state.nodes.with_failed_disk() {
+        lost.commands.extend(state.tasks_on(node.id).filter_map(|task| leave_failed_disk(state, node, task)));
+    }
     lost
+}
+
+/// Gives up a task on a node with a failed disk if it should stop, or if it should start and can do so elsewhere.
+fn leave_failed_disk(state: &State, node: &Node, task: &Task) -> Option<Command> {
+    if !can_orphan(state, node, task) || task.is_compose_container() {
+        return None;
+    }
+
+    let phase = task.status.container.as_ref().map(|container| container.phase);
+    let should_start = !matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused)) && !task.intent.stopped;
+    let should_stop = task.desired > TaskState::Running;
+    let is_stuck = should_stop || should_start && !is_immovable(state, node, task);
+
+    let expected_version = task.meta.version;
+    if must_not_overlap(task) {
+        // The replacement waits until the node reports the end of the task, for which it needs no disk.
+        let shut_down = Command::SetDesired { task: task.id, desired: TaskState::Shutdown, expected_version };
+        return (is_stuck && !should_stop).then_some(shut_down);
+    }
+    is_stuck.then_some(Command::OrphanTask { task: task.id, expected_version })
+}
+
+/// Returns whether the task is a singleton, or writes data that its replacement may open.
+fn must_not_overlap(task: &Task) -> bool {
+    let is_data = |mount: &Mount| matches!(mount.source, MountSource::Volume { .. } | MountSource::Bind { .. });
+    task.fencing_token.is_some() || task.spec.container.mounts.iter().any(|mount| !mount.read_only && is_data(mount))
 }
 
 /// Detects whether most nodes were just lost. Nodes that fail together are marked down one by one, so a node counts as
@@ -146,7 +178,10 @@ fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
     let Some(spec) = state.services.get(&task.service).map(|service| &service.spec) else { return false };
     let placement = &spec.placement;
     let is_alternative = |other: &Node| {
-        other.id != node.id && placement.availability(other) == Availability::Active && placement.unmet(other).is_none()
+        other.id != node.id
+            && !other.has_failed_disk()
+            && placement.availability(other) == Availability::Active
+            && placement.unmet(other).is_none()
     };
     !state.has_left(node)
         && (task.is_tied_to_node() || spec.runs_at_most_once() || !state.nodes.values().any(is_alternative))
@@ -317,5 +352,69 @@ mod tests {
         world.apply([Command::SetNodeState { node: at, state: NodeState::Ready }]);
         world.apply(orphan);
         assert_eq!(world.task("web").status.state, TaskState::Running);
+    }
+
+    fn live_task(world: &TestCluster) -> Task {
+        world.tasks("web").into_iter().find(Task::is_live).unwrap()
+    }
+
+    /// Fails the disk under `web`'s task, and returns that task.
+    fn fail_disk(world: &mut TestCluster) -> Task {
+        let task = live_task(world);
+        let mut description = crate::test_fixture::description();
+        description.conditions.disk_failed = true;
+        world.apply([Command::RegisterNode { node: task.node.unwrap(), description }]);
+        task
+    }
+
+    #[test]
+    fn unstarted_task_leaves_a_failed_disk_if_another_node_can_run_it() {
+        let mut world = TestCluster::new(2);
+        world.up(stack([crate::test_fixture::rolling("web", |_| ())])).unwrap();
+        world.reconcile();
+
+        let first = fail_disk(&mut world);
+        world.reconcile();
+        let second = fail_disk(&mut world);
+        assert_ne!(second.node, first.node);
+
+        world.reconcile();
+        assert_eq!(live_task(&world), second);
+    }
+
+    #[test]
+    fn running_task_on_a_failed_disk_is_orphaned_only_when_it_should_stop_and_writes_no_data() {
+        let mut world = TestCluster::new(2);
+        world.up(stack([crate::test_fixture::rolling("web", |_| ())])).unwrap();
+        world.finish();
+        let mut task = fail_disk(&mut world);
+        let is_orphaned =
+            |task: &Task| leave_failed_disk(&world.state, &world.state.nodes[&task.node.unwrap()], task).is_some();
+        assert!(!is_orphaned(&task));
+
+        task.desired = TaskState::Shutdown;
+        assert!(is_orphaned(&task));
+
+        let spec = model::VolumeSpec { driver_opts: [("type".into(), "nfs".into())].into(), ..Default::default() };
+        let source = MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec };
+        let mount = Mount { target: "/data".into(), read_only: false, source };
+        std::sync::Arc::make_mut(&mut task.spec).container.mounts.push(mount);
+        assert!(!is_orphaned(&task));
+    }
+
+    #[test]
+    fn singleton_leaves_a_failed_disk_only_when_its_node_confirms_the_end() {
+        let mut world = TestCluster::new(2);
+        world.up(stack([ServiceSpec { singleton: true, ..crate::test_fixture::rolling("web", |_| ()) }])).unwrap();
+        world.reconcile();
+        let task = fail_disk(&mut world);
+        world.reconcile();
+        assert_eq!(world.state.tasks.get(&task.id).unwrap().desired, TaskState::Shutdown);
+        assert!(world.state.tasks_of(task.service).all(|task| task.desired != TaskState::Running));
+
+        world.exit(&task, TaskState::Shutdown, 0);
+        world.reconcile();
+        assert_eq!(live_task(&world).desired, TaskState::Running);
+        assert_ne!(live_task(&world).node, task.node);
     }
 }

@@ -44,6 +44,7 @@ pub fn rejection_reason(
     match node.state {
         NodeState::Unknown => return Some("no heartbeat since this manager started".into()),
         NodeState::Down => return Some("down".into()),
+        NodeState::Ready if node.has_failed_disk() => return Some("its disk has failed".into()),
         NodeState::Ready => {}
     }
     if let Some(unmet) = placement.and_then(|placement| placement.unmet(node)) {

@@ -22,7 +22,7 @@ pub struct AvailableResources<'a> {
 impl<'a> AvailableResources<'a> {
     /// Computes the resources that the node's current tasks leave available.
     pub fn new(state: &'a State, node: &'a Node) -> Self {
-        let has_conditions = !node.conditions(state.nodes.values()).is_empty();
+        let has_conditions = node.is_impaired(state.nodes.values());
         Self { state, node, has_conditions, load: state.load_of(node.id), assigned: Vec::new() }
     }
 

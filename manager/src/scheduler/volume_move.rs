@@ -43,7 +43,7 @@ pub fn prepare(
     candidates.sort_by_cached_key(|node| {
         // A node whose volumes are leaving is probably about to be drained.
         let is_emptying = state.moves.iter().any(|it| it.source == node.id && it.involves(node.id));
-        (is_emptying, !node.description.conditions.is_empty(), AvailableResources::new(state, node).tasks())
+        (is_emptying, node.description.conditions.is_impaired(), AvailableResources::new(state, node).tasks())
     });
     let mut reasons = BTreeMap::new();
     for node in candidates {

@@ -19,6 +19,7 @@ pub struct Nodes {
 enum Property {
     RaftMember,
     Down,
+    FailedDisk,
     Address(Arc<str>),
     Key(Arc<[u8]>),
     MeshKey(MeshKey),
@@ -34,6 +35,7 @@ impl Property {
         let mut all = vec![Self::Address(node.address.as_str().into()), Self::Key(node.key.as_slice().into())];
         all.extend(node.manager.is_some().then_some(Self::RaftMember));
         all.extend((node.state == NodeState::Down).then_some(Self::Down));
+        all.extend(node.has_failed_disk().then_some(Self::FailedDisk));
         if let Some(mesh) = &node.description.mesh {
             all.extend([Self::MeshKey(mesh.key), Self::endpoint(mesh.endpoint())]);
             all.extend(mesh.images.map(Self::endpoint));
@@ -102,6 +104,11 @@ impl Nodes {
     /// Returns the nodes that are down.
     pub fn down(&self) -> impl Iterator<Item = &Node> {
         self.with(Property::Down)
+    }
+
+    /// Returns the ready nodes whose disk has failed.
+    pub fn with_failed_disk(&self) -> impl Iterator<Item = &Node> {
+        self.with(Property::FailedDisk)
     }
 
     /// Returns the nodes with this advertise address.

@@ -33,6 +33,7 @@ const FULL_SIZE_NODES: usize = 64;
 const DIVISOR_MAX: usize = 64;
 // Maximum numbers of entries.
 const SUBNETS_MAX: usize = 1024;
+const UNREACHABLE_PEERS_MAX: usize = 32;
 const IMAGES_MAX: usize = 64;
 const PORT_CONFLICTS_MAX: usize = 64;
 const MOVES_MAX: usize = 64;
@@ -99,6 +100,9 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         nano_cpus,
         memory,
         conditions,
+        unreachable_peers,
+        rejected_clone,
+        boot_id,
         mesh,
         labels,
         generic,
@@ -129,6 +133,9 @@ fn bound(description: NodeDescription, divisor: usize) -> NodeDescription {
         nano_cpus,
         memory,
         conditions,
+        unreachable_peers: unreachable_peers.into_iter().take(UNREACHABLE_PEERS_MAX).collect(),
+        rejected_clone: sanitize_line(&rejected_clone, 2 * NAME_MAX),
+        boot_id,
         mesh,
         labels: take_bytes(labels, LABELS_MAX / divisor, |(key, value)| key.len() + value.len()).collect(),
         generic: take_bytes(generic, GENERIC_MAX / divisor, |(kind, _)| kind.len()).collect(),

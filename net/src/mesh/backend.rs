@@ -1,5 +1,6 @@
 //! A common interface to kernel and userspace WireGuard.
 
+use std::collections::BTreeSet;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::Duration;
 
@@ -84,12 +85,11 @@ impl MeshBackend {
         }
     }
 
-    /// Returns whether any peer has responded since the previous call, and sends the next round of echo requests. They
-    /// go to a few of the peers that responded, or to all peers if none did.
-    pub fn echo(&self) -> bool {
+    /// Returns the peers that have responded since the previous call, and sends an echo request to each of `targets`.
+    pub fn echo(&self, targets: &BTreeSet<MeshKey>) -> BTreeSet<MeshKey> {
         match self {
-            Self::Kernel(tunnel) => tunnel.echo(),
-            Self::Userspace(tunnel) => tunnel.echo(),
+            Self::Kernel(tunnel) => tunnel.echo(targets),
+            Self::Userspace(tunnel) => tunnel.echo(targets),
         }
     }
 

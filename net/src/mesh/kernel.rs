@@ -3,7 +3,7 @@
 //! This process only forwards traffic between nodes for external clients of published ports. It uses the same
 //! encapsulation ([`packet::vxlan`](super::packet::vxlan)) as the userspace backend, so the two backends interoperate.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +20,7 @@ use rustix::event::EventfdFlags;
 
 use super::packet::ethernet::{ETHERNET_HEADER_LEN, strip_ethernet};
 use super::packet::gso::split;
-use super::packet::probe::{ECHO_LEN, ECHO_PEERS, Probe};
+use super::packet::probe::{ECHO_LEN, Probe};
 use super::packet::vxlan::{PORT, append_vxlan, inner_packet};
 use super::rx_batch::IngressWriter;
 use super::udp::{Incoming, Socket};
@@ -240,14 +240,16 @@ impl KernelTunnel {
     }
 
     /// See [`MeshBackend::echo`](super::MeshBackend::echo).
-    pub fn echo(&self) -> bool {
-        let Some(IngressForwarder { shared, .. }) = &self.forwarder else { return false };
-        let responders: Vec<ConntrackZone> = shared.echoed.lock().drain().take(ECHO_PEERS).collect();
-        for (_, to) in shared.routes().to.iter().filter(|(zone, _)| responders.is_empty() || responders.contains(zone))
-        {
-            shared.socket.send(&Probe::MtuRequest(ECHO_LEN).encode(), *to);
+    pub fn echo(&self, targets: &BTreeSet<MeshKey>) -> BTreeSet<MeshKey> {
+        let Some(IngressForwarder { shared, .. }) = &self.forwarder else { return BTreeSet::new() };
+        let echoed = std::mem::take(&mut *shared.echoed.lock());
+        let (applied, _) = &*self.applied.lock();
+
+        for peer in applied.peers.iter().filter(|peer| targets.contains(&peer.key)) {
+            let to = SocketAddr::new(tunnel_address(peer.node).into(), PORT);
+            shared.socket.send(&Probe::MtuRequest(ECHO_LEN).encode(), to);
         }
-        !responders.is_empty()
+        applied.peers.iter().filter(|peer| echoed.contains(&peer.zone)).map(|peer| peer.key).collect()
     }
 
     /// Sends MTU probes to each peer, one for each size in `lengths` (bytes) that exceeds the largest size the peer has

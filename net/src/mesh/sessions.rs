@@ -75,9 +75,9 @@ impl PeerSession {
         }
     }
 
-    /// Returns whether the peer has responded to an echo request since the previous call.
-    pub(super) fn take_echo(&self) -> bool {
-        self.echoed.swap(false, Ordering::Relaxed)
+    /// Returns the peer's key if it has responded to an echo request since the previous call.
+    pub(super) fn take_echo(&self) -> Option<MeshKey> {
+        self.echoed.swap(false, Ordering::Relaxed).then_some(self.key)
     }
 
     /// Returns the size in bytes of the largest acknowledged MTU probe, or 0 if there is none.

@@ -1,5 +1,6 @@
 //! The mesh backend that runs WireGuard in userspace, using boringtun.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -18,7 +19,7 @@ use rustix::event::EventfdFlags;
 
 use super::RoamedEndpoints;
 use super::handshakes::{HandshakeLimiter, UNDER_LOAD};
-use super::packet::probe::{ECHO_LEN, ECHO_PEERS, Probe};
+use super::packet::probe::{ECHO_LEN, Probe};
 use super::sessions::PeerTable;
 use super::udp::Socket;
 use super::{queue_threads, workers};
@@ -266,14 +267,14 @@ impl UserspaceTunnel {
     }
 
     /// See [`MeshBackend::echo`](super::MeshBackend::echo).
-    pub fn echo(&self) -> bool {
+    pub fn echo(&self, targets: &BTreeSet<MeshKey>) -> BTreeSet<MeshKey> {
         let peers = self.shared.peers();
-        let mut responders: Vec<usize> = (0..peers.all.len()).filter(|at| peers.all[*at].take_echo()).collect();
-        responders.truncate(ECHO_PEERS);
-        for at in (0..peers.all.len()).filter(|at| responders.is_empty() || responders.contains(at)) {
+        let responders = peers.all.iter().filter_map(|session| session.take_echo()).collect();
+
+        for at in targets.iter().filter_map(|key| peers.find_by_key(key.bytes())) {
             workers::send_probe(&self.shared, &peers, at, Probe::MtuRequest(ECHO_LEN));
         }
-        !responders.is_empty()
+        responders
     }
 
     /// Sends MTU probes to each peer, one for each size in `lengths` (bytes) that exceeds the largest size the peer has

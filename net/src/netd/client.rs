@@ -1,10 +1,12 @@
 //! The agent's client for netd.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use model::MeshKey;
 use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -168,9 +170,9 @@ impl Client {
         self.request_peers(&Request::KnownPeers).await
     }
 
-    /// Returns whether any mesh peer has responded since the previous call, and sends new echo requests.
-    pub async fn echo(&mut self) -> Result<bool, Error> {
-        match self.call(&Request::Echo).await? {
+    /// Returns the mesh peers that have responded since the previous call, and sends echo requests to `targets`.
+    pub async fn echo(&mut self, targets: BTreeSet<MeshKey>) -> Result<BTreeSet<MeshKey>, Error> {
+        match self.call(&Request::Echo(targets)).await? {
             Reply::Echo(responded) => Ok(responded),
             other => Err(unexpected(&other)),
         }

@@ -275,8 +275,8 @@ impl Netd {
                     let peers = self.state.lock().await.mesh().map(MeshBackend::peers).unwrap_or_default();
                     protocol::write(&mut stream, &Reply::Peers(peers)).await?;
                 }
-                Request::Echo => {
-                    let responded = self.state.lock().await.mesh().is_some_and(MeshBackend::echo);
+                Request::Echo(targets) => {
+                    let responded = self.state.lock().await.mesh().map(|mesh| mesh.echo(&targets)).unwrap_or_default();
                     protocol::write(&mut stream, &Reply::Echo(responded)).await?;
                 }
                 Request::ProbeMtu { max_packet_bytes } => {

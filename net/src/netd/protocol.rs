@@ -3,6 +3,7 @@
 //! A frame is a 4-byte big-endian length (at most [`MAX_FRAME`]) followed by that many bytes of JSON. Each side sends
 //! its version in the first frame. Golden files cover every message of every version.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 
@@ -159,8 +160,8 @@ pub enum Request {
     /// Requests the last known state of the mesh peers, without pinging them. The response is [`Reply::Peers`]. An
     /// older netd closes the connection on this request.
     KnownPeers,
-    /// Starts the next round of echo requests to mesh peers. The response is [`Reply::Echo`].
-    Echo,
+    /// Sends an echo request to each of these mesh peers. The response is [`Reply::Echo`].
+    Echo(BTreeSet<MeshKey>),
     /// Probes the path MTU to the mesh peers. The response is [`Reply::Lengths`]. An older netd closes the connection
     /// on this request.
     ProbeMtu {
@@ -191,8 +192,8 @@ pub enum Reply {
     Done,
     /// Response to [`Request::Peers`] and [`Request::KnownPeers`].
     Peers(Vec<PeerState>),
-    /// Whether any peer has responded since the previous [`Request::Echo`].
-    Echo(bool),
+    /// The peers that have responded since the previous [`Request::Echo`].
+    Echo(BTreeSet<MeshKey>),
     /// Response to [`Request::Measure`].
     PathMtu(PathMtu),
 }
@@ -472,8 +473,8 @@ mod tests {
     fn v1_peer_messages_match_golden_files() {
         golden("peers-requests-v1.json", &[Request::Peers]);
         golden("known-peers-requests-v1.json", &[Request::KnownPeers]);
-        golden("echo-requests-v1.json", &[Request::Echo]);
-        golden("echo-replies-v1.json", &[Reply::Echo(true)]);
+        golden("echo-requests-v1.json", &[Request::Echo([MeshKey::new([7; 32])].into())]);
+        golden("echo-replies-v1.json", &[Reply::Echo([MeshKey::new([7; 32])].into())]);
         let state = |last_handshake_age_ms| PeerState {
             key: MeshKey::new([7; 32]),
             endpoint: "192.0.2.2:2378".parse().unwrap(),

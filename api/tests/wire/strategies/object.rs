@@ -153,8 +153,11 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn conditions()([disk_pressure, memory_pressure, mesh_unreachable, raft_stalled] in any::<[bool; 4]>()) -> NodeConditions {
-        NodeConditions { disk_pressure, memory_pressure, mesh_unreachable, raft_stalled }
+    fn conditions()(flags in any::<[bool; 7]>()) -> NodeConditions {
+        let [disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned] = flags;
+        NodeConditions {
+            disk_pressure, memory_pressure, mesh_unreachable, raft_stalled, disk_failed, peer_unreachable, cloned,
+        }
     }
 }
 
@@ -166,7 +169,8 @@ prop_compose! {
         (engine_version, error, port_conflicts) in
             (text(), text(), btree_map(id(model::ServiceId::from_random), text(), 0..3)).boxed(),
         nano_cpus in any::<u64>(),
-        memory in any::<u64>(),
+        (memory, boot_id, rejected_clone, peers) in
+            (any::<u64>(), any::<u64>(), text(), few(id(model::NodeId::from_random))).boxed(),
         (mesh, conditions) in (maybe(mesh_end()), conditions().boxed()),
         (labels, generic) in (labels(), btree_map(text(), any::<u64>(), 0..3)),
         authority in proptest::collection::vec(any::<u8>(), 0..3),
@@ -178,6 +182,7 @@ prop_compose! {
         NodeDescription {
             hostname, architecture, os, engine_version, nano_cpus, memory, mesh, labels, generic, authority, volumes,
             volume_ids, move_reports, conditions, port_conflicts, subnets, attached, images, claims,
+            boot_id, rejected_clone, unreachable_peers: peers.into_iter().collect(),
             proxy: model::proxy::ProxyStatus { error },
         }
     }

@@ -69,8 +69,11 @@ impl Stub {
     async fn connect_and_serve(&mut self) -> Result<(), BoxError> {
         let channel = self.member.managers.connect(self.backoff.failures, self.backoff.connect_timeout()).await?;
         let (queue, messages) = mpsc::channel(protocol::QUEUE_CAPACITY);
-        send(&queue, protocol::hello(self.member.node, self.member.description.clone(), self.tables.start_session()))
-            .await?;
+        send(
+            &queue,
+            protocol::hello(self.member.node, self.member.description.clone(), self.tables.start_session(), false),
+        )
+        .await?;
         let mut incoming = protocol::open(channel, messages, &mut self.backoff).await?;
         let period = protocol::await_handshake(&mut incoming).await?;
         self.backoff.succeeded();
@@ -111,7 +114,7 @@ impl Stub {
                     self.counters.lock().bytes += tables.encoded_len();
                     self.tables.stage(tables)?;
                 }
-                Some(FromManager::Lease(_)) => {}
+                Some(FromManager::Lease(_) | FromManager::Challenge(_)) => {}
                 Some(FromManager::SessionAccepted(_)) | None => {
                     return Err("unexpected message from the manager".into());
                 }

@@ -85,8 +85,9 @@ impl ClusterView {
     /// `has` lists the backends that the node reported. `now` lists the serving tasks according to the managers,
     /// fetched after the node was queried. Services whose tasks changed during the check are skipped.
     fn stale_backends(&self, now: &ServingTasks, has: &[ServiceBackends]) -> Vec<Finding> {
-        // Nodes then skip some backends on purpose, and the mesh check reports the cause.
-        if self.nodes.iter().any(|node| node.description.conditions.mesh_unreachable) {
+        // Nodes then skip some backends on purpose, and the mesh check or `node ls` reports the cause.
+        let mut conditions = self.nodes.iter().map(|node| node.description.conditions);
+        if conditions.any(|it| it.mesh_unreachable || it.peer_unreachable || it.disk_failed) {
             return Vec::new();
         }
         let finding = |has: &ServiceBackends| {

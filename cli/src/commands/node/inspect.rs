@@ -83,8 +83,8 @@ fn pretty(nodes: &ClusterNodes, node: &Node) -> String {
     line(" State:\t\t\t", &capitalize(convert::node_state(node)));
     line(" Availability:         \t", &capitalize(node.spec.availability.as_str()));
     line(" Address:\t\t", &node.address);
-    for condition in node.conditions(&nodes.nodes).active() {
-        line(" Condition:\t\t", &format!("{}: {}", condition.name, condition.message));
+    for (name, message) in node.describe_conditions(&nodes.nodes) {
+        line(" Condition:\t\t", &format!("{name}: {message}"));
     }
     if let Some(manager) = &node.manager {
         let status = nodes.manager_status(node);

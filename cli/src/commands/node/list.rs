@@ -59,8 +59,8 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             eprintln!("nodes {one} and {other} both advertise the address {at}: {DUPLICATE_ADDRESS_HINT}");
         }
         for node in &shown {
-            for condition in node.conditions(&nodes.nodes).active() {
-                eprintln!("node {} has the condition {}: {}", node.name(), condition.name, condition.message);
+            for (name, message) in node.describe_conditions(&nodes.nodes) {
+                eprintln!("node {} has the condition {name}: {message}", node.name());
             }
         }
         if !nodes.reschedule_notice.is_empty() {

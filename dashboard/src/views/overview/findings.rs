@@ -49,8 +49,11 @@ pub fn node<'a>(snapshot: &Snapshot, node: &'a Node) -> Option<Finding<'a>> {
     let (severity, what) = match node.state {
         NodeState::Down if node.spec.availability == Availability::Drain => (Info, "is drained and down"),
         NodeState::Down => (Critical, "is down"),
+        _ if conditions.disk_failed => (Critical, "cannot write to its disk"),
         _ if conditions.raft_stalled => (Critical, "cannot write its Raft log"),
         _ if conditions.mesh_unreachable => (Critical, "cannot reach the other nodes"),
+        _ if conditions.peer_unreachable => (Warning, "cannot reach another node"),
+        _ if conditions.cloned => (Warning, "has a clone"),
         _ if conditions.disk_pressure => (Warning, "is low on disk space"),
         _ if conditions.memory_pressure => (Warning, "is low on memory"),
         _ if !notes.is_empty() => (Warning, "reports an error"),

@@ -109,13 +109,17 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Marks a task as orphaned because its node is gone. Later status reports for the task are ignored.
+    /// Marks a task as orphaned because its node or disk is gone. Later status reports for the task are ignored.
     pub(super) fn mark_orphaned(&mut self, task: Task) {
+        let message = match task.node.and_then(|node| self.state.nodes.get(&node)) {
+            Some(node) if node.has_failed_disk() => "the disk of its node has failed",
+            _ => "its node has been gone for too long",
+        };
         let status = TaskStatus {
             state: TaskState::Orphaned,
             revision: task.status.revision.saturating_add(1),
             at: self.now,
-            message: "its node has been gone for too long".into(),
+            message: message.into(),
             ..task.status.clone()
         };
         if task.status.accepts(&status) {

@@ -10,8 +10,6 @@ const ROAMED: u8 = 3;
 
 /// The size in bytes of the MTU probe that serves as an echo request. It is below every real MTU.
 pub const ECHO_LEN: u16 = 64;
-/// The maximum number of peers that get echo requests while at least one of them responds.
-pub const ECHO_PEERS: usize = 3;
 
 /// A control message between two nodes of the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
