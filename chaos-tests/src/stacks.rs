@@ -208,6 +208,7 @@ fn update(random: &mut Random) -> UpdateConfig {
         failure_action: FailureAction::Continue,
         monitor,
         max_failure_ratio: 0,
+        progress_deadline: UpdateConfig::default().progress_deadline,
         order,
         canary: None,
     }

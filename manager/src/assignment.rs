@@ -3,6 +3,7 @@
 mod affected_nodes;
 mod canary;
 mod drain_barrier;
+mod retarget;
 mod routes;
 mod shared;
 mod tracker;
@@ -132,7 +133,7 @@ fn endpoint_view(state: &State, service: &Service, node: NodeId, is_own: bool) -
         on.network != BRIDGE && state.network_of(on).is_some_and(|network| network.leases.contains_key(&node))
     };
     let publishes = is_own && !service.endpoint.ports.is_empty() || routes::is_balanced_everywhere(service);
-    if publishes || service.spec.network.attachments().iter().any(serves) {
+    if publishes || service.attachments().any(serves) {
         return Some(if is_own && is_isolated(state, node) { View::Isolated(node) } else { View::Complete });
     }
     is_own.then_some(View::Metadata)
@@ -246,7 +247,7 @@ fn prefixes(state: &State, network: &Network) -> BTreeMap<NodeId, Vec<IpSubnet>>
 /// included so that older agents avoid them too.
 fn static_addresses(state: &State, network: &Network) -> Vec<IpAddr> {
     let name = &network.spec.name;
-    let attachments = state.services_on(name).flat_map(|service| service.spec.network.attachments());
+    let attachments = state.services_on(name).flat_map(Service::attachments);
     let on = attachments.filter(|attachment| attachment.network == *name && !attachment.local);
     let of_services = on.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address));
     of_services.chain(granted(network).map(|claim| claim.address)).collect()
@@ -290,7 +291,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
     if view == View::Metadata {
         return metadata_only_endpoint(service);
     }
-    let networks = service.spec.network.attachments().iter().filter_map(|attachment| {
+    let networks = service.attachments().filter_map(|attachment| {
         let found = state.network_of(attachment)?;
         let (network, internal, bypasses_host) = (found.id, found.spec.internal, found.spec.bypasses_host());
         let vips = service.endpoint.vips.iter().filter(|vip| vip.network == network).map(|vip| vip.address);
@@ -322,16 +323,22 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
     avoid_down_nodes(state, &mut backends);
     avoid(&mut backends, |backend| state.nodes.get(&backend.node).is_some_and(Node::has_failed_disk));
     avoid(&mut backends, |backend| canary::is_switched_off(state, service, backend));
-    ServiceEndpoint {
+    let mut endpoint = ServiceEndpoint {
         networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
-        routes: routes::served(service).to_vec(),
+        routes: routes::served(service)
+            .iter()
+            .filter(|route| !routes::is_held_by_other(state, service, route))
+            .cloned()
+            .collect(),
         canary: service.traffic_split(),
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,
         ..metadata
-    }
+    };
+    retarget::apply(state, service, &mut endpoint);
+    endpoint
 }
 
 /// Stops routing to the tasks that wait for their down node to return, provided that the service has other backends.

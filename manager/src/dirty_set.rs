@@ -166,7 +166,8 @@ impl DirtySet {
             };
             touched.extend(old.or(new).map(|service| service.id));
             self.services.extend(old.or(new).map(|service| service.id));
-            let claims = |service: &Service| (service.removing, service.create_only, service.spec_version);
+            let claims =
+                |service: &Service| (service.removing, service.create_only, service.spec_version, service.is_candidate);
             let declares_the_same = match (old, new) {
                 (Some(old), Some(new)) => {
                     claims(old) == claims(new) && old.spec == new.spec && old.previous == new.previous

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AddressClaim, ClusterId, ClusterSpec, ConfigId, ConfigSpec, Firewall, IpSubnet, MESH_PORT, NetworkId, NetworkSpec,
-    NodeId, NodeSpec, PortSpec, RaftMember, RootCa, SecretId, SecretSpec, ServiceId, ServiceMode, ServiceSpec,
-    StandaloneEndpoint, Timestamp, UpdateStatus, WireGuardEndpoint,
+    NodeId, NodeSpec, PortSpec, RaftMember, Revision, RootCa, SecretId, SecretSpec, ServiceId, ServiceMode,
+    ServiceSpec, StandaloneEndpoint, Timestamp, UpdateStatus, WireGuardEndpoint,
 };
 
 /// Metadata common to all objects in the store.
@@ -91,7 +91,11 @@ pub struct Service {
     pub endpoint: Endpoint,
     /// The spec before the last update that replaced the service's tasks.
     #[serde(default)]
-    pub previous: Option<Box<PreviousSpec>>,
+    pub previous: Option<Box<Revision>>,
+    /// Whether `spec` has yet to succeed. `previous` is then the serving revision.
+    pub is_candidate: bool,
+    /// The latest `spec_version` that has got past its dependencies, or 0. Not recorded in a Compose project.
+    pub started_version: u64,
     /// The status of the current or most recent rolling update.
     #[serde(default)]
     pub update: Option<UpdateStatus>,
@@ -101,14 +105,6 @@ pub struct Service {
     pub rebalances: bool,
     #[serde(default)]
     pub slots: crate::SlotHistory,
-}
-
-/// The previous spec of a service, kept for rollback.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PreviousSpec {
-    pub spec: ServiceSpec,
-    /// The `spec_version` of that spec. Remaining tasks of this version need not be recreated on rollback.
-    pub spec_version: u64,
 }
 
 impl Service {
@@ -127,6 +123,8 @@ impl Service {
             create_only,
             endpoint,
             previous,
+            is_candidate: false,
+            started_version: 0,
             update,
             rebalances,
             slots: crate::SlotHistory::default(),
@@ -140,7 +138,8 @@ impl Service {
 
     /// Returns the highest `spec_version` that a task of this service can have.
     pub fn newest_version(&self) -> u64 {
-        self.spec_version.max(self.previous.as_ref().map_or(0, |previous| previous.spec_version))
+        let previous = self.previous.as_ref().map_or(0, |previous| previous.spec_version);
+        self.spec_version.max(self.started_version).max(previous)
     }
 
     /// Returns whether the service's mode provides for a task in `slot`. Always true for a global service.

@@ -51,6 +51,10 @@ pub struct ServiceSpec {
     pub update: Option<UpdateConfig>,
     /// The settings for a rollback.
     pub rollback: Option<UpdateConfig>,
+    /// The number of replicas that updates, drains and moves leave available. With `None`, at most the update's
+    /// parallelism may be unavailable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_available: Option<u32>,
     /// A counter that is incremented to recreate the tasks without any other change.
     pub force_update: u64,
     /// Whether at most one container of the service may run at any time, even during node failures and network

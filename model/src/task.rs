@@ -167,11 +167,14 @@ impl Task {
         self.pinned_node.is_some() || !self.volumes.is_empty()
     }
 
-    /// Returns whether the task counts as a running replica: it is serving, is not in a crash loop, and its `node` is
-    /// not down.
+    /// Returns whether the task is serving, is meant to stay, and is on a `node` that is not down.
+    pub fn is_available(&self, node: Option<&crate::Node>) -> bool {
+        self.is_live() && self.status.is_serving() && node.is_some_and(|node| node.state != crate::NodeState::Down)
+    }
+
+    /// Returns whether the task counts as a running replica: it is available, and is not in a crash loop.
     pub fn counts_as_running(&self, node: Option<&crate::Node>, now: Timestamp) -> bool {
-        let is_reachable = node.is_some_and(|node| node.state != crate::NodeState::Down);
-        self.is_live() && self.status.is_serving() && !self.status.is_crash_looping(now) && is_reachable
+        self.is_available(node) && !self.status.is_crash_looping(now)
     }
 
     /// Returns the slot or node that the task fills in its service.
@@ -322,10 +325,14 @@ impl TaskStatus {
         is_recent && self.container.as_ref().is_some_and(|container| container.restart_count > 1)
     }
 
+    /// Returns whether the container has been started.
+    pub fn has_run(&self) -> bool {
+        self.container.as_ref().is_some_and(|container| container.started_at.is_set())
+    }
+
     /// Returns whether the task ended because its node could not prepare or start the container.
     pub fn failed_to_start(&self) -> bool {
-        let never_ran = self.container.as_ref().is_none_or(|container| !container.started_at.is_set());
-        self.state == TaskState::Rejected || self.state == TaskState::Failed && never_ran
+        self.state == TaskState::Rejected || self.state == TaskState::Failed && !self.has_run()
     }
 
     /// Returns whether the container is running although one of its hooks has failed.

@@ -23,6 +23,8 @@ pub struct UpdateConfig {
     pub max_failure_ratio: u32,
     /// Whether the old task stops before the new one starts, or after.
     pub order: UpdateOrder,
+    /// How long an update may make no progress before it has failed, and how long a drain waits for a replacement.
+    pub progress_deadline: Duration,
     /// If set, a new version must pass as a canary before it replaces any task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<crate::CanaryConfig>,
@@ -37,6 +39,7 @@ impl Default for UpdateConfig {
             monitor: Duration::from_secs(5),
             max_failure_ratio: 0,
             order: UpdateOrder::StopFirst,
+            progress_deadline: Duration::from_secs(600),
             canary: None,
         }
     }
@@ -135,6 +138,11 @@ impl UpdateState {
     /// Returns whether the update or rollback is paused and needs user action.
     pub fn is_paused(self) -> bool {
         matches!(self, Self::Paused | Self::RollbackPaused)
+    }
+
+    /// Returns whether the update or rollback has completed.
+    pub fn is_finished(self) -> bool {
+        matches!(self, Self::Completed | Self::RollbackCompleted)
     }
 
     /// Returns whether this is one of the rollback states.

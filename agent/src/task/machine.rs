@@ -486,10 +486,13 @@ impl StateMachine {
     }
 
     /// Updates the task state of a container that a user has stopped. If the container has exited, the task still
-    /// counts as running. If the container is only prepared, the task state is unchanged.
+    /// counts as running. If the container is only prepared, the task state is unchanged. A swarm task ends instead, so
+    /// that the managers apply its restart policy.
     fn advance_stopped(&mut self) {
         self.restarts_done = self.restarts_requested;
-        if matches!(self.state, ContainerState::Exited) {
+        if !self.policy.stops_on_user_signal() {
+            self.advance(TaskState::Shutdown);
+        } else if matches!(self.state, ContainerState::Exited) {
             self.advance(TaskState::Running);
         }
     }

@@ -48,6 +48,8 @@ impl From<model::Service> for types::Service {
             endpoint,
             previous,
             update,
+            is_candidate,
+            started_version,
             rebalances,
             slots,
         } = service;
@@ -63,6 +65,8 @@ impl From<model::Service> for types::Service {
             create_only,
             previous: previous.map(|previous| (*previous).into()),
             update: update.map(Into::into),
+            is_candidate,
+            started_version,
             rebalances,
             skipped_slots: slots.skipped.into_iter().collect(),
             added_slots: slots.added.into_iter().collect(),
@@ -86,6 +90,8 @@ impl TryFrom<types::Service> for model::Service {
             runs,
             previous,
             update,
+            is_candidate,
+            started_version,
             rebalances,
             skipped_slots,
             added_slots,
@@ -102,6 +108,8 @@ impl TryFrom<types::Service> for model::Service {
             endpoint: or_default(endpoint)?,
             previous: previous.map(TryInto::try_into).transpose()?.map(Box::new),
             update: update.map(TryInto::try_into).transpose()?,
+            is_candidate,
+            started_version,
             rebalances,
             slots: model::SlotHistory {
                 skipped: skipped_slots.into_iter().collect(),
@@ -147,16 +155,16 @@ impl TryFrom<types::LocalState> for model::LocalState {
     }
 }
 
-impl From<model::PreviousSpec> for types::PreviousSpec {
-    fn from(model::PreviousSpec { spec, spec_version }: model::PreviousSpec) -> Self {
+impl From<model::Revision> for types::Revision {
+    fn from(model::Revision { spec, spec_version }: model::Revision) -> Self {
         Self { spec: Some(spec.into()), spec_version }
     }
 }
 
-impl TryFrom<types::PreviousSpec> for model::PreviousSpec {
+impl TryFrom<types::Revision> for model::Revision {
     type Error = Error;
 
-    fn try_from(types::PreviousSpec { spec, spec_version }: types::PreviousSpec) -> Result<Self, Error> {
+    fn try_from(types::Revision { spec, spec_version }: types::Revision) -> Result<Self, Error> {
         Ok(Self { spec: required(spec, "previous.spec")?, spec_version })
     }
 }

@@ -29,6 +29,7 @@ impl From<model::ServiceSpec> for types::ServiceSpec {
             step_of,
             update,
             rollback,
+            min_available,
             force_update,
             singleton,
             verbatim,
@@ -52,6 +53,7 @@ impl From<model::ServiceSpec> for types::ServiceSpec {
             step_of,
             update: update.map(Into::into),
             rollback: rollback.map(Into::into),
+            min_available,
             force_update,
             singleton,
             verbatim,
@@ -82,6 +84,7 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
             step_of,
             update,
             rollback,
+            min_available,
             force_update,
             singleton,
             verbatim,
@@ -105,6 +108,7 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
             step_of,
             update: update.map(TryInto::try_into).transpose()?,
             rollback: rollback.map(TryInto::try_into).transpose()?,
+            min_available,
             force_update,
             singleton,
             verbatim,
@@ -195,11 +199,28 @@ impl TryFrom<types::Placement> for model::Placement {
 
 impl From<model::UpdateConfig> for types::UpdateConfig {
     fn from(config: model::UpdateConfig) -> Self {
-        let model::UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order, canary } =
-            config;
+        let model::UpdateConfig {
+            parallelism,
+            delay,
+            failure_action,
+            monitor,
+            max_failure_ratio,
+            order,
+            progress_deadline,
+            canary,
+        } = config;
         let (delay, monitor) = (nanos(delay), nanos(monitor));
         let (failure_action, order) = (failure_action.number(), order.number());
-        Self { parallelism, delay, failure_action, monitor, max_failure_ratio, order, canary: canary.map(Into::into) }
+        Self {
+            parallelism,
+            delay,
+            failure_action,
+            monitor,
+            max_failure_ratio,
+            order,
+            progress_deadline: nanos(progress_deadline),
+            canary: canary.map(Into::into),
+        }
     }
 }
 
@@ -207,8 +228,16 @@ impl TryFrom<types::UpdateConfig> for model::UpdateConfig {
     type Error = Error;
 
     fn try_from(config: types::UpdateConfig) -> Result<Self, Error> {
-        let types::UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order, canary } =
-            config;
+        let types::UpdateConfig {
+            parallelism,
+            delay,
+            failure_action,
+            monitor,
+            max_failure_ratio,
+            order,
+            progress_deadline,
+            canary,
+        } = config;
         Ok(Self {
             parallelism,
             delay: Duration::from_nanos(delay),
@@ -216,6 +245,7 @@ impl TryFrom<types::UpdateConfig> for model::UpdateConfig {
             monitor: Duration::from_nanos(monitor),
             max_failure_ratio,
             order: WireEnum::from_number("update_config.order", order)?,
+            progress_deadline: Duration::from_nanos(progress_deadline),
             canary: canary.map(TryInto::try_into).transpose()?,
         })
     }

@@ -190,6 +190,7 @@ pub fn service_spec() -> ServiceSpec {
         step_of: None,
         update: None,
         rollback: None,
+        min_available: None,
         force_update: 0,
         balancing: Default::default(),
         routes: Vec::new(),

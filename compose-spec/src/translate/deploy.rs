@@ -9,6 +9,9 @@ use crate::node::Node;
 /// The reason why a setting that only Swarm implements has no effect under `up`.
 pub const STACK_ONLY: &str = "it applies only to stack deploy";
 
+const MIN_AVAILABLE: &str = "x-orca-min-available";
+const PROGRESS_DEADLINE: &str = "x-orca-progress-deadline";
+
 /// Applies the mode, the replica count and the other service-level settings of `deploy` to `spec`.
 pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
     spec.mode = ServiceMode::Replicated { replicas };
@@ -31,7 +34,7 @@ pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceS
             deploy.no_effect("mode", STACK_ONLY, diagnostics);
         }
         deploy.ignore(&["labels", "placement", "update_config", "rollback_config"], STACK_ONLY, diagnostics);
-        deploy.ignore(&["endpoint_mode", "x-orca-affinity", "x-orca-prefer"], STACK_ONLY, diagnostics);
+        deploy.ignore(&["endpoint_mode", "x-orca-affinity", "x-orca-prefer", MIN_AVAILABLE], STACK_ONLY, diagnostics);
     }
     deploy.finish(diagnostics);
 }
@@ -89,6 +92,12 @@ fn scheduling(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
         section.finish(diagnostics);
         *slot = Some(config);
     }
+
+    match deploy.take(MIN_AVAILABLE).map(|node| node.scalar_text().unwrap_or_default().parse()) {
+        None => {}
+        Some(Ok(minimum)) => spec.min_available = Some(minimum),
+        Some(Err(_)) => deploy.invalid(MIN_AVAILABLE, "expected a number of replicas", diagnostics),
+    }
 }
 
 fn placement(section: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
@@ -123,6 +132,7 @@ fn update_config(section: &Fields, diagnostics: &mut Diagnostics) -> UpdateConfi
     }
     config.delay = section.duration("delay", diagnostics).unwrap_or(config.delay);
     config.monitor = section.duration("monitor", diagnostics).unwrap_or(config.monitor);
+    config.progress_deadline = section.duration(PROGRESS_DEADLINE, diagnostics).unwrap_or(config.progress_deadline);
     for key in ["failure_action", "order"] {
         let Some(text) = section.text(key) else { continue };
         let read = match key {

@@ -46,7 +46,7 @@ redact_fields! {
     node::ListVolumesResponse: volumes;
     types::Cluster: identity;
     types::Config: spec;
-    types::PreviousSpec: spec;
+    types::Revision: spec;
     types::Release: services;
 }
 

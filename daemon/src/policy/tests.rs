@@ -95,7 +95,7 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let stack = Some(message!(types::StackMember { stack: "shop".into() }));
     let spec = Some(message!(types::ServiceSpec { stack, container: container.clone(), verbatim: CANARY.into() }));
     let release = message!(types::Release { services: Vec::from_iter(spec.clone()) });
-    let previous = Some(message!(types::PreviousSpec { spec: spec.clone() }));
+    let previous = Some(message!(types::Revision { spec: spec.clone() }));
     let probe = format!("db: {}: {CANARY}", agent::health::FAILURE_PREFIX);
     let error = Some(format!("post_start hook 1 (a:b) {} 1: {CANARY}", agent::health::HOOK_EXIT));
     let failed = Some(message!(types::CanaryStatus { reason: probe.clone() }));

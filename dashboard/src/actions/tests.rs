@@ -1,7 +1,7 @@
 use api::control::{PlanAction, PlanResponse, ServicePlan, TaskPlan};
 use model::{
-    CanaryPhase, CanaryStatus, Meta, PreviousSpec, Service, ServiceId, ServiceMode, ServiceSpec, Timestamp,
-    UpdateConfig, UpdateState, UpdateStatus,
+    CanaryPhase, CanaryStatus, Meta, Revision, Service, ServiceId, ServiceMode, ServiceSpec, Timestamp, UpdateConfig,
+    UpdateState, UpdateStatus,
 };
 
 use super::preview::{Effect, MAX_TASKS, Preview, quote};
@@ -16,8 +16,8 @@ fn with_canary(phase: CanaryPhase) -> Service {
     let service = web(ServiceMode::default());
     let canary = Some(Box::new(CanaryStatus { phase, ..CanaryStatus::default() }));
     let update = Some(UpdateStatus { canary, ..UpdateStatus::started(UpdateState::Updating, Timestamp(1)) });
-    let previous = Some(Box::new(PreviousSpec { spec: service.spec.clone(), spec_version: 1 }));
-    Service { update, previous, spec_version: 2, ..service }
+    let previous = Some(Box::new(Revision { spec: service.spec.clone(), spec_version: 1 }));
+    Service { update, previous, is_candidate: true, spec_version: 2, ..service }
 }
 
 #[test]

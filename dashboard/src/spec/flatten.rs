@@ -15,13 +15,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The Compose keys of the top-level fields that have another name in the model.
-const COMPOSE_KEYS: [(&str, &str); 16] = [
+const COMPOSE_KEYS: [(&str, &str); 17] = [
     ("balancing", "deploy.balancing"),
     ("cgroupns", "cgroup"),
     ("dns_options", "dns_opt"),
     ("endpoint_mode", "deploy.endpoint_mode"),
     ("exposed", "expose"),
     ("log", "logging"),
+    ("min_available", "deploy.x-orca-min-available"),
     ("network", "network_mode"),
     ("open_stdin", "stdin_open"),
     ("placement", "deploy.placement"),
@@ -239,6 +240,7 @@ fn to_json(value: &impl Serialize) -> Value {
 fn child_key(parent: &str, name: &str) -> String {
     match parent {
         "" => COMPOSE_KEYS.iter().find(|(field, _)| *field == name).map_or(name, |(_, key)| key).to_owned(),
+        _ if name == "progress_deadline" => format!("{parent}.x-orca-progress-deadline"),
         _ => format!("{parent}.{name}"),
     }
 }

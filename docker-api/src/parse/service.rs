@@ -80,7 +80,7 @@ fn update_config(given: &UpdateConfig) -> Result<model::UpdateConfig, ValueError
         monitor: non_zero(given.monitor).map_or(model::UpdateConfig::default().monitor, Duration::from_nanos),
         max_failure_ratio: (given.max_failure_ratio * 1e6).round() as u32,
         order: optional("Order", &given.order)?.unwrap_or_default(),
-        canary: None,
+        ..model::UpdateConfig::default()
     })
 }
 

@@ -43,7 +43,13 @@ pub fn accept(
         let unchanged = service_spec(&shown, networks, &mut Vec::new()).unwrap_or_else(|_| current.clone());
         spec = merge::service(current.clone(), &unchanged, spec);
         spec.singleton = given.singleton.unwrap_or(current.singleton);
-        spec.update.iter_mut().for_each(|config| config.canary = current.canary());
+        // Docker's format has no fields for these settings.
+        for (config, current) in [(&mut spec.update, current.update), (&mut spec.rollback, current.rollback)] {
+            if let Some((config, current)) = config.as_mut().zip(current) {
+                config.canary = current.canary;
+                config.progress_deadline = current.progress_deadline;
+            }
+        }
     }
     spec.verbatim = verbatim::record(given, &convert::service_spec(&spec, networks));
     Ok(spec)

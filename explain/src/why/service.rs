@@ -13,6 +13,7 @@ impl Explainer<'_> {
             let old = match service.stable() {
                 _ if task.spec_version == service.spec_version => "",
                 Some(stable) if task.spec_version == stable.spec_version => " (stable version)",
+                _ if task.spec_version == service.serving_version() => " (serving revision)",
                 _ => " (outdated spec)",
             };
             (task.id, self.task(task) + old)
@@ -27,7 +28,7 @@ impl Explainer<'_> {
 
     fn describe_replicas(&self, service: &Service) -> Vec<String> {
         let (state, spec) = (self.state, &service.spec);
-        let serves = |task: &&Task| task.service == service.id && task.is_live() && task.status.is_serving();
+        let serves = |task: &&Task| task.service == service.id && task.is_available(state.node_of(task));
         let mut lines = schedule::explain(service, self.now).unwrap_or_else(|| {
             let serving = state.tasks_of(service.id).filter(serves).filter(|task| !task.is_canary()).count();
             let desired = spec.mode.slots().map_or_else(|| "one per eligible node".into(), |slots| slots.to_string());
@@ -65,6 +66,16 @@ impl Explainer<'_> {
         if let Some(update) = &service.update {
             let at = if update.completed_at.is_set() { update.completed_at } else { update.started_at };
             lines.push(format!("Update status ({}): {}.", self.ago(at), update.message));
+        }
+        if let Some(serving) = service.serving().filter(|_| service.stable().is_none()) {
+            let image = &serving.spec.container.image;
+            let name = &service.spec.name;
+            lines.push(format!("The previous revision ({image}) is the fallback until the new one has succeeded."));
+            if service.is_paused() && serving.spec.has_exclusive_volume() {
+                lines.push(format!(
+                    "A replica whose volume the new revision has written goes back only with `orca service rollback {name}`."
+                ));
+            }
         }
         lines.extend(canary::report(service).map(|report| format!("Latest release: {report}")));
         lines.extend(port_conflicts(service, self.state.nodes()).iter().map(|conflict| format!("The {conflict}.")));

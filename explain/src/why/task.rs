@@ -30,6 +30,7 @@ impl Explainer<'_> {
             TaskState::Orphaned => "that node missed its heartbeats for too long",
             TaskState::Rejected => "that node rejected the previous task",
             TaskState::Failed => "the previous task failed there",
+            _ if task.failed_attempts > 0 => "the previous task kept crashing there, or was stopped",
             _ if self.was_drained(node, task.meta.created_at) => "that node was drained",
             _ if before.spec_version != task.spec_version => "the service was updated",
             _ if self.state.service(task.service).is_some_and(is_unmet) => {

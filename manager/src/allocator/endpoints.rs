@@ -73,7 +73,7 @@ fn may_need_endpoint(service: &Service) -> bool {
 
 /// Returns the static addresses that users have chosen for containers.
 pub fn fixed_addresses(state: &State) -> impl Iterator<Item = IpAddr> + '_ {
-    let attachments = state.services.values().flat_map(|service| service.spec.network.attachments());
+    let attachments = state.services.values().flat_map(Service::attachments);
     let of_services =
         attachments.flat_map(|attachment| attachment.ipv4_address.into_iter().chain(attachment.ipv6_address));
     of_services.chain(state.claims().map(|claim| claim.address))
@@ -87,13 +87,7 @@ fn vips(state: &State, service: &Service, taken: &mut InUse) -> Vec<Vip> {
     if service.spec.endpoint_mode != EndpointMode::Vip {
         return Vec::new();
     }
-    let networks = service
-        .spec
-        .network
-        .attachments()
-        .iter()
-        .filter(|on| on.network != BRIDGE)
-        .filter_map(|on| state.network_of(on));
+    let networks = service.attachments().filter(|on| on.network != BRIDGE).filter_map(|on| state.network_of(on));
     let families = networks.flat_map(|network| [true, false].map(|is_ipv4| (network, is_ipv4)));
     families.filter_map(|(network, is_ipv4)| vip(network, is_ipv4, service, taken)).collect()
 }
@@ -194,5 +188,13 @@ fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpe
         taken.ports.extend(given);
         PortSpec { published: given.map(|(_, number)| number), ..port.clone() }
     };
-    service.spec.ports.iter().map(publish).collect()
+    let mut ports: Vec<PortSpec> = service.spec.ports.iter().map(publish).collect();
+
+    // The serving revision keeps its ports until the candidate has succeeded, unless a service has asked for them.
+    let serving = service.serving().map_or(&[][..], |serving| &serving.spec.ports);
+    let is_free = |port: &&PortSpec| port_key(port).is_some_and(|number| !taken.fixed_ports.contains(&number));
+    let is_serving =
+        |port: &&PortSpec| serving.contains(port) || serving.contains(&PortSpec { published: None, ..(*port).clone() });
+    ports.extend(held.into_iter().filter(is_free).filter(is_serving).cloned());
+    ports
 }

@@ -162,16 +162,20 @@ impl AffectedNodes {
 
     fn add_service(&mut self, before: &State, old: Option<&Service>, after: &State, new: Option<&Service>) {
         self.changes.services.extend(old.or(new).map(|service| service.id));
-        self.add_routes(old, new);
+        self.add_routes(after, old, new);
         let volume_user = |it: &Service| (!it.removing).then(|| it.spec.name.clone());
         if old.and_then(volume_user) != new.and_then(volume_user) {
             for volume in old.into_iter().chain(new).flat_map(|it| after.volumes.of_service(&it.spec.name)) {
                 self.add_volume(volume.name.clone(), volume.node);
             }
         }
-        let canary = |it: &Service| it.unfinished_canary().map(|canary| (canary.release, canary.phase));
-        if spec_and_endpoint(old) != spec_and_endpoint(new) || old.and_then(canary) != new.and_then(canary) {
-            let attachments = old.into_iter().chain(new).flat_map(|service| service.spec.network.attachments());
+
+        let rollout = |it: &Service| {
+            let canary = it.unfinished_canary().map(|canary| (canary.release, canary.phase));
+            (it.spec_version, it.is_candidate, it.update.as_ref().map(|update| update.state), canary)
+        };
+        if spec_and_endpoint(old) != spec_and_endpoint(new) || old.map(rollout) != new.map(rollout) {
+            let attachments = old.into_iter().chain(new).flat_map(Service::attachments);
             self.changes.add_static_address_networks(after, attachments);
             old.into_iter().for_each(|service| self.add_consumers(before, service));
             new.into_iter().for_each(|service| self.add_consumers(after, service));
@@ -234,11 +238,14 @@ impl AffectedNodes {
     }
 
     /// Marks the hosts of a service whose routes changed.
-    fn add_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
-        let [was, is] = [old, new].map(|service| service.map(|it| (routes::served(it), &it.spec.routes)));
+    fn add_routes(&mut self, state: &State, old: Option<&Service>, new: Option<&Service>) {
+        let [was, is] = [old, new]
+            .map(|service| service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes)));
         if was != is {
             for route in old.into_iter().chain(new).flat_map(|service| service.claimed_routes()) {
                 self.add_host(&route.host);
+                // Another service may be taking the route over.
+                self.changes.services.extend(state.services_of_host(&route.host).map(|other| other.id));
             }
         }
     }
@@ -330,6 +337,7 @@ impl AffectedNodes {
             self.nodes.extend(state.tasks_of(service.id).filter_map(|task| task.node));
         }
         self.add_lease_holders(state, service.spec.network.attachments());
+        self.add_lease_holders(state, service.serving_spec().network.attachments());
     }
 
     fn add_lease_holders(&mut self, state: &State, attachments: &[AttachmentSpec]) {
@@ -345,7 +353,7 @@ fn of_node<T: Copy>(sorted: &[(NodeId, T)], node: NodeId) -> impl Iterator<Item 
 
 /// Returns whether nodes may need the service's backends. The default bridge has no service discovery or VIPs.
 fn is_routable(service: &Service) -> bool {
-    let has_network = service.spec.network.attachments().iter().any(|on| on.network != BRIDGE);
+    let has_network = service.attachments().any(|on| on.network != BRIDGE);
     has_network || !service.endpoint.ports.is_empty() || routes::is_routed(service)
 }
 

@@ -1,13 +1,8 @@
 //! Decides which version receives traffic during a canary release.
 
-use model::{Backend, CanaryPhase, Service};
+use model::{Backend, Service};
 
 use crate::state::State;
-
-/// Returns whether the service's canary is promoted and its rolling update is unfinished.
-fn is_promoting(service: &Service) -> bool {
-    service.unfinished_canary().is_some_and(|canary| canary.phase == CanaryPhase::Promoted)
-}
 
 /// Takes the canary tasks out of the VIPs, DNS records and published ports, unless they are promoted.
 pub(super) fn isolate(state: &State, service: &Service, backends: &mut Vec<Backend>) {
@@ -23,7 +18,7 @@ pub(super) fn isolate(state: &State, service: &Service, backends: &mut Vec<Backe
 
 /// Returns whether the backend runs the old version of a promoted blue-green release.
 pub(super) fn is_switched_off(state: &State, service: &Service, backend: &Backend) -> bool {
-    is_promoting(service)
+    service.is_promoting()
         && service.spec.canary().is_some_and(|config| config.is_blue_green())
         && state.tasks.get(&backend.task).is_some_and(|task| task.spec_version != service.spec_version)
 }

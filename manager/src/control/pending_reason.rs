@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use model::{Task, TaskId, TaskState};
 
 use crate::orchestrator::dependencies::{DependencyStatus, check_start};
+use crate::orchestrator::progress::hold_reason;
 use crate::scheduler::schedule;
 use crate::state::State;
 
@@ -26,13 +27,21 @@ pub fn is_pending(task: &Task) -> bool {
 pub fn explain<'a>(state: &State, tasks: impl Iterator<Item = &'a Task>) -> BTreeMap<TaskId, PendingReason> {
     let refused = LazyCell::new(|| schedule(state).unschedulable);
     let mut dependencies = BTreeMap::new();
+    let mut holds = BTreeMap::new();
     let explain = |task: &Task| {
         let service = state.services.get(&task.service)?;
-        let is_held = task.desired < TaskState::Running;
+        let is_held = task.desired < TaskState::Running && task.spec_version == service.spec_version;
+        let is_predecessor = |other: &Task| other.id != task.id && other.desired == TaskState::Running;
+        let is_staged = || {
+            task.desired < TaskState::Running && state.tasks_in_slot(service.id, task.slot_key()).any(is_predecessor)
+        };
         let (text, is_blocked) = match &*dependencies.entry(service.id).or_insert_with(|| check_start(state, service)) {
             DependencyStatus::Waiting(why) if is_held => (why, false),
             DependencyStatus::Failed(why) if is_held => (why, true),
             _ if task.node.is_none() => (refused.get(&task.id)?, false),
+            _ if is_staged() => {
+                (holds.entry(service.id).or_insert_with(|| hold_reason(state, service)).as_ref()?, false)
+            }
             _ => return None,
         };
         Some((task.id, PendingReason { text: text.clone(), is_blocked }))

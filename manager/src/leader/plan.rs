@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{ServiceId, Task, Timestamp};
+use model::{Service, ServiceId, Task, Timestamp};
 
 use crate::allocator;
 use crate::dirty_set::DirtySet;
@@ -119,7 +119,13 @@ impl WorkQueue {
         let has_predecessor = |task: &&Task| {
             state.tasks_in_slot(task.service, task.slot_key()).any(|it| it.is_live() && it.id != task.id)
         };
-        if state.unassigned_tasks().next().is_some() && scheduler::may_unblock(&before, state) {
+        // The same holds for a task that is not created until it would fit.
+        let is_updated = |service: &&Service| service.update.as_ref().is_some_and(|it| it.state.is_in_progress());
+        let exclusive =
+            Vec::from_iter(state.services.values().filter(is_updated).filter(|it| it.spec.has_exclusive_container()));
+        let is_waiting = !exclusive.is_empty() || state.unassigned_tasks().next().is_some();
+        if is_waiting && scheduler::may_unblock(&before, state) {
+            exclusive.iter().for_each(|service| self.dirty.add(service.id));
             for task in state.unassigned_tasks().filter(has_predecessor) {
                 self.dirty.add_slot(task.service, task.slot_key());
             }
@@ -135,7 +141,7 @@ impl WorkQueue {
         }
         self.wakes.retain(|service, _| state.services.contains_key(service));
         self.remaining = std::mem::take(&mut outcome.plan.remaining);
-        outcome.plan.wake_at = self.wakes.values().min().copied();
+        outcome.plan.wake_at = self.wakes.values().copied().chain(outcome.plan.move_wake).min();
         outcome
     }
 
@@ -188,6 +194,7 @@ fn run_reconcilers(
             ids,
         );
         outcome.plan.wakes.extend(step.wakes);
+        outcome.plan.move_wake = step.move_wake;
         outcome.plan.remaining.merge(step.remaining);
         outcome.apply_to_draft(&mut draft, now, step.commands);
         scope.mark_changes(&before, &draft);

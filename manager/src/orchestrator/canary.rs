@@ -1,19 +1,16 @@
 //! Drives a canary release. Until promotion, the service's replicas are reconciled against the stable spec, and the new
 //! spec runs only in additional slots.
 
-use std::time::Duration;
-
 use model::{
-    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, PreviousSpec, Promotion, Service, ServiceSpec, SlotKey,
-    Task, TaskState, Timestamp,
+    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, Promotion, Service, SlotKey, Task, TaskState, Timestamp,
 };
 
 use super::dependencies::{self, DependencyStatus};
-use super::rolling::{self, Slot, SlotReconciler};
-use super::task::{remove, shut_down};
-use super::update::{UpdateBudget, failure_reason};
+use super::slots::Slot;
+use super::task::{is_complete, remove, shut_down};
+use super::update::failure_reason;
 use super::verdict::{self, Verdict};
-use super::{Plan, time_after};
+use super::{Plan, rolling};
 use crate::scheduler;
 use crate::state::{Command, IdSource, State};
 
@@ -23,21 +20,18 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         return rolling::reconcile(state, service, now, ids, plan);
     }
     let slots = canary_slots(state, service, plan);
-    let Some((stable, status)) = service.stable().zip(service.canary()) else {
-        return rolling::reconcile(state, service, now, ids, plan);
-    };
-    if let Some(config) = service.spec.canary().filter(|_| !status.phase.is_rejected()) {
+    let status = service.stable().and(service.canary()).filter(|status| !status.phase.is_rejected());
+    if let Some((config, status)) = service.spec.canary().zip(status) {
         let dependencies = dependencies::check_start(state, service);
         let release = Release { state, service, config, status, slots: &slots, now };
         if let Some((phase, reason)) = release.next_phase(&dependencies, plan) {
             return plan.commands.extend(release.enter(phase, reason));
         }
         // Canary tasks are replaced after a drain or the loss of a node, even while the update is paused.
-        let service = &Service { update: None, ..service.clone() };
-        SlotReconciler { state, service, may_start: dependencies.is_met(), now, ids, plan }
-            .run(&slots, UpdateBudget(0));
+        let service = &Service { update: None, is_candidate: false, ..service.clone() };
+        rolling::reconcile_slots(state, service, &slots, &dependencies, now, ids, plan);
     }
-    reconcile_stable(state, &stable_view(service, stable), now, ids, plan);
+    rolling::reconcile(state, service, now, ids, plan);
 }
 
 /// Returns the slots that should have a canary task, and stops all other canary tasks. Promoted tasks run until the
@@ -59,23 +53,9 @@ fn canary_slots<'a>(state: &'a State, service: &Service, plan: &mut Plan) -> Vec
     }
     let slot = |key| {
         let tasks: Vec<&Task> = state.tasks_in_slot(service.id, key).filter(is_wanted).collect();
-        rolling::build_slot(state, service, key, &tasks)
+        Slot::new(state, service, key, tasks)
     };
     numbers.clone().map(SlotKey::Slot).map(slot).collect()
-}
-
-/// Returns the service as if the canary had not been deployed, but with the current replica count and update settings.
-fn stable_view(service: &Service, stable: &PreviousSpec) -> Service {
-    let spec = ServiceSpec { mode: service.spec.mode, update: service.spec.update, ..stable.spec.clone() };
-    Service { spec, spec_version: stable.spec_version, previous: None, update: None, ..service.clone() }
-}
-
-fn reconcile_stable(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let slots = rolling::replica_slots(state, service, plan);
-    // An interrupted update may have left replicas of a third version. They are replaced one at a time.
-    let is_busy = slots.iter().any(|slot| !slot.is_outdated(service) && !is_ready(slot));
-    let may_start = dependencies::check_start(state, service).is_met();
-    SlotReconciler { state, service, may_start, now, ids, plan }.run(&slots, UpdateBudget(usize::from(!is_busy)));
 }
 
 fn is_ready(slot: &Slot<'_>) -> bool {
@@ -114,7 +94,7 @@ impl Release<'_> {
     fn conclude(&self, plan: &mut Plan) -> Option<(CanaryPhase, String)> {
         let observation = self.config.observation();
         let duration = observation.unwrap_or(self.service.spec.update.unwrap_or_default().monitor);
-        if !self.has_elapsed(self.status.observed_since, duration, plan) {
+        if !plan.has_elapsed(self.status.observed_since, duration, self.now) {
             return None;
         }
         if observation.is_none() || self.config.is_blue_green() {
@@ -133,27 +113,18 @@ impl Release<'_> {
     /// Describes the failure of the slot's task. The loss of its node is not a failure of the new version.
     fn task_failure(&self, slot: &Slot<'_>, plan: &mut Plan) -> Option<String> {
         let task = slot.current?;
-        if slot.is_failing || rolling::is_complete(task) {
+        if slot.is_failing || is_complete(task) {
             return Some(format!("task {}: {}", task.name, failure_reason(task)));
         }
         // A prepared task may wait for the service's dependencies without limit.
         let is_held = task.desired == TaskState::Ready && task.status.state == TaskState::Ready;
         let is_starting = !task.status.is_serving() && !is_held && task.status.state != TaskState::Orphaned;
         let timeout = self.config.start_timeout;
-        (is_starting && self.has_elapsed(task.meta.updated_at, timeout, plan)).then(|| {
+        (is_starting && plan.has_elapsed(task.meta.updated_at, timeout, self.now)).then(|| {
             let unschedulable = scheduler::schedule(self.state).unschedulable.remove(&task.id);
             let reason = unschedulable.map(|reason| format!(": {reason}")).unwrap_or_default();
             format!("task {} was not ready within {timeout:?}{reason}", task.name)
         })
-    }
-
-    /// Returns whether `wait` has passed since `then`. If not, asks for a reconciliation at that time.
-    fn has_elapsed(&self, then: Timestamp, wait: Duration, plan: &mut Plan) -> bool {
-        let until = time_after(then, wait, self.now, plan.limits.clock_stable_since);
-        if until > self.now {
-            plan.wake(until);
-        }
-        until <= self.now
     }
 
     fn enter(&self, phase: CanaryPhase, reason: String) -> Option<Command> {

@@ -5,8 +5,8 @@ use model::{
     UpdateState,
 };
 
+use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
-use super::task::replacement_delay;
 use crate::allocator::network_missing_vip;
 use crate::state::State;
 
@@ -33,12 +33,12 @@ impl DependencyStatus {
 /// For a service with rolling updates, dependencies are checked only once per spec version. After one task has been
 /// allowed to run, the other tasks and their replacements start regardless of the dependencies.
 pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
-    let has_started = |task: &Task| task.spec_version == service.spec_version && task.desired == TaskState::Running;
-    let spec = &service.spec;
-    match spec.depends_on.is_empty() || spec.uses_rolling_updates() && state.tasks_of(service.id).any(has_started) {
-        true => DependencyStatus::Met,
-        false => evaluate(state, service),
+    let is_released = |task: &Task| task.spec_version == service.spec_version && task.desired == TaskState::Running;
+    let has_started = || service.has_started() || state.tasks_of(service.id).any(is_released);
+    if service.spec.depends_on.is_empty() || service.spec.uses_rolling_updates() && has_started() {
+        return DependencyStatus::Met;
     }
+    evaluate(state, service)
 }
 
 /// Evaluates all dependencies of a service. Dependencies that are not deployed (`up --no-deps`) are ignored.
@@ -79,14 +79,13 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
     let tasks: Vec<&Task> = state.tasks_of(other.id).filter(current).collect();
     let mut outcome = DependencyStatus::Met;
     if tasks.len() < wanted {
-        let is_paused = other.update.as_ref().is_some_and(|update| update.state.is_paused());
-        if is_paused && other.stable().is_none() {
+        if other.is_paused() && other.stable().is_none() {
             return DependencyStatus::Failed(format!("the update of {key} is paused"));
         }
         outcome = DependencyStatus::Waiting(format!("waiting for {key}"));
     }
     for task in tasks {
-        match evaluate_task(other, task, dependency.condition) {
+        match evaluate_task(state, other, task, dependency.condition) {
             DependencyStatus::Met => {}
             DependencyStatus::Waiting(_) if is_restarting_forever(service, task, dependency.condition) => {
                 let code = task.status.container.as_ref().and_then(|container| container.exit_code).unwrap_or_default();
@@ -102,7 +101,7 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
 /// Returns whether a task of the service is making its first attempt to start. Swarm ignores `depends_on`, so a stack
 /// must not wait for a dependency that has failed or that no node can run.
 fn is_about_to_start(state: &State, service: &Service) -> bool {
-    if service.update.as_ref().is_some_and(|update| update.state.is_paused()) {
+    if service.is_paused() {
         return false;
     }
     let is_current = |task: &&Task| task.is_live() && task.spec_version == service.spec_version;
@@ -149,7 +148,7 @@ fn failed_dependency_update(service: &Service, other: &Service, condition: Depen
     waits.then(|| format!("the update of {} {description}", other.spec.key()))
 }
 
-fn evaluate_task(service: &Service, task: &Task, condition: DependencyCondition) -> DependencyStatus {
+fn evaluate_task(state: &State, service: &Service, task: &Task, condition: DependencyCondition) -> DependencyStatus {
     let key = service.spec.key();
     let container = task.status.container.as_ref();
     let code = container.and_then(|container| container.exit_code);
@@ -166,13 +165,13 @@ fn evaluate_task(service: &Service, task: &Task, condition: DependencyCondition)
     }
     let ended = task.status.state.is_terminal();
     // The task did start, and it is about to be replaced.
-    if task.status.state == TaskState::Failed
+    if matches!(task.status.state, TaskState::Failed | TaskState::Shutdown)
         && !task.status.failed_to_start()
-        && replacement_delay(service, task).is_some()
+        && replacement_delay(state, service, task).is_some()
     {
         return match condition {
-            DependencyCondition::ServiceStarted => DependencyStatus::Met,
-            _ => waiting("be replaced after failing its health check"),
+            DependencyCondition::ServiceStarted if task.status.has_run() => DependencyStatus::Met,
+            _ => waiting("be replaced"),
         };
     }
     let never_ran = container.is_some_and(|container| !container.started_at.is_set());

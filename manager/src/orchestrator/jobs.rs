@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use model::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp};
+use model::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp, UpdateState, UpdateStatus};
 
+use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
 use super::task::{
-    create, is_on_drained_node, must_evict, new_task_in_state, reconcile_task, remove, replacement_delay, shut_down,
+    create, is_on_drained_node, is_running_migration, may_run, must_evict, new_task_in_state, reconcile_task, remove,
+    shut_down,
 };
-use super::{Plan, dependencies};
+use super::{Plan, dependencies, progress, update};
 use crate::state::{IdSource, State};
 
 /// Reconciles one job.
@@ -16,6 +18,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     let desired = DesiredSlots::new(state, service);
     let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
     let mut current: BTreeMap<SlotKey, &Task> = BTreeMap::new();
+    let mut migration = None;
     for task in state.tasks_of(service.id) {
         let done = task.status.state == TaskState::Complete;
         // Keep a completed task of a global job, even if its node is no longer eligible.
@@ -23,17 +26,27 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         if !(stays || desired.keeps(task.slot_key())) {
             let should_remove = task.desired < TaskState::Remove && may_stop;
             plan.commands.extend(should_remove.then(|| remove(task)));
+        } else if task.spec_version != service.spec_version && is_running_migration(state, service, task) {
+            migration = Some(task);
         } else if task.is_live() && (task.spec_version != service.spec_version || must_move(state, service, task)) {
             plan.commands.push(shut_down(task));
         } else if task.is_live() {
             current.insert(task.slot_key(), task);
         }
     }
+
+    // Two revisions of a job never overlap.
+    track_wait(service, migration.map(|task| progress::migration_reason(state, task)), now, plan);
+    let is_earlier = |task: &Task| task.spec_version != service.spec_version && may_run(task);
+    if service.is_paused() || state.tasks_of(service.id).any(is_earlier) {
+        return;
+    }
+
     for task in current.values() {
         reconcile_task(state, service, task, now, ids, plan);
     }
     // A task that will be retried keeps its share of the concurrency limit.
-    let is_active = |task: &Task| !task.status.state.is_terminal() || replacement_delay(service, task).is_some();
+    let is_active = |task: &Task| !task.status.state.is_terminal() || replacement_delay(state, service, task).is_some();
     let active = current.values().filter(|task| is_active(task)).count();
     let limit = match service.spec.mode {
         ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent as usize,
@@ -47,6 +60,23 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         let desired = if plan.may_start(state, service) { TaskState::Running } else { TaskState::Ready };
         plan.commands.push(create(service, new_task_in_state(state, service, slot, ids, now, desired)));
     }
+}
+
+/// Shows the wait for the migration of an earlier deployment as an update, which fails at its progress deadline.
+fn track_wait(service: &Service, reason: Option<String>, now: Timestamp, plan: &mut Plan) {
+    let deadline = service.active_config().progress_deadline;
+    let command = match (reason, update::running(service)) {
+        (Some(reason), None) if !service.is_paused() => {
+            let message = format!("update in progress: {reason}");
+            update::set_status(service, UpdateStatus { message, ..UpdateStatus::started(UpdateState::Updating, now) })
+        }
+        (Some(reason), Some(status)) if plan.has_elapsed(status.started_at, deadline, now) => {
+            update::fail(service, status, progress::deadline_reason(service, &reason))
+        }
+        (None, Some(status)) => update::complete(service, status, now),
+        _ => return,
+    };
+    plan.commands.push(command);
 }
 
 /// Returns whether the task must be stopped and run again on another node. As in Swarm, a drain lets the first attempt

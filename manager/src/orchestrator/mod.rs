@@ -3,6 +3,7 @@
 //! Reconciling never fails, and repeated calls converge. After the commands are applied, another call returns only
 //! follow-up steps, such as replacing a deleted task or deleting a removed service's networks.
 
+mod budget;
 mod canary;
 mod capacity;
 pub mod dependencies;
@@ -11,9 +12,12 @@ mod moves;
 mod occurrences;
 mod open_slots;
 pub mod orphaned;
+pub mod progress;
 mod reaper;
 mod rebalance;
 mod recreate;
+mod replace;
+mod restart;
 mod rolling;
 mod scheduled;
 mod slots;
@@ -41,6 +45,8 @@ pub struct Plan {
     pub wake_at: Option<Timestamp>,
     /// The nearest deadline of each reconciled service.
     pub wakes: BTreeMap<ServiceId, Option<Timestamp>>,
+    /// The nearest deadline of a volume move.
+    pub move_wake: Option<Timestamp>,
     /// Objects whose work did not fit into this plan.
     pub remaining: DirtySet,
     limits: ReconcileLimits,
@@ -67,6 +73,15 @@ impl Plan {
     /// Requests another reconciliation no later than `at`.
     fn wake(&mut self, at: Timestamp) {
         self.wake_at = Some(self.wake_at.map_or(at, |before| before.min(at)));
+    }
+
+    /// Returns whether `wait` has passed since `then`. If not, requests a reconciliation at that time.
+    fn has_elapsed(&mut self, then: Timestamp, wait: Duration, now: Timestamp) -> bool {
+        let until = time_after(then, wait, now, self.limits.clock_stable_since);
+        if until > now {
+            self.wake(until);
+        }
+        until <= now
     }
 
     /// Returns whether the dependencies of a service are met. They are checked once, because that visits many tasks.
@@ -120,7 +135,7 @@ pub fn reconcile_some(
         }
     }
     rebalance::reconcile(state, now, ids, &mut plan);
-    moves::reconcile(state, now, ids, &mut plan);
+    moves::reconcile(state, now, &mut plan);
     if scope.needs_gc() {
         match plan.is_full() {
             true => plan.remaining.request_gc(),
@@ -148,15 +163,4 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 fn time_after(then: Timestamp, wait: Duration, now: Timestamp, stable_since: Timestamp) -> Timestamp {
     let is_known = (stable_since..=now.plus(MAX_CLOCK_SKEW)).contains(&then);
     (if is_known { then } else { stable_since }).plus(wait)
-}
-
-/// Initial delay before retrying a task that a node rejected. Also Swarm's default delay before replacing a failed
-/// task.
-const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Maximum delay before retrying a rejected task.
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
-
-/// Returns the retry delay after `tries` earlier failed attempts. The delay doubles with each attempt.
-fn retry_delay(tries: u32) -> Duration {
-    INITIAL_RETRY_DELAY.saturating_mul(1 << tries.min(10)).min(MAX_RETRY_DELAY)
 }

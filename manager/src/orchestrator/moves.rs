@@ -1,25 +1,58 @@
 //! Takes volume moves from one phase to the next, and stops their tasks (ADR 61).
 
+use std::collections::BTreeSet;
+
 use model::{MoveOutcome, MovePhase, NodeState, Task, TaskState, Timestamp, VolumeId, VolumeMove};
 
-use super::Plan;
-use super::task::{create, new_task, remove, shut_down};
+use super::budget::Budget;
+use super::task::{is_available, remove, shut_down};
+use super::{Plan, slots};
 use crate::scheduler::volume_move::{identity, revalidate};
-use crate::state::{Command, IdSource, State};
+use crate::state::{Command, State};
 
 /// The step from which an interrupted move fails instead of starting over. Each attempt takes up to three steps, and
 /// restarts the tasks.
 const MAX_STEPS: u32 = 13;
 
 /// Reconciles all unfinished moves.
-pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
+pub fn reconcile(state: &State, now: Timestamp, plan: &mut Plan) {
     for current in state.moves.iter().filter(|it| it.phase <= MovePhase::Cleaning) {
-        if let Some(next) = next_step(state, current) {
-            plan.commands.push(Command::PutMove(Box::new(next)));
-        } else if current.phase == MovePhase::Stopping {
-            writers(state, current).filter(|task| task.is_live()).for_each(|task| stop(state, task, now, ids, plan));
+        let next = match next_step(state, current) {
+            Some(next) if next.phase == MovePhase::Stopping => within_budget(state, current, now, plan),
+            next => next,
+        };
+
+        let phase = next.as_ref().map_or(current.phase, |next| next.phase);
+        plan.commands.extend(next.map(|next| Command::PutMove(Box::new(next))));
+        if phase == MovePhase::Stopping {
+            writers(state, current).filter(|task| task.is_live()).for_each(|task| stop(state, task, plan));
         }
     }
+}
+
+/// Lets a move stop its tasks if the budgets of their services allow that. Otherwise it waits, and fails at a service's
+/// progress deadline. Replicas that share a volume can only move together, so they count as one.
+fn within_budget(state: &State, current: &VolumeMove, now: Timestamp, plan: &mut Plan) -> Option<VolumeMove> {
+    // The commands so far may have spent a budget. Another round follows them.
+    if !plan.commands.is_empty() {
+        return None;
+    }
+
+    let serving = writers(state, current).filter(|task| is_available(state, task) && !task.is_compose_container());
+    let services = BTreeSet::from_iter(serving.map(|task| task.service));
+    for service in services.iter().filter_map(|id| state.services.get(id)).filter(|it| !it.spec.mode.is_job()) {
+        let mut scratch = Plan { limits: plan.limits, ..Plan::default() };
+        let budget = Budget::new(service, &slots::replicas(state, service, &mut scratch));
+        let Some(reason) = budget.refusal() else { continue };
+
+        let is_starting = budget.last_progress.is_set();
+        if !is_starting || scratch.has_elapsed(budget.last_progress, service.active_config().progress_deadline, now) {
+            return Some(current.failed(reason));
+        }
+        plan.move_wake = plan.move_wake.into_iter().chain(scratch.wake_at).min();
+        return None;
+    }
+    Some(current.next(MovePhase::Stopping))
 }
 
 /// Returns the tasks on the source that use the volumes and have not terminated.
@@ -29,19 +62,13 @@ fn writers<'a>(state: &'a State, current: &'a VolumeMove) -> impl Iterator<Item 
 }
 
 /// Shuts a task down. Its replacement stays pending until the move has ended.
-fn stop(state: &State, task: &Task, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
+fn stop(state: &State, task: &Task, plan: &mut Plan) {
     // A service that is being removed stops anyway, in the order of its dependencies.
     let Some(service) = state.services.get(&task.service).filter(|service| !service.removing) else { return };
     if plan.commands.iter().any(|it| matches!(it, Command::SetDesired { task: id, .. } if *id == task.id)) {
         return;
     }
     plan.commands.push(if service.spec.uses_rolling_updates() { shut_down(task) } else { remove(task) });
-    // The spec of a paused update is known to fail, so the task keeps the spec that it has.
-    let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
-    if is_paused && task.spec_version != service.spec_version {
-        let next = new_task(state, service, task.slot_key(), ids, now, TaskState::Ready);
-        plan.commands.push(create(service, Task { spec: task.spec.clone(), spec_version: task.spec_version, ..next }));
-    }
 }
 
 fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {

@@ -6,18 +6,17 @@
 
 use std::collections::BTreeSet;
 
-use model::{Service, SlotKey, Task, TaskState, Timestamp, UpdateStatus};
+use model::{Service, SlotKey, Task, TaskState, Timestamp};
 
 use super::dependencies::DependencyStatus;
-use super::rolling::{Slot, SlotReconciler, slots_among};
-use super::slots::DesiredSlots;
-use super::{Plan, ReconcileLimits, reaper, update};
+use super::slots::{DesiredSlots, Slot, replicas_among};
+use super::{Plan, ReconcileLimits, reaper, rolling, update};
 use crate::state::{IdSource, State};
 
 /// Returns the open slots among all `slots` of a service whose dependencies are met.
 pub fn select(service: &Service, slots: &[Slot<'_>], now: Timestamp, limits: ReconcileLimits) -> BTreeSet<SlotKey> {
     // Only a full pass finds further outdated slots. The square root minimizes the total cost of both kinds of pass.
-    let lookahead = 2 * update::active_config(service).parallelism as usize + slots.len().isqrt();
+    let lookahead = 2 * service.active_config().parallelism as usize + slots.len().isqrt();
     let next = slots.iter().filter(|slot| is_queued(service, slot)).take(lookahead);
     next.chain(slots.iter().filter(|slot| is_unsettled(service, slot, now, limits))).map(|slot| slot.key).collect()
 }
@@ -33,52 +32,53 @@ pub fn reconcile(
 ) -> bool {
     let keys = || open.union(changed).copied();
     let tasks: Vec<&Task> = keys().flat_map(|key| state.tasks_in_slot(service.id, key)).collect();
-    let has_canary = service.unfinished_canary().is_some() || service.stable().is_some();
-    let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
-    if has_canary || is_paused || tasks.iter().any(|task| task.is_canary()) || !plan.may_start(state, service) {
+    let has_canary = service.unfinished_canary().is_some() || tasks.iter().any(|task| task.is_canary());
+    if has_canary || service.is_paused() || !plan.may_start(state, service) {
         return false;
     }
     let nodes = keys().filter_map(|key| if let SlotKey::Node(id) = key { state.nodes.get(&id) } else { None });
     let (desired, mut removals) = (DesiredSlots::on_nodes(service, nodes), Plan::default());
-    let slots = slots_among(state, service, &desired, keys(), tasks.iter().copied(), &mut removals);
+    let slots = replicas_among(state, service, &desired, keys(), tasks.iter().copied(), &mut removals);
     let next = Vec::from_iter(slots.iter().filter(|slot| is_queued(service, slot) && open.contains(&slot.key)));
-    // Completing an update, and deciding whether it has failed, takes all slots.
-    if let Some(update) = running_update(service) {
-        let has_next_batch = (1..=next.len()).contains(&(update::active_config(service).parallelism as usize));
-        let has_failed = |slot: &Slot<'_>| slot.current.is_some_and(|task| update::has_failed(slot, task, update));
-        if !has_next_batch || slots.iter().any(has_failed) {
-            return false;
+    let needs_all_slots = match update::running(service) {
+        // Completing an update, deciding whether it has failed, and a minimum of available replicas take all slots.
+        Some(_) => {
+            let has_next_batch = (1..=next.len()).contains(&(service.active_config().parallelism as usize));
+            !has_next_batch
+                || service.spec.min_available.is_some()
+                || slots.iter().any(|slot| update::has_failed(service, slot))
         }
+        // The budget counts the replicas that are down, which are open only during an update.
+        None => slots.iter().any(|slot| !slot.old.is_empty()),
+    };
+    if needs_all_slots {
+        return false;
     }
+
     let limits = plan.limits;
     let unsettled = slots.iter().filter(|slot| is_unsettled(service, slot, now, limits));
     plan.open_slots = Some(unsettled.chain(next).map(|slot| slot.key).collect());
     plan.commands.extend(removals.commands);
-    if let Some(budget) = update::advance(service, &slots, &DependencyStatus::Met, now, plan) {
-        SlotReconciler { state, service, may_start: true, now, ids, plan }.run(&slots, budget);
-    }
+    rolling::reconcile_slots(state, service, &slots, &DependencyStatus::Met, now, ids, plan);
     reaper::reap_tasks(state, service, tasks.into_iter(), plan);
     true
 }
 
-fn running_update(service: &Service) -> Option<&UpdateStatus> {
-    service.update.as_ref().filter(|update| update.state.is_in_progress())
-}
-
-/// Returns whether the slot waits for its turn in an update.
+/// Returns whether the slot needs nothing but its turn in an update.
 fn is_queued(service: &Service, slot: &Slot<'_>) -> bool {
-    running_update(service).is_some() && slot.is_outdated(service) && slot.old.len() == 1
+    let is_working = slot.is_available && !slot.is_evicted && slot.old.len() == 1;
+    update::running(service).is_some() && slot.is_outdated(service) && is_working
 }
 
 fn is_unsettled(service: &Service, slot: &Slot<'_>, now: Timestamp, limits: ReconcileLimits) -> bool {
     let Some(task) = slot.current else { return !is_queued(service, slot) };
-    let affects = |status: &UpdateStatus| {
-        let (config, mut scratch) = (update::active_config(service), Plan { limits, ..Plan::default() });
-        update::has_failed(slot, task, status)
-            || update::is_in_progress(service, slot, status, config, now, &mut scratch)
+    let affects_update = || {
+        !slot.is_available
+            || update::has_failed(service, slot)
+            || update::is_in_progress(service, slot, now, &mut Plan { limits, ..Plan::default() })
     };
     !slot.old.is_empty()
         || task.desired != TaskState::Running
         || task.status.state.is_terminal()
-        || running_update(service).is_some_and(affects)
+        || update::running(service).is_some() && affects_update()
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{ConfigId, ContainerSpec, NetworkMode, SecretId, Service, SlotKey, Task, TaskState};
 
 use super::Plan;
-use super::task::is_terminated;
+use super::task::{is_terminated, last_writer};
 use crate::state::{Command, State};
 
 /// Deletes a service's removed tasks and excess task history. Deletes the service itself once it is being removed and
@@ -39,7 +39,13 @@ pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Ite
     }
     for tasks in by_slot.values_mut().filter(|tasks| tasks.len() > history_limit) {
         tasks.sort_by_key(|task| (std::cmp::Reverse(task.meta.created_at), task.id));
-        plan.commands.extend(tasks.iter().skip(history_limit).map(|task| delete(task)));
+        // The last writer shows whether the slot may go back to the serving revision.
+        let writer = service
+            .serving()
+            .filter(|serving| serving.spec.has_exclusive_volume())
+            .and_then(|_| last_writer(tasks.iter().copied()));
+        let excess = tasks.iter().skip(history_limit).filter(|task| writer.is_none_or(|writer| writer.id != task.id));
+        plan.commands.extend(excess.map(|task| delete(task)));
     }
 }
 

@@ -1,289 +1,148 @@
-//! Reconciles Swarm-style services, whose tasks are replaced by rolling updates and kept as task history.
+//! Reconciles Swarm-style services: chooses the revision that each slot should run (ADR 83).
+//!
+//! A running update gives slots to the candidate, a few at a time. Every other slot that needs a new task gets one of
+//! the serving revision, so pausing an update never stops healing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use model::{Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrder};
+use model::{Service, Task, TaskId, TaskState, Timestamp};
 
-use super::slots::DesiredSlots;
-use super::task::{
-    create, is_displaced_by_update, is_on_drained_node, is_terminated, must_evict, new_task, new_task_in_state,
-    reconcile_task, remove, set_desired, shut_down,
-};
-use super::update::{self, UpdateBudget};
-use super::{Plan, dependencies, open_slots};
+use super::budget::Budget;
+use super::dependencies::{self, DependencyStatus};
+use super::replace::Replacer;
+use super::slots::{self, Slot};
+use super::task::{last_writer, new_task_in_state};
+use super::update::{self, Turns};
+use super::{Plan, open_slots, progress};
 use crate::scheduler;
-use crate::state::{Command, IdSource, State};
-
-/// A service slot and the tasks that currently occupy it.
-pub struct Slot<'a> {
-    pub key: SlotKey,
-    /// The newest live task that matches the service's spec and placement.
-    pub current: Option<&'a Task>,
-    /// Whether `current` has failed.
-    pub is_failing: bool,
-    /// The other live tasks, which `current` is to replace.
-    pub old: Vec<&'a Task>,
-    /// Whether a task in this slot is still shutting down.
-    pub has_stopping_task: bool,
-    /// Whether an update of the constraints moves the slot to another node.
-    is_displaced: bool,
-}
-
-impl Slot<'_> {
-    /// Returns whether the slot still has an old spec version or placement, and is waiting for its turn in an update.
-    pub fn is_outdated(&self, service: &Service) -> bool {
-        self.current.is_none()
-            && (self.is_displaced || self.old.iter().any(|task| task.spec_version != service.spec_version))
-    }
-}
+use crate::state::{IdSource, State};
 
 /// Reconciles the replicas of one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let slots = replica_slots(state, service, plan);
+    let slots = slots::replicas(state, service, plan);
     if service.removing {
         return;
     }
-    let dependency_status = dependencies::check_start(state, service);
-    if dependency_status.is_met() {
+
+    let dependencies = dependencies::check_start(state, service);
+    if dependencies.is_met() {
         plan.open_slots = Some(open_slots::select(service, &slots, now, plan.limits));
     }
-    // There is no budget if the service is about to be rolled back.
-    if let Some(budget) = update::advance(service, &slots, &dependency_status, now, plan) {
-        SlotReconciler { state, service, may_start: dependency_status.is_met(), now, ids, plan }.run(&slots, budget);
-    }
+    reconcile_slots(state, service, &slots, &dependencies, now, ids, plan);
 }
 
-/// Returns the slots that should have a replica, and removes the replicas in other slots.
-pub fn replica_slots<'a>(state: &'a State, service: &Service, plan: &mut Plan) -> Vec<Slot<'a>> {
-    let desired = DesiredSlots::new(state, service);
-    slots_among(state, service, &desired, desired.iter(), state.tasks_of(service.id), plan)
-}
-
-/// Like [`replica_slots`], for only the slots `keys`, which have `tasks`.
-pub fn slots_among<'a>(
+/// Advances the service's update, and reconciles `slots` until the plan is full.
+pub fn reconcile_slots(
     state: &State,
     service: &Service,
-    desired: &DesiredSlots<'_>,
-    keys: impl Iterator<Item = SlotKey>,
-    tasks: impl Iterator<Item = &'a Task>,
+    slots: &[Slot<'_>],
+    dependencies: &DependencyStatus,
+    now: Timestamp,
+    ids: &mut IdSource,
     plan: &mut Plan,
-) -> Vec<Slot<'a>> {
-    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
-    let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> =
-        keys.filter(|key| desired.contains(*key)).map(|key| (key, Vec::new())).collect();
-    for task in tasks.filter(|task| !task.is_canary() || service.removing) {
-        if !desired.keeps(task.slot_key()) {
-            let should_remove = task.desired < TaskState::Remove && may_stop;
-            plan.commands.extend(should_remove.then(|| remove(task)));
-        } else if desired.contains(task.slot_key()) {
-            tasks_by_slot.entry(task.slot_key()).or_default().push(task);
-        }
-        // Tasks on paused or down nodes stay unchanged until the node is available again.
-    }
-    tasks_by_slot.into_iter().map(|(key, tasks)| build_slot(state, service, key, &tasks)).collect()
-}
+) {
+    let planned = plan.commands.len();
+    // If the update has ended, the next round reconciles the slots.
+    let Some(turns) = update::advance(service, slots, dependencies, now, plan) else { return };
+    let misfit = exclusive_misfit(state, service, slots, now);
 
-/// Classifies the tasks of one slot.
-pub fn build_slot<'a>(state: &State, service: &Service, key: SlotKey, tasks: &[&'a Task]) -> Slot<'a> {
-    let is_up_to_date = |task: &&Task| task.spec_version == service.spec_version && !must_evict(state, service, task);
-    let live = || tasks.iter().copied().filter(|task| task.is_live());
-    let current = live().filter(is_up_to_date).max_by_key(|task| (task.meta.created_at, task.id));
-    let is_failing = current.is_some_and(|task| update::is_failing(state, service, task));
-    let old = live().filter(|task| Some(task.id) != current.map(|current| current.id)).collect();
-    Slot {
-        key,
-        current,
-        is_failing,
-        old,
-        is_displaced: live()
-            .any(|task| is_displaced_by_update(state, service, task) && !is_on_drained_node(state, service, task)),
-        has_stopping_task: tasks.iter().any(|task| !task.is_live() && !is_terminated(task)),
-    }
-}
+    let serving = service.without_candidate();
+    let budget = Budget::new(service, slots);
+    let mut rollout = Rollout {
+        service,
+        serving: serving.as_ref(),
+        turns: if misfit.is_some() { Turns::NONE } else { turns },
+        may_start: dependencies.is_met(),
+        replacer: Replacer { state, budget, in_the_way: tasks_in_the_way(state, slots), now, ids, plan },
+    };
 
-/// Returns whether a slot's old container must be gone before the new one is created. This is true for singletons, and
-/// for services with a fixed container name or a static IP address.
-fn is_exclusive(service: &Service) -> bool {
-    let is_fixed = |a: &model::AttachmentSpec| a.ipv4_address.is_some() || a.ipv6_address.is_some();
-    service.spec.singleton
-        || service.spec.container_name.is_some()
-        || service.spec.network.attachments().iter().any(is_fixed)
-}
-
-/// Returns the order (start-first or stop-first) of the current update or rollback.
-pub fn order(service: &Service) -> UpdateOrder {
-    update::active_config(service).order
-}
-
-/// Creates, replaces and stops the tasks in a service's slots.
-pub struct SlotReconciler<'a, 'b> {
-    pub state: &'a State,
-    pub service: &'a Service,
-    /// Whether the service's dependencies are met.
-    pub may_start: bool,
-    pub now: Timestamp,
-    pub ids: &'b mut IdSource,
-    pub plan: &'b mut Plan,
-}
-
-impl SlotReconciler<'_, '_> {
-    /// Reconciles `slots` until the plan is full. `budget` limits the number of outdated tasks that are replaced.
-    pub fn run(mut self, slots: &[Slot<'_>], mut budget: UpdateBudget) {
-        let blocking = self.blocking_predecessors(slots);
-        for slot in slots {
-            if self.plan.is_full() {
-                return;
-            }
-            self.reconcile_slot(slot, &mut budget, &blocking);
-        }
-    }
-
-    /// Returns the old tasks whose replacements should start first, but fit on no node until the old task stops.
-    fn blocking_predecessors(&self, slots: &[Slot<'_>]) -> BTreeSet<TaskId> {
-        let mut pairs = Vec::new();
-        for slot in slots.iter().filter(|slot| !slot.has_stopping_task) {
-            if let Some(new) = slot.current.filter(|task| task.node.is_none() && task.desired == TaskState::Running) {
-                pairs.extend(slot.old.iter().map(|old| (new, *old)));
-            }
-        }
-        scheduler::blocking_predecessors(self.state, &pairs)
-    }
-
-    fn reconcile_slot(&mut self, slot: &Slot<'_>, budget: &mut UpdateBudget, blocking: &BTreeSet<TaskId>) {
-        if self.relocate_while_paused(slot) {
+    let unavailable = slots.iter().filter(|slot| !slot.is_available);
+    for slot in unavailable.chain(slots.iter().filter(|slot| slot.is_available)) {
+        if rollout.replacer.plan.is_full() {
             return;
         }
-        match (slot.current, slot.old.as_slice()) {
-            (None, []) => self.fill(slot),
-            // An interrupted update left several old tasks. Keep one, preferably one that is serving.
-            (None, [_, _, ..]) => {
-                let best = slot.old.iter().position(|task| task.status.is_serving()).unwrap_or(0);
-                let others = slot.old.iter().enumerate().filter(|(index, _)| *index != best);
-                self.plan.commands.extend(others.map(|(_, task)| shut_down(task)));
+        rollout.reconcile(slot);
+    }
+
+    if plan.commands.len() == planned {
+        progress::check(state, service, slots, misfit, now, plan);
+    }
+}
+
+struct Rollout<'a> {
+    service: &'a Service,
+    /// The serving revision, if `service` is a candidate.
+    serving: Option<&'a Service>,
+    turns: Turns,
+    /// Whether the dependencies of `service` are met.
+    may_start: bool,
+    replacer: Replacer<'a>,
+}
+
+impl Rollout<'_> {
+    fn reconcile(&mut self, slot: &Slot<'_>) {
+        let service = self.service;
+        let is_working = slot.is_available && !slot.is_evicted;
+        // The serving revision may be unable to read, or may damage, what a later one has written.
+        let is_written = |serving: &Service| {
+            last_writer(slot.tasks.iter().copied()).is_some_and(|task| task.spec_version != serving.spec_version)
+        };
+        let fallback = self.serving.filter(|serving| !(serving.spec.has_exclusive_volume() && is_written(serving)));
+
+        match fallback {
+            Some(serving) if self.is_updated(slot) => match self.incumbent(serving, slot) {
+                Some(task) => self.replacer.heal(serving, task),
+                None => self.replacer.converge(service, slot),
+            },
+            Some(_) if is_working && slot.live().count() == 1 => {}
+            Some(serving) => {
+                let slot = Slot::new(self.replacer.state, serving, slot.key, slot.tasks.clone());
+                self.replacer.converge(serving, &slot);
             }
-            (None, [old])
-                if slot.is_outdated(self.service)
-                    && !budget.try_take()
-                    && !is_on_drained_node(self.state, self.service, old) =>
-            {
-                // The slot waits for its turn in the update. Until then, only an orphaned task is shut down.
-                if old.status.state == TaskState::Orphaned {
-                    self.plan.commands.push(shut_down(old));
-                }
+            None if slot.is_outdated(service) && !self.turns.take(slot) && is_working => {
+                self.replacer.keep_one_old(slot);
             }
-            (None, [old]) => self.start_replacement(slot, old),
-            (Some(current), []) => reconcile_task(self.state, self.service, current, self.now, self.ids, self.plan),
-            (Some(current), old) => self.continue_replacement(slot, current, old, blocking),
+            None => self.replacer.converge(service, slot),
         }
     }
 
-    fn fill(&mut self, slot: &Slot<'_>) {
-        if slot.has_stopping_task && is_exclusive(self.service) {
-            return;
-        }
-        self.create(slot.key, if self.must_wait_for_stop(slot) { TaskState::Ready } else { TaskState::Running });
-    }
-
-    /// Returns whether a new task must wait to start, because the order is stop-first and an old task is still shutting
-    /// down.
-    fn must_wait_for_stop(&self, slot: &Slot<'_>) -> bool {
-        slot.has_stopping_task && order(self.service) == UpdateOrder::StopFirst
-    }
-
-    /// Takes the first step of replacing `old`: creates the new task, or shuts `old` down if it has terminated or
-    /// cannot coexist with the new task.
-    fn start_replacement(&mut self, slot: &Slot<'_>, old: &Task) {
-        if is_terminated(old) || self.may_start && is_exclusive(self.service) {
-            self.plan.commands.push(shut_down(old));
-        } else if !is_exclusive(self.service) {
-            let starts_now = self.starts_first(old) && !self.must_wait_for_stop(slot);
-            self.create(slot.key, if starts_now { TaskState::Running } else { TaskState::Ready });
-        }
-    }
-
-    /// Returns whether the replacement must be serving before `old` stops. Rebalancing always uses start-first.
-    fn starts_first(&self, old: &Task) -> bool {
-        let is_rebalanced = old.spec_version == self.service.spec_version && !must_evict(self.state, self.service, old);
-        is_rebalanced && self.service.rebalances || order(self.service) == UpdateOrder::StartFirst
-    }
-
-    /// While an update is paused, replaces an old task that lost its node with a task of the same spec, because the new
-    /// spec is known to fail. Returns whether it planned a step.
-    fn relocate_while_paused(&mut self, slot: &Slot<'_>) -> bool {
-        let is_paused = self.service.update.as_ref().is_some_and(|update| update.state.is_paused());
-        let [old] = slot.old[..] else { return false };
-        if !is_paused || old.spec_version == self.service.spec_version {
+    /// Returns whether the slot belongs to the candidate, and gives it a turn in the update if one is free.
+    fn is_updated(&mut self, slot: &Slot<'_>) -> bool {
+        // Until its dependencies are met, the candidate is only prepared, beside tasks that work.
+        let is_working = slot.is_available && !slot.is_evicted;
+        if update::running(self.service).is_none() || !self.may_start && !is_working {
             return false;
         }
-        if is_on_drained_node(self.state, self.service, old) || old.status.state == TaskState::Orphaned {
-            let task = new_task(self.state, self.service, slot.key, self.ids, self.now, TaskState::Ready);
-            let task = Task { spec: old.spec.clone(), spec_version: old.spec_version, ..task };
-            self.plan.commands.extend([shut_down(old), create(self.service, task)]);
-            return true;
+
+        if slot.is_outdated(self.service) {
+            return !slot.is_evicted && (self.turns.take(slot) || slot.tasks.is_empty());
         }
-        let may_run = |current: &Task| current.desired == TaskState::Running && !is_terminated(current);
-        let is_alone = !slot.has_stopping_task && !slot.current.is_some_and(may_run);
-        let may_overlap = order(self.service) == UpdateOrder::StartFirst && !is_exclusive(self.service);
-        let starts = old.desired == TaskState::Ready && self.may_start && (is_alone || may_overlap);
-        self.plan.commands.extend(starts.then(|| set_desired(old, TaskState::Running)));
-        starts
+        let is_stuck = slot.is_evicted && slot.current.is_some_and(|task| task.node.is_none());
+        !is_stuck
     }
 
-    fn create(&mut self, key: SlotKey, max_state: TaskState) {
-        let desired = if self.plan.may_start(self.state, self.service) { max_state } else { TaskState::Ready };
-        let task = new_task_in_state(self.state, self.service, key, self.ids, self.now, desired);
-        self.plan.commands.push(create(self.service, task).share_spec_with(self.plan.commands.last()));
-    }
-
-    /// Advances a replacement whose new task already exists. The old tasks stop once the new task is serving or, with
-    /// stop-first order, is ready to start.
-    fn continue_replacement(&mut self, slot: &Slot<'_>, current: &Task, old: &[&Task], blocking: &BTreeSet<TaskId>) {
-        let is_spare = |old: &&Task| {
-            let same = old.spec_version == current.spec_version && !is_terminated(old);
-            same && !must_evict(self.state, self.service, old)
-        };
-        // Abandon a rebalancing move if the new task cannot be scheduled or fails, and keep the old task.
-        if old.iter().any(is_spare) && (current.node.is_none() || slot.is_failing) {
-            let (service, expected_version) = (self.service.id, self.service.meta.version);
-            self.plan.commands.push(Command::SetRebalance { service, on: false, expected_version });
-            self.plan.commands.push(shut_down(current));
-            return;
-        }
-        let starts_first = old.iter().any(|old| self.starts_first(old));
-        let waits = current.desired < TaskState::Running;
-        // A task that is ready does not start while its update is paused.
-        let is_paused = self.service.update.as_ref().is_some_and(|update| update.state.is_paused());
-        let is_update = old.iter().any(|old| old.spec_version != current.spec_version);
-        let may_start = self.may_start && !(is_paused && is_update);
-        if waits && starts_first && may_start && !self.must_wait_for_stop(slot) {
-            self.plan.commands.push(set_desired(current, TaskState::Running));
-        }
-        // An unschedulable task counts as prepared, because the old task may hold the resources that it needs.
-        let prepared = current.status.state >= TaskState::Ready || current.node.is_none();
-        let failed = slot.is_failing || current.status.state == TaskState::Orphaned;
-        // A task that must leave its node is stopped even if its replacement cannot be scheduled.
-        let unschedulable = current.node.is_none()
-            && !slot.is_displaced
-            && old.iter().all(|old| old.spec_version == current.spec_version);
-        let is_stopped = current.intent.stopped && current.status.state >= TaskState::Ready;
-        let serves = current.status.is_serving() || is_complete(current) || is_stopped || unschedulable;
-        // With `failure_action: continue`, old tasks are stopped even if the new task has failed.
-        let stops_despite_failure = failed && update::continues_on_failure(self.service);
-        // With stop-first, do not stop an old task until its replacement can start.
-        let stops_first = waits && !starts_first && may_start && prepared && !failed;
-        let stops_old = stops_despite_failure || stops_first || !waits && serves;
-        // Start-first falls back to stop-first if only the old task is in the way.
-        let is_in_the_way = |old: &Task| may_start && blocking.contains(&old.id);
-        let over = old
-            .iter()
-            .filter(|task| stops_old || is_in_the_way(task) || is_terminated(task))
-            .map(|task| shut_down(task));
-        self.plan.commands.extend(over);
-        reconcile_task(self.state, self.service, current, self.now, self.ids, self.plan);
+    /// Returns the task that has to keep the slot running because the candidate's task fits on no node.
+    fn incumbent<'t>(&self, serving: &Service, slot: &Slot<'t>) -> Option<&'t Task> {
+        let is_unplaced = slot.current.is_some_and(|task| task.node.is_none());
+        let old = slot.old.first().copied().filter(|old| old.spec_version == serving.spec_version);
+        old.filter(|old| is_unplaced && !self.replacer.in_the_way.contains(&old.id))
     }
 }
 
-/// Returns whether the task has completed successfully.
-pub fn is_complete(task: &Task) -> bool {
-    task.status.state == TaskState::Complete
+/// Returns the old tasks whose replacements fit on no node until they stop, but would fit then.
+fn tasks_in_the_way(state: &State, slots: &[Slot<'_>]) -> BTreeSet<TaskId> {
+    let pairs = slots.iter().filter(|slot| !slot.has_stopping_task).filter_map(|slot| {
+        let new = slot.live().find(|task| task.node.is_none())?;
+        Some((new, slot.live().find(|task| task.node.is_some())?))
+    });
+    scheduler::blocking_predecessors(state, &Vec::from_iter(pairs))
+}
+
+/// Returns why the next task of a service would fit on no node, if that task cannot be created before the old one has
+/// stopped. Other services find this out by creating the task.
+fn exclusive_misfit(state: &State, service: &Service, slots: &[Slot<'_>], now: Timestamp) -> Option<String> {
+    update::running(service).filter(|_| service.spec.has_exclusive_container())?;
+    let slot = slots.iter().find(|slot| slot.is_outdated(service))?;
+    let next = new_task_in_state(state, service, slot.key, &mut IdSource::new(0), now, TaskState::Ready);
+    scheduler::check_fit(state, &next, &slot.tasks).err()
 }

@@ -11,13 +11,24 @@ use model::{
 };
 
 use super::dependencies::{DependencyStatus, check_start};
+use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
-use super::task::{create, is_terminated, new_task, reconcile_task, remove, replacement_delay, shut_down};
+use super::task::{create, is_terminated, new_task, reconcile_task, remove, shut_down};
 use super::{Plan, dependencies, occurrences, time_after};
 use crate::state::{Command, IdSource, State};
 
 /// Reconciles one scheduled job. Changes the schedule state at most once, and leaves further steps to the next round.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
+    let awaits_dependencies =
+        service.spec.uses_rolling_updates() && !service.spec.depends_on.is_empty() && !service.has_started();
+    if awaits_dependencies && dependencies::evaluate(state, service).is_met() {
+        return plan
+            .commands
+            .push(Command::PromoteService { service: service.id, expected_version: service.meta.version });
+    }
+
+    let serving = service.without_candidate();
+    let service = serving.as_ref().unwrap_or(service);
     let Some(schedule) = &service.spec.schedule else { return };
     let running = service.runs.in_state(RunState::Running);
     let (desired, mut current) = (DesiredSlots::new(state, service), BTreeMap::new());
@@ -45,7 +56,11 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
 /// Returns whether a user has stopped or removed the task's container, through the managers or on its node.
 fn is_stopped_by_user(task: &Task) -> bool {
     let has_exited = task.status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Exited);
-    task.intent.stopped || task.desired == TaskState::Remove || task.status.state == TaskState::Running && has_exited
+    let has_ended = task.desired == TaskState::Running && task.status.state == TaskState::Shutdown;
+    has_ended
+        || task.intent.stopped
+        || task.desired == TaskState::Remove
+        || task.status.state == TaskState::Running && has_exited
 }
 
 struct Job<'a> {
@@ -147,7 +162,7 @@ impl Job<'_> {
         self.current.values().copied().filter(|task| {
             let is_lost = task.pinned_node.is_some() && task.status.state == TaskState::Orphaned;
             let may_retry = !is_lost && self.desired.contains(task.slot_key());
-            !task.status.state.is_terminal() || may_retry && replacement_delay(self.service, task).is_some()
+            !task.status.state.is_terminal() || may_retry && replacement_delay(self.state, self.service, task).is_some()
         })
     }
 

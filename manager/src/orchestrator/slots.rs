@@ -1,9 +1,11 @@
-//! Determines which slots of a service should have a task.
+//! Determines which slots of a service should have a task, and classifies the tasks that they have.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey};
+use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey, Task, TaskState};
 
+use super::task::{is_available, is_failing, is_terminated, may_run, must_evict, remove};
+use super::{Plan, dependencies};
 use crate::state::State;
 
 /// The slots of a service that should have a task.
@@ -69,4 +71,84 @@ impl<'a> DesiredSlots<'a> {
 fn is_eligible(service: &Service, node: &Node) -> bool {
     let placement = &service.spec.placement;
     placement.node.is_none_or(|pinned| pinned == node.id) && placement.unmet(node).is_none()
+}
+
+/// A slot of a service with rolling updates, and its tasks as one revision of the service sees them.
+pub struct Slot<'a> {
+    pub key: SlotKey,
+    /// All tasks, including the task history.
+    pub tasks: Vec<&'a Task>,
+    /// The newest live task of the revision that may stay on its node.
+    pub current: Option<&'a Task>,
+    /// Whether `current` has failed.
+    pub is_failing: bool,
+    /// The other live tasks, which `current` is to replace.
+    pub old: Vec<&'a Task>,
+    /// Whether any task serves.
+    pub is_available: bool,
+    /// Whether a running task must leave its node.
+    pub is_evicted: bool,
+    /// Whether a task is still shutting down.
+    pub has_stopping_task: bool,
+}
+
+impl<'a> Slot<'a> {
+    /// Classifies the `tasks` of one slot.
+    pub fn new(state: &State, service: &Service, key: SlotKey, tasks: Vec<&'a Task>) -> Self {
+        let live = || tasks.iter().copied().filter(|task| task.is_live());
+        let is_current = |task: &&Task| task.spec_version == service.spec_version && !must_evict(state, service, task);
+        let current = live().filter(is_current).max_by_key(|task| (task.meta.created_at, task.id));
+        let old = Vec::from_iter(live().filter(|task| Some(task.id) != current.map(|current| current.id)));
+
+        Self {
+            key,
+            current,
+            is_failing: current.is_some_and(|task| is_failing(state, service, task)),
+            is_available: live().any(|task| is_available(state, task)),
+            is_evicted: old.iter().any(|task| may_run(task) && must_evict(state, service, task)),
+            has_stopping_task: tasks.iter().any(|task| !task.is_live() && !is_terminated(task)),
+            old,
+            tasks,
+        }
+    }
+
+    /// Returns the live tasks.
+    pub fn live(&self) -> impl Iterator<Item = &'a Task> {
+        self.current.into_iter().chain(self.old.iter().copied())
+    }
+
+    /// Returns whether the slot has no task of the service's spec yet.
+    pub fn is_outdated(&self, service: &Service) -> bool {
+        self.live().all(|task| task.spec_version != service.spec_version)
+    }
+}
+
+/// Returns the slots that should have a replica, and removes the replicas in other slots.
+pub fn replicas<'a>(state: &'a State, service: &Service, plan: &mut Plan) -> Vec<Slot<'a>> {
+    let desired = DesiredSlots::new(state, service);
+    replicas_among(state, service, &desired, desired.iter(), state.tasks_of(service.id), plan)
+}
+
+/// Like [`replicas`], for only the slots `keys`, which have `tasks`.
+pub fn replicas_among<'a>(
+    state: &State,
+    service: &Service,
+    desired: &DesiredSlots<'_>,
+    keys: impl Iterator<Item = SlotKey>,
+    tasks: impl Iterator<Item = &'a Task>,
+    plan: &mut Plan,
+) -> Vec<Slot<'a>> {
+    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
+    let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> =
+        keys.filter(|key| desired.contains(*key)).map(|key| (key, Vec::new())).collect();
+    for task in tasks.filter(|task| !task.is_canary() || service.removing) {
+        if !desired.keeps(task.slot_key()) {
+            let should_remove = task.desired < TaskState::Remove && may_stop;
+            plan.commands.extend(should_remove.then(|| remove(task)));
+        } else if desired.contains(task.slot_key()) {
+            tasks_by_slot.entry(task.slot_key()).or_default().push(task);
+        }
+        // Tasks on paused or down nodes stay unchanged until the node is available again.
+    }
+    tasks_by_slot.into_iter().map(|(key, tasks)| Slot::new(state, service, key, tasks)).collect()
 }

@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
 use model::{
-    Availability, Health, Meta, RestartCondition, RunRequest, RunState, Service, SlotKey, Task, TaskId, TaskSpec,
-    TaskState, TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
+    Availability, ContainerPhase, Health, Meta, NodeState, RestartCondition, RunRequest, RunState, Service,
+    ServiceMode, SlotKey, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
 };
 
-use super::update::active_config;
-use super::{INITIAL_RETRY_DELAY, Plan, capacity, dependencies, retry_delay, time_after};
+use super::restart::{attempts_after, replacement_delay};
+use super::{Plan, capacity, dependencies, time_after};
 use crate::state::{Command, IdSource, IntentAction, State};
 
-/// Minimum time before a failed task is replaced, so that clients waiting for the service can observe the failure.
-const MIN_FAILURE_VISIBILITY: Duration = Duration::from_secs(1);
 /// The number of retries of a scheduled job's task if its restart policy has no limit, so that a failing run ends.
 const DEFAULT_RUN_RETRIES: u64 = 3;
 
@@ -47,46 +45,100 @@ pub fn reconcile_task(
     ids: &mut IdSource,
     plan: &mut Plan,
 ) {
-    let is_alone =
-        || state.tasks_in_slot(service.id, task.slot_key()).all(|other| other.id == task.id || is_terminated(other));
+    let is_swarm = service.spec.uses_rolling_updates();
     let is_fresh_attempt = is_retried_by_update(service, task);
-    if let Some(wait) = if is_fresh_attempt { Some(Duration::ZERO) } else { replacement_delay(service, task) } {
-        let at = time_after(task.meta.updated_at, wait, now, Timestamp::NEVER);
+    let delay = if is_fresh_attempt { Some(Duration::ZERO) } else { replacement_delay(state, service, task) };
+    // With stop-first, the slot's previous task must have stopped, as in Docker.
+    let must_wait = || {
+        let stops_first = service.active_config().order == UpdateOrder::StopFirst;
+        let is_in_the_way = |other: &Task| other.id != task.id && may_run(other) && (stops_first || other.is_live());
+        is_swarm && state.tasks_in_slot(service.id, task.slot_key()).any(is_in_the_way)
+    };
+
+    if let Some(delay) = delay {
         // A task that is bound to a node waits until that node is ready.
-        let has_node = task.pinned_node.is_none_or(|node| is_ready(state, node));
-        if at <= now && has_node {
-            let stops_first =
-                service.spec.uses_rolling_updates() && active_config(service).order == UpdateOrder::StopFirst;
-            let limit = if stops_first && !is_alone() { TaskState::Ready } else { TaskState::Running };
-            let next = new_task(state, service, task.slot_key(), ids, now, limit);
-            let intent = stopped(task.intent.stopped);
-            // Losing the node does not count as a failed attempt.
-            let failed = u32::from(task.status.state != TaskState::Orphaned);
-            let failed_attempts = if is_fresh_attempt { 0 } else { consecutive_failures(task).saturating_add(failed) };
-            let next = Task { failed_attempts, intent, desired: task.desired.min(next.desired), ..next };
-            let expected_version = task.meta.version;
-            let delete = || Command::DeleteTask { task: task.id, expected_version };
-            plan.commands.push(if service.spec.uses_rolling_updates() { shut_down(task) } else { delete() });
-            plan.commands.push(create(service, next));
-        } else if has_node {
-            plan.wake(at);
+        if task.pinned_node.is_some_and(|node| !is_ready(state, node)) {
+            return;
         }
-        return;
+        let at = time_after(task.meta.updated_at, delay, now, Timestamp::NEVER);
+        if at > now && !delay.is_zero() {
+            return plan.wake(at);
+        }
+
+        let limit = if may_run(task) || must_wait() { TaskState::Ready } else { task.desired };
+        let next = Task {
+            failed_attempts: if is_fresh_attempt { 0 } else { attempts_after(task) },
+            intent: stopped(task.intent.stopped && !is_swarm),
+            ..new_task(state, service, task.slot_key(), ids, now, limit)
+        };
+        let delete = Command::DeleteTask { task: task.id, expected_version: task.meta.version };
+        plan.commands.extend([if is_swarm { shut_down(task) } else { delete }, create(service, next)]);
+    } else if restart_was_missed(task) {
+        let ids = IdSource::new(ids.next_id());
+        plan.commands.push(Command::SetIntent { tasks: vec![task.id], action: IntentAction::Start, ids });
+    } else if task.desired == TaskState::Ready && plan.may_start(state, service) && !must_wait() {
+        plan.commands.push(set_desired(task, TaskState::Running));
     }
-    if restart_was_missed(task) {
-        let tasks = vec![task.id];
-        plan.commands.push(Command::SetIntent {
-            tasks,
-            action: IntentAction::Start,
-            ids: IdSource::new(ids.next_id()),
-        });
-        return;
-    }
-    // The slot's previous task must have stopped first, as in Docker's stop-first order.
-    if task.desired == TaskState::Ready && plan.may_start(state, service) {
-        let waits = service.spec.uses_rolling_updates() && !is_alone();
-        plan.commands.extend((!waits).then(|| set_desired(task, TaskState::Running)));
-    }
+}
+
+/// Returns whether the task's container may be running, or may start without a further command.
+pub fn may_run(task: &Task) -> bool {
+    task.desired >= TaskState::Running && task.node.is_some() && !task.status.state.is_terminal()
+}
+
+/// Returns whether the task serves, and counts towards the availability budget.
+pub fn is_available(state: &State, task: &Task) -> bool {
+    task.is_available(task.node.and_then(|node| state.nodes.get(&node)))
+}
+
+/// Returns whether the task has completed successfully.
+pub fn is_complete(task: &Task) -> bool {
+    task.status.state == TaskState::Complete
+}
+
+/// Returns how often the task's node has restarted its container.
+pub fn restart_count(task: &Task) -> u32 {
+    task.status.container.as_ref().map_or(0, |container| container.restart_count)
+}
+
+/// Returns whether the task has failed, been stopped, restarted or become unhealthy.
+///
+/// If other services wait for the task to complete, as with a migration, a restart alone is not a failure as long as
+/// the restart policy limits the number of attempts.
+pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
+    let is_unhealthy = task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy);
+    let was_stopped = task.status.state == TaskState::Shutdown && task.desired == TaskState::Running;
+    let has_ended = was_stopped || matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    let may_restart = || !restarts_forever(task) && state.has_completion_dependents(service);
+    has_ended || (is_unhealthy || restart_count(task) > 0) && !may_restart()
+}
+
+fn restarts_forever(task: &Task) -> bool {
+    task.spec.container.restart.may_restart_forever(restart_count(task))
+}
+
+/// Returns whether the task is a migration that a deployment must not interrupt. One that is between two attempts may
+/// be, and so may one that has failed and would be retried forever.
+pub fn is_running_migration(state: &State, service: &Service, task: &Task) -> bool {
+    let is_waiting = task.status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Restarting);
+    let is_hopeless = restart_count(task) > 0 && restarts_forever(task);
+    let runs = task.is_live() && may_run(task) && task.status.state >= TaskState::Ready && !is_waiting && !is_hopeless;
+    let is_stack_job = service.spec.stack.is_some() && matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. });
+    runs && (is_stack_job || state.has_completion_dependents(service))
+}
+
+/// Returns the last among the `tasks` of a slot that may have written to its volumes.
+pub fn last_writer<'a>(tasks: impl Iterator<Item = &'a Task> + Clone) -> Option<&'a Task> {
+    let tasks = tasks.filter(|task| task.spec.container.mounts.iter().any(|mount| mount.writable_volume().is_some()));
+    let age = |task: &&Task| (task.meta.created_at, task.id);
+    let was_started =
+        |task: &&Task| task.status.has_run() || task.predecessor.is_some() || task.is_live() && may_run(task);
+    let known = tasks.clone().filter(was_started).max_by_key(age);
+
+    // Once that task had stopped, the next one may have started just before its node was lost.
+    let is_lost = |task: &&Task| task.status.state == TaskState::Orphaned;
+    let had_stopped = known.is_none_or(|task| is_terminated(task) && !is_lost(&task));
+    tasks.filter(is_lost).filter(|_| had_stopped).chain(known).max_by_key(age)
 }
 
 /// Returns whether the task is not running and never will.
@@ -95,31 +147,7 @@ pub fn is_terminated(task: &Task) -> bool {
 }
 
 fn is_ready(state: &State, node: model::NodeId) -> bool {
-    state.nodes.get(&node).is_some_and(|node| node.state == model::NodeState::Ready)
-}
-
-/// Returns the delay before a failed task is replaced, or `None` if the task is not replaced. A task whose container
-/// crashed is not replaced, because the node has already restarted the container as often as the restart policy allows.
-pub fn replacement_delay(service: &Service, task: &Task) -> Option<Duration> {
-    let policy = &task.spec.container.restart;
-    let limit = policy.max_attempts.filter(|_| service.spec.uses_rolling_updates() || service.is_scheduled());
-    let is_wanted = policy.condition != RestartCondition::No;
-    let may_retry = is_wanted && limit.is_none_or(|limit| u64::from(consecutive_failures(task)) < limit);
-    match task.status.state {
-        // The job may have run on the lost node.
-        TaskState::Orphaned if service.spec.runs_at_most_once() && task.desired == TaskState::Running => None,
-        // An orphaned task is replaced immediately. A rejected task is retried with backoff.
-        TaskState::Orphaned if is_wanted || service.spec.uses_rolling_updates() => Some(Duration::ZERO),
-        TaskState::Rejected if may_retry => Some(retry_delay(task.failed_attempts)),
-        // As in Docker, a container of a Compose project is not retried.
-        TaskState::Failed if may_retry && task.status.failed_to_start() && service.spec.uses_rolling_updates() => {
-            Some(retry_delay(task.failed_attempts).max(policy.delay.unwrap_or_default()))
-        }
-        TaskState::Failed if may_retry && was_unhealthy(task) => {
-            Some(policy.delay.unwrap_or(INITIAL_RETRY_DELAY).max(MIN_FAILURE_VISIBILITY))
-        }
-        _ => None,
-    }
+    state.nodes.get(&node).is_some_and(|node| node.state == NodeState::Ready)
 }
 
 /// Returns whether the task has failed and was created before the current update or rollback started, as happens when a
@@ -127,46 +155,27 @@ pub fn replacement_delay(service: &Service, task: &Task) -> Option<Duration> {
 /// of failed attempts is reset.
 pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
     let is_older = |update: &UpdateStatus| update.state.is_in_progress() && task.meta.created_at < update.started_at;
-    let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected | TaskState::Orphaned);
+    let is_crashing = service.has_candidate() && restart_count(task) > 0 && !task.status.is_serving();
+    let has_failed = is_crashing || task.status.state.is_terminal() && !is_complete(task);
     has_failed && service.update.as_ref().is_some_and(is_older)
-}
-
-/// Returns the number of consecutive failed attempts before this task. The count resets if the task ran for at least
-/// the restart policy's window.
-fn consecutive_failures(task: &Task) -> u32 {
-    let window = task.spec.container.restart.window.filter(|window| !window.is_zero());
-    let ran = task.status.container.as_ref().map_or(Duration::ZERO, |it| it.finished_at.since(it.started_at));
-    if window.is_some_and(|window| ran >= window) { 0 } else { task.failed_attempts }
-}
-
-/// Returns whether the task's container was last reported as unhealthy.
-fn was_unhealthy(task: &Task) -> bool {
-    task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy)
 }
 
 /// Returns whether the task must leave its node, because the node is drained, no longer satisfies the placement
 /// constraints, or has lost reserved resources. As in SwarmKit's constraint enforcer, changes to a paused node evict
-/// nothing.
+/// nothing. A task is held only to the constraints of its own revision.
 pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
-    let placement = &service.spec.placement;
+    let placement = &service.spec_for(task.spec_version).placement;
+    let is_governed = [service.spec_version, service.serving_version()].contains(&task.spec_version);
     let is_ineligible = |node: &model::Node| match placement.availability(node) {
         Availability::Drain => true,
-        Availability::Pause => is_displaced_by_update(state, service, task),
-        Availability::Active => placement.unmet(node).is_some() || capacity::is_exceeded_by(state, node, task),
+        Availability::Pause => false,
+        Availability::Active => {
+            is_governed && placement.unmet(node).is_some() || capacity::is_exceeded_by(state, node, task)
+        }
     };
     runs && node.is_some_and(is_ineligible)
-}
-
-/// Returns whether an unfinished update has changed the constraints so that they exclude the task's node.
-pub fn is_displaced_by_update(state: &State, service: &Service, task: &Task) -> bool {
-    let is_unfinished = service.update.as_ref().is_some_and(|it| it.state.is_in_progress() || it.state.is_paused());
-    let node = task.node.and_then(|node| state.nodes.get(&node)).filter(|_| is_unfinished);
-    node.zip(service.previous.as_ref()).is_some_and(|(node, previous)| {
-        let placement = &service.spec.placement;
-        placement.unmet(node).is_some() && previous.spec.placement.constraints != placement.constraints
-    })
 }
 
 /// Returns whether the task is still active on a drained node.
@@ -234,7 +243,7 @@ pub fn new_task_in_state(
         spec_version: service.spec_version,
         node: None,
         desired,
-        intent: stopped(service.create_only),
+        intent: stopped(service.create_only && !service.spec.uses_rolling_updates()),
         predecessor: None,
         // A slot's next container can only reuse the previous container's volumes if the service is pinned to one node.
         volumes_since: service.spec.placement.node.map(|_| volumes_since),

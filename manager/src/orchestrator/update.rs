@@ -3,151 +3,133 @@
 
 use std::time::Duration;
 
-use model::{FailureAction, Health, Service, Task, TaskState, Timestamp, UpdateConfig, UpdateState, UpdateStatus};
+use model::{FailureAction, Health, Service, Task, Timestamp, UpdateState, UpdateStatus};
 
+use super::Plan;
 use super::dependencies::DependencyStatus;
-use super::rolling::{Slot, is_complete};
-use super::task::is_retried_by_update;
-use super::{Plan, time_after};
-use crate::state::{Command, State};
-
-/// The number of additional tasks that may be replaced now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UpdateBudget(pub usize);
-
-impl UpdateBudget {
-    /// Uses one unit of the budget. Returns `false` if none is left.
-    pub fn try_take(&mut self) -> bool {
-        let some = self.0 > 0;
-        self.0 = self.0.saturating_sub(1);
-        some
-    }
-}
+use super::slots::Slot;
+use super::task::{is_complete, is_retried_by_update, may_run};
+use crate::state::Command;
 
 /// The denominator of `max_failure_ratio`, which is in parts per million.
 const RATIO_SCALE: u128 = 1_000_000;
 
-/// Returns the rollback configuration during a rollback, and the update configuration otherwise.
-pub fn active_config(service: &Service) -> UpdateConfig {
-    let is_rollback = service.update.as_ref().is_some_and(|update| update.state.is_rollback());
-    let config = if is_rollback { service.spec.rollback } else { service.spec.update };
-    let mut config = config.unwrap_or_default();
-    // A service with canaries can run two versions in parallel, so it never needs to give up capacity.
-    if service.spec.canary().is_some() {
-        config.order = model::UpdateOrder::StartFirst;
+/// The number of further slots whose update may begin now.
+#[derive(Debug, Clone, Copy)]
+pub struct Turns {
+    available: usize,
+    /// Slots that are down do not queue behind replacements that may be waiting for them to come back.
+    unavailable: usize,
+}
+
+impl Turns {
+    pub const NONE: Self = Self { available: 0, unavailable: 0 };
+    const UNLIMITED: Self = Self { available: usize::MAX, unavailable: usize::MAX };
+
+    /// Gives `slot` a turn. Returns `false` if none is left.
+    pub fn take(&mut self, slot: &Slot<'_>) -> bool {
+        let left = if slot.is_available { self.available } else { self.unavailable };
+        if left > 0 {
+            self.available = self.available.saturating_sub(1);
+            self.unavailable = self.unavailable.saturating_sub(1);
+        }
+        left > 0
     }
-    // The node would hold the new task back until the old one has stopped.
-    if service.spec.has_exclusive_volume() {
-        config.order = model::UpdateOrder::StopFirst;
-    }
-    config
+}
+
+/// Returns the update or rollback that is replacing the service's replicas now.
+pub fn running(service: &Service) -> Option<&UpdateStatus> {
+    service.update.as_ref().filter(|update| update.state.is_in_progress() && service.stable().is_none())
 }
 
 /// Returns whether the update should stop old tasks even if their replacements have failed.
-pub fn continues_on_failure(service: &Service) -> bool {
-    let settled = service
-        .update
-        .as_ref()
-        .is_none_or(|update| matches!(update.state, UpdateState::Completed | UpdateState::RollbackCompleted));
-    settled || active_config(service).failure_action == FailureAction::Continue
+pub fn ignores_failures(service: &Service) -> bool {
+    let continues = service.active_config().failure_action == FailureAction::Continue;
+    service.update.as_ref().is_some_and(|update| continues || update.state.is_finished())
 }
 
-/// Advances the service's update and returns how many tasks may be replaced now. Returns `None` if the service is being
-/// rolled back instead.
+/// Advances the service's update and returns how many slots may be updated now, or `None` if the update ends instead.
 pub fn advance(
     service: &Service,
     slots: &[Slot<'_>],
     dependencies: &DependencyStatus,
     now: Timestamp,
     plan: &mut Plan,
-) -> Option<UpdateBudget> {
-    let update = match &service.update {
-        Some(update) if update.state.is_in_progress() => update,
-        Some(update) if update.state.is_paused() => return Some(UpdateBudget(0)),
-        // No update is in progress. Outdated tasks that appear late, such as on a returning node, are replaced without
-        // a limit.
-        _ => return Some(UpdateBudget(usize::MAX)),
+) -> Option<Turns> {
+    let Some(update) = running(service) else {
+        // Outdated tasks that appear late, such as on a returning node, are limited only by the availability budget.
+        return Some(if service.is_paused() || service.has_candidate() { Turns::NONE } else { Turns::UNLIMITED });
     };
-    let config = active_config(service);
-    let failed: Vec<&Task> =
-        slots.iter().filter_map(|slot| slot.current.filter(|task| has_failed(slot, task, update))).collect();
-    let share = failed.len() as u128 * RATIO_SCALE;
+    if let Some(reason) = failure(service, slots, dependencies) {
+        plan.commands.push(fail(service, update, reason));
+        return None;
+    }
+
+    let mut busy = Vec::from_iter(slots.iter().filter(|slot| is_in_progress(service, slot, now, plan)));
+    let is_replaced = busy.is_empty() && !slots.iter().any(|slot| slot.is_outdated(service));
+    if is_replaced && is_monitored(service, slots, update, now, plan) {
+        plan.commands.push(complete(service, update, now));
+        return None;
+    }
+
+    // A replica that had no node before the update either must not hold up the others.
+    busy.retain(|slot| slot.old.is_empty() || slot.is_available || slot.current.is_none_or(|task| task.node.is_some()));
+    let is_staged = |slot: &Slot<'_>| slot.is_available && !slot.current.is_some_and(may_run);
+    let started = busy.iter().filter(|slot| !is_staged(slot)).count();
+    Some(match service.active_config().parallelism as usize {
+        0 => Turns::UNLIMITED,
+        limit => Turns { available: limit.saturating_sub(busy.len()), unavailable: limit.saturating_sub(started) },
+    })
+}
+
+/// Returns the reason why the running update has failed, if it has.
+fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatus) -> Option<String> {
+    let config = service.active_config();
+    if config.failure_action == FailureAction::Continue {
+        return None;
+    }
+
+    let failed = Vec::from_iter(slots.iter().filter(|slot| has_failed(service, slot)).filter_map(|slot| slot.current));
     let tolerated = u128::from(config.max_failure_ratio) * slots.len() as u128;
-    if let Some(first) =
-        failed.first().filter(|_| share > tolerated && config.failure_action != FailureAction::Continue)
-    {
-        let reason = format!("failure or early termination of task {}: {}", first.id, failure_reason(first));
-        return fail(service, update, config, reason, plan);
+    match (failed.first(), dependencies) {
+        (Some(task), _) if failed.len() as u128 * RATIO_SCALE > tolerated => {
+            Some(format!("failure or early termination of task {}: {}", task.id, failure_reason(task)))
+        }
+        (_, DependencyStatus::Failed(reason)) if !slots.is_empty() => Some(reason.clone()),
+        _ => None,
     }
-    let waits = |slot: &Slot<'_>| slot.current.is_some_and(|task| task.desired < TaskState::Running);
-    if let DependencyStatus::Failed(reason) = dependencies
-        && config.failure_action != FailureAction::Continue
-        && slots.iter().any(|slot| slot.is_outdated(service) || waits(slot))
-    {
-        return fail(service, update, config, reason.clone(), plan);
-    }
-    let busy = slots.iter().filter(|slot| is_in_progress(service, slot, update, config, now, plan)).count();
-    let has_outdated = slots.iter().any(|slot| slot.is_outdated(service));
-    if busy == 0 && !has_outdated {
-        finish(service, slots, update, config, now, plan);
-    }
-    let limit = if config.parallelism == 0 { usize::MAX } else { config.parallelism as usize };
-    Some(UpdateBudget(limit.saturating_sub(busy)))
 }
 
-/// Returns whether a task created by this update has failed. A task that replaces a failed attempt counts as failed
-/// until it is serving or has completed.
-pub fn has_failed(slot: &Slot<'_>, task: &Task, update: &UpdateStatus) -> bool {
-    let is_new = task.meta.created_at >= update.started_at;
-    is_new && (slot.is_failing || task.failed_attempts > 0 && !task.status.is_serving() && !is_complete(task))
+/// Returns the slot's current task if the running update has created it.
+fn new_task<'a>(service: &Service, slot: &Slot<'a>) -> Option<&'a Task> {
+    let update = running(service)?;
+    slot.current.filter(|task| task.meta.created_at >= update.started_at)
 }
 
-/// Returns whether the task has failed, restarted or become unhealthy.
-///
-/// If other services wait for the task to complete, as with a migration, a restart alone is not a failure as long as
-/// the restart policy limits the number of attempts.
-pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
-    let container = task.status.container.as_ref();
-    let is_unstable =
-        container.is_some_and(|container| container.restart_count > 0 || container.health == Health::Unhealthy);
-    let ended = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
-    let restarts = container.map_or(0, |container| container.restart_count);
-    let may_restart =
-        || !task.spec.container.restart.may_restart_forever(restarts) && state.has_completion_dependents(service);
-    ended || is_unstable && !task.intent.stopped && !may_restart()
+fn has_arrived(task: &Task) -> bool {
+    task.status.is_serving() || is_complete(task)
 }
 
-/// Returns whether the slot's replacement is in progress, and so counts against the update's parallelism.
-pub fn is_in_progress(
-    service: &Service,
-    slot: &Slot<'_>,
-    update: &UpdateStatus,
-    config: UpdateConfig,
-    now: Timestamp,
-    plan: &mut Plan,
-) -> bool {
-    // An empty slot is about to get a new task.
-    let Some(task) = slot.current else { return slot.old.is_empty() };
-    if is_retried_by_update(service, task) {
-        return true;
-    }
-    // Failed tasks and their retries must not block the update forever.
-    if slot.is_failing || task.failed_attempts > 0 && slot.old.is_empty() {
-        return false;
-    }
-    let settled =
-        task.status.is_serving() || is_complete(task) || task.intent.stopped && task.status.state >= TaskState::Ready;
-    // Tasks from before this update are left to the restart policy.
-    let is_new = task.meta.created_at >= update.started_at;
-    if !slot.old.is_empty() || is_new && !settled {
-        return true;
-    }
-    let until = time_after(task.meta.updated_at, config.delay, now, plan.limits.clock_stable_since);
-    if is_new && until > now {
-        plan.wake(until);
-        return true;
-    }
-    false
+/// Returns whether a task created by the running update has failed. A task that replaces a failed attempt counts as
+/// failed until it is serving or has completed.
+pub fn has_failed(service: &Service, slot: &Slot<'_>) -> bool {
+    new_task(service, slot).is_some_and(|task| slot.is_failing || task.failed_attempts > 0 && !has_arrived(task))
+}
+
+/// Returns whether the slot's update has begun, and has neither succeeded nor failed.
+pub fn is_unfinished(service: &Service, slot: &Slot<'_>) -> bool {
+    let Some(task) = slot.current else { return !slot.is_outdated(service) };
+    // A rollback leaves the tasks that it did not create to the restart policy.
+    let must_arrive = service.has_candidate() || new_task(service, slot).is_some();
+    let is_pending = !slot.old.is_empty() || must_arrive && !has_arrived(task);
+    is_retried_by_update(service, task) || is_pending && !has_failed(service, slot)
+}
+
+/// Returns whether the slot counts against the update's parallelism, which it does until the update's delay is over.
+pub fn is_in_progress(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: &mut Plan) -> bool {
+    let first_attempt = new_task(service, slot).filter(|task| task.failed_attempts == 0 && !slot.is_failing);
+    is_unfinished(service, slot)
+        || first_attempt.is_some_and(|task| !plan.has_elapsed(task.meta.updated_at, service.active_config().delay, now))
 }
 
 /// Describes why a task failed.
@@ -161,49 +143,42 @@ pub fn failure_reason(task: &Task) -> String {
     })
 }
 
-fn fail(
-    service: &Service,
-    update: &UpdateStatus,
-    config: UpdateConfig,
-    reason: String,
-    plan: &mut Plan,
-) -> Option<UpdateBudget> {
-    let expected_version = service.meta.version;
-    if config.failure_action == FailureAction::Rollback && !update.state.is_rollback() && service.previous.is_some() {
-        plan.commands.push(Command::RollbackService { service: service.id, failed: Some(reason), expected_version });
-        return None;
-    }
-    let (state, what) = match update.state.is_rollback() {
-        true => (UpdateState::RollbackPaused, "rollback"),
-        false => (UpdateState::Paused, "update"),
-    };
-    let status = UpdateStatus { state, message: format!("{what} paused due to {reason}"), ..update.clone() };
-    plan.commands.push(Command::SetUpdate { service: service.id, status, expected_version });
-    Some(UpdateBudget(0))
+/// Returns the command that stores the status of the service's update.
+pub fn set_status(service: &Service, status: UpdateStatus) -> Command {
+    Command::SetUpdate { service: service.id, status, expected_version: service.meta.version }
 }
 
-/// Completes the update once all tasks are replaced and the monitoring period has passed. Tasks that replace a failed
-/// attempt are not monitored.
-fn finish(
-    service: &Service,
-    slots: &[Slot<'_>],
-    update: &UpdateStatus,
-    config: UpdateConfig,
-    now: Timestamp,
-    plan: &mut Plan,
-) {
-    let is_watched = |task: &&Task| task.meta.created_at >= update.started_at && task.failed_attempts == 0;
-    let last = slots.iter().filter_map(|slot| slot.current).filter(is_watched).map(|task| task.meta.updated_at).max();
-    let (last, watched) = last.map_or((update.started_at, Duration::ZERO), |last| (last, config.monitor));
-    let until = time_after(last, watched, now, plan.limits.clock_stable_since);
-    if until > now {
-        plan.wake(until);
-        return;
+/// Returns the command that applies the failure action: a rollback if one is wanted and possible, or else a pause.
+pub fn fail(service: &Service, update: &UpdateStatus, reason: String) -> Command {
+    let may_roll_back = !update.state.is_rollback() && service.previous.is_some() && !service.spec.mode.is_job();
+    if may_roll_back && service.active_config().failure_action == FailureAction::Rollback {
+        let expected_version = service.meta.version;
+        return Command::RollbackService { service: service.id, failed: Some(reason), expected_version };
     }
-    let (state, message) = match update.state.is_rollback() {
-        true => (UpdateState::RollbackCompleted, "rollback completed"),
-        false => (UpdateState::Completed, "update completed"),
+
+    let (state, what) = if update.state.is_rollback() {
+        (UpdateState::RollbackPaused, "rollback")
+    } else {
+        (UpdateState::Paused, "update")
     };
-    let status = UpdateStatus { state, completed_at: now, message: message.into(), ..update.clone() };
-    plan.commands.push(Command::SetUpdate { service: service.id, status, expected_version: service.meta.version });
+    set_status(service, UpdateStatus { state, message: format!("{what} paused due to {reason}"), ..update.clone() })
+}
+
+/// Returns the command that completes the update, with which the candidate becomes the serving revision.
+pub fn complete(service: &Service, update: &UpdateStatus, now: Timestamp) -> Command {
+    let (state, message) = if update.state.is_rollback() {
+        (UpdateState::RollbackCompleted, "rollback completed")
+    } else {
+        (UpdateState::Completed, "update completed")
+    };
+    set_status(service, UpdateStatus { state, completed_at: now, message: message.into(), ..update.clone() })
+}
+
+/// Returns whether the monitoring period has passed. Failed tasks and their replacements are not monitored.
+fn is_monitored(service: &Service, slots: &[Slot<'_>], update: &UpdateStatus, now: Timestamp, plan: &mut Plan) -> bool {
+    let new = slots.iter().filter(|slot| !slot.is_failing).filter_map(|slot| new_task(service, slot));
+    match new.filter(|task| task.failed_attempts == 0).map(|task| task.meta.updated_at).max() {
+        Some(last) => plan.has_elapsed(last, service.active_config().monitor, now),
+        None => plan.has_elapsed(update.started_at, Duration::ZERO, now),
+    }
 }

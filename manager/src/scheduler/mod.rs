@@ -90,31 +90,62 @@ fn schedule_on(mut nodes: Nodes<'_>) -> Schedule {
 
 /// Returns the predecessors that block their replacements: no node can run the replacement now, but one could if the
 /// predecessor released its host ports, reservations and share of the per-node limit. `pairs` lists replacements that
-/// have the same service and spec, each with a predecessor.
+/// have the same service, each with a predecessor.
 pub fn blocking_predecessors(state: &State, pairs: &[(&Task, &Task)]) -> BTreeSet<TaskId> {
     let mut pairs = pairs.iter().filter(|(task, old)| fits_only_without(state, task, old)).peekable();
     let Some(service) = pairs.peek().map(|(task, _)| task.service) else { return BTreeSet::new() };
     let mut nodes = Nodes::new(state);
     let mut group = ServiceScheduler::new(&mut nodes, service, "");
-    pairs.filter(|(task, _)| group.find(task).is_err()).map(|(_, old)| old.id).collect()
+    let mut version = None;
+    let mut fits_nowhere = |task: &Task| {
+        if version.replace(task.spec_version) != Some(task.spec_version) {
+            group.reset_rejected();
+        }
+        group.find(task).is_err()
+    };
+    pairs.filter(|(task, _)| fits_nowhere(task)).map(|(_, old)| old.id).collect()
+}
+
+/// Checks that a node could run `task`, which need not exist yet, once its `predecessors` have stopped.
+///
+/// # Errors
+/// Returns the reason why no node is suitable.
+pub fn check_fit(state: &State, task: &Task, predecessors: &[&Task]) -> Result<(), String> {
+    let state = with_stopped(state, predecessors);
+    ServiceScheduler::new(&mut Nodes::new(&state), task.service, "").find(task).map(drop)
+}
+
+/// Returns whether a node other than its own could run `task`.
+pub fn fits_elsewhere(state: &State, task: &Task) -> bool {
+    state.nodes.values().any(|node| Some(node.id) != task.node && fits_on(state, task, node))
+}
+
+fn fits_on(state: &State, task: &Task, node: &model::Node) -> bool {
+    let own = state.tasks_on(node.id).filter(|it| it.service == task.service && !it.status.state.is_terminal());
+    rejection_reason(state, task, node.id, Some(&AvailableResources::new(state, node)), own.count()).is_none()
+}
+
+/// Returns the state as it will be when `tasks` have stopped.
+fn with_stopped(state: &State, tasks: &[&Task]) -> State {
+    let mut state = state.clone();
+    for task in tasks.iter().filter(|task| !task.status.state.is_terminal()) {
+        let mut stopped = Task::clone(task);
+        stopped.status.state = TaskState::Shutdown;
+        state.put_task(stopped);
+    }
+    state
 }
 
 /// Returns whether the node of `old` can run `task` once `old` has stopped, but not before.
 fn fits_only_without(state: &State, task: &Task, old: &Task) -> bool {
     let Some(node) = old.node.and_then(|node| state.nodes.get(&node)) else { return false };
-    let fits = |state: &State| {
-        let own = state.tasks_on(node.id).filter(|it| it.service == task.service && !it.status.state.is_terminal());
-        rejection_reason(state, task, node.id, Some(&AvailableResources::new(state, node)), own.count()).is_none()
-    };
-    if fits(state) || check_prerequisites(state, &state.volumes, task).is_err() {
+    if fits_on(state, task, node) || check_prerequisites(state, &state.volumes, task).is_err() {
         return false;
     }
-    let (mut without, mut stopped) = (state.clone(), old.clone());
-    stopped.status.state = TaskState::Shutdown;
-    without.put_task(stopped);
     let service = state.services.get(&task.service);
     let affinity = service.and_then(|service| volume_affinity::required(state, &state.volumes, service, task));
-    fits(&without) && affinity.is_none_or(|affinity| affinity.nodes.contains(&node.id))
+    fits_on(&with_stopped(state, &[old]), task, node)
+        && affinity.is_none_or(|affinity| affinity.nodes.contains(&node.id))
 }
 
 /// Returns the sort key for placing services. As in Swarm, global services come first, because their tasks cannot use
@@ -225,7 +256,8 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
         let mut last_failures: BTreeMap<NodeId, Timestamp> = BTreeMap::new();
         for task in state.tasks_of(service) {
             let Some(node) = task.node else { continue };
-            if matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
+            let has_crashed = !task.is_live() && task.status.container.as_ref().is_some_and(|it| it.restart_count > 0);
+            if has_crashed || matches!(task.status.state, TaskState::Failed | TaskState::Rejected) {
                 let last = last_failures.entry(node).or_default();
                 *last = task.status.at.max(*last);
             }

@@ -220,7 +220,7 @@ pub enum Command {
         /// The source of IDs for new objects.
         ids: IdSource,
     },
-    /// Promotes a service's canary at a user's request.
+    /// Promotes a service's canary at a user's request, or a scheduled job whose dependencies have succeeded.
     PromoteService { service: ServiceId, expected_version: u64 },
     /// Records the cluster-wide request counts of a canary release.
     RecordCanary(Box<model::proxy::CanaryStats>),

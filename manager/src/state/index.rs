@@ -209,7 +209,7 @@ impl Index {
             self.services_by_stack.entry(member.stack.clone()).or_default().insert(member.key.clone(), id);
         }
         self.services_by_name.insert(service.spec.name.clone(), id);
-        for attachment in service.spec.network.attachments() {
+        for attachment in service.attachments() {
             self.services_by_network.entry(attachment.network.clone()).or_default().insert(id);
         }
         for volume in SlotVolume::all(service, &service.spec.container, 1) {
@@ -232,7 +232,7 @@ impl Index {
     pub fn remove_service(&mut self, service: &Service) {
         let id = service.id;
         self.services_by_name.remove(&service.spec.name);
-        for attachment in service.spec.network.attachments() {
+        for attachment in service.attachments() {
             remove(&mut self.services_by_network, &attachment.network, &id);
         }
         for volume in SlotVolume::all(service, &service.spec.container, 1) {

@@ -8,7 +8,7 @@ use super::State;
 /// Returns [`Service::claimed_routes`] with duplicates. Removing them takes quadratic time, which is too slow for a
 /// lookup that runs once per host.
 pub(super) fn all_routes(service: &Service) -> impl Iterator<Item = &RouteSpec> {
-    service.stable().into_iter().flat_map(|stable| &stable.spec.routes).chain(&service.spec.routes)
+    service.serving().into_iter().flat_map(|serving| &serving.spec.routes).chain(&service.spec.routes)
 }
 
 impl State {
@@ -47,11 +47,15 @@ impl State {
         hosts.into_iter().flat_map(|host| self.routes_of_host(host))
     }
 
-    /// Returns the routes whose host is exactly `host`, each with its service. A canary release may repeat a route.
+    /// Returns the services that have a route whose host is exactly `host`.
+    pub fn services_of_host<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a Service> + use<'a> {
+        self.index.services_by_host.get(host).into_iter().flatten().filter_map(|id| self.services.get(id))
+    }
+
+    /// Returns the routes whose host is exactly `host`, each with its service. A candidate may repeat a route.
     pub fn routes_of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = (&'a Service, &'a RouteSpec)> {
-        let services =
-            self.index.services_by_host.get(host).into_iter().flatten().filter_map(|id| self.services.get(id));
-        let routes = services.flat_map(|service| all_routes(service).map(move |route| (service, route)));
+        let routes =
+            self.services_of_host(host).flat_map(|service| all_routes(service).map(move |route| (service, route)));
         routes.filter(move |(_, route)| route.host == host)
     }
 }

@@ -7,7 +7,7 @@ pub use config::*;
 pub use status::*;
 
 use crate::proxy::TrafficSplit;
-use crate::{PreviousSpec, RouteSpec, Service, ServiceSpec, Task, UpdateState};
+use crate::{Revision, Service, Task, UpdateState};
 
 /// Canary tasks occupy the slots above this number, which is far above the largest replica count.
 pub const CANARY_SLOT_BASE: u32 = 1_000_000;
@@ -40,32 +40,19 @@ impl Service {
     }
 
     /// Returns the version that the replicas must keep running, because its successor has not been promoted.
-    pub fn stable(&self) -> Option<&PreviousSpec> {
-        self.unfinished_canary().filter(|canary| canary.phase != CanaryPhase::Promoted).and(self.previous.as_deref())
+    pub fn stable(&self) -> Option<&Revision> {
+        self.unfinished_canary().filter(|canary| canary.phase != CanaryPhase::Promoted).and(self.serving())
     }
 
-    /// Returns the spec that governs the tasks of `spec_version`. It differs from `spec` only for stable tasks.
-    pub fn spec_for(&self, spec_version: u64) -> &ServiceSpec {
-        self.stable().filter(|stable| stable.spec_version == spec_version).map_or(&self.spec, |stable| &stable.spec)
+    /// Returns whether the canary has been promoted, and its rolling update is in progress.
+    pub fn is_promoting(&self) -> bool {
+        !self.is_paused() && self.unfinished_canary().is_some_and(|canary| canary.phase == CanaryPhase::Promoted)
     }
 
     /// Returns whether the service has an update in progress that started no later than the update of `dependency`.
     pub fn is_released_with(&self, dependency: &Self) -> bool {
         let updates = self.update.as_ref().zip(dependency.update.as_ref());
         updates.is_some_and(|(own, other)| own.state == UpdateState::Updating && own.started_at <= other.started_at)
-    }
-
-    /// Returns the routes that the proxies serve. The stable version's routes, if it has any, apply until promotion.
-    pub fn active_routes(&self) -> &[RouteSpec] {
-        let stable = self.stable().map(|stable| &stable.spec.routes);
-        stable.filter(|routes| !routes.is_empty()).unwrap_or(&self.spec.routes)
-    }
-
-    /// Returns the active routes, followed by the other routes that a promotion would activate.
-    pub fn claimed_routes(&self) -> impl Iterator<Item = &RouteSpec> {
-        let active = self.active_routes();
-        let declared = self.stable().into_iter().flat_map(|_| &self.spec.routes);
-        active.iter().chain(declared.filter(|route| !active.contains(route)))
     }
 
     /// Returns how proxies divide the requests. The canary gets its share once all of its tasks are ready.

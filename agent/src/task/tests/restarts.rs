@@ -147,3 +147,15 @@ fn container_killed_by_user_stays_stopped() {
     harness.exited(137);
     assert_eq!(harness.machine.task_state(), TaskState::Running, "the managers know that the task was stopped");
 }
+
+#[test]
+fn stopping_the_container_of_a_swarm_task_ends_the_task() {
+    let mut swarm_task = policy(RestartCondition::Always);
+    swarm_task.restart.ends_unhealthy = true;
+    let mut harness = Harness::running(swarm_task);
+
+    harness.step(Event::Stop(StopOptions::default()));
+    assert_eq!(harness.machine.task_state(), TaskState::Running, "its replacement must not start yet");
+    assert_eq!(harness.exited(143), []);
+    assert_eq!(harness.machine.task_state(), TaskState::Shutdown);
+}

@@ -84,16 +84,16 @@ prop_compose! {
         spec in service_spec(),
         spec_version in any::<u64>(),
         (volumes_since, runs) in (any::<u64>(), super::schedule::job_runs()),
-        (removing, create_only, rebalances) in any::<(bool, bool, bool)>(),
+        (removing, create_only, rebalances, is_candidate, started_version) in any::<(bool, bool, bool, bool, u64)>(),
         (skipped, added) in any::<([u32; 2], [u32; 2])>(),
         vips in few(vip()),
         ports in few(port_spec()),
         update in maybe(update_status()),
     ) -> Service {
         let endpoint = Endpoint { vips, ports };
-        let previous = update.is_some().then(|| Box::new(PreviousSpec { spec: spec.clone(), spec_version }));
+        let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version }));
         Service {
-            runs,
+            runs, is_candidate, started_version,
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
             slots: model::SlotHistory { skipped: skipped.into_iter().collect(), added: added.into_iter().collect() },
         }

@@ -133,13 +133,17 @@ prop_compose! {
         delay in any::<u32>(),
         failure_action in one_of(&[FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback]),
         monitor in any::<u32>(),
+        progress_deadline in any::<u32>(),
         max_failure_ratio in any::<u32>(),
         order in one_of(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]),
         canary in proptest::option::of(super::canary::config().boxed()),
     ) -> UpdateConfig {
         let seconds = |count: u32| std::time::Duration::from_secs(count.into());
         let (delay, monitor) = (seconds(delay), seconds(monitor));
-        UpdateConfig { parallelism, delay, failure_action, monitor, max_failure_ratio, order, canary }
+        let progress_deadline = seconds(progress_deadline);
+        UpdateConfig {
+            parallelism, delay, failure_action, monitor, max_failure_ratio, order, progress_deadline, canary,
+        }
     }
 }
 
@@ -169,7 +173,7 @@ prop_compose! {
         name in text(),
         labels in labels(),
         stack in maybe(stack_member()),
-        (mode, schedule) in (service_mode(), maybe(super::schedule::schedule())),
+        (mode, schedule, min_available) in (service_mode(), maybe(super::schedule::schedule()), any::<Option<u32>>()),
         container in container_spec(),
         container_name in maybe(text()),
         container_prefix in maybe(text()),
@@ -182,7 +186,7 @@ prop_compose! {
             (maybe(update_config()), maybe(update_config()), any::<u64>(), any::<bool>()),
     ) -> ServiceSpec {
         ServiceSpec {
-            schedule, routes,
+            schedule, routes, min_available,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
             balancing, depends_on, placement, step_of, update, rollback, force_update, singleton, verbatim,
         }

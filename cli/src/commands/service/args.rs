@@ -106,6 +106,9 @@ pub struct CommonFlags {
     pub rollback: RollbackFlags,
     #[command(flatten)]
     pub schedule: super::schedule_flags::ScheduleFlags,
+    /// Number of replicas that updates, drains and volume moves leave available ("none" for all but the parallelism)
+    #[arg(long, value_name = "NUMBER")]
+    pub min_available: Option<String>,
     /// Never run two containers of the service at the same time, even during node or network failures
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     pub singleton: Option<bool>,
@@ -153,6 +156,9 @@ pub struct UpdateFlags {
     /// Maximum number of tasks updated simultaneously (0 = all tasks)
     #[arg(long, value_name = "NUMBER")]
     pub update_parallelism: Option<u32>,
+    /// Time without progress after which an update has failed, and a drain stops waiting (default 10m)
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub update_progress_deadline: Option<Duration>,
 }
 
 /// Flags that configure rollbacks.
@@ -176,6 +182,9 @@ pub struct RollbackFlags {
     /// Maximum number of tasks rolled back simultaneously (0 = all tasks)
     #[arg(long, value_name = "NUMBER")]
     pub rollback_parallelism: Option<u32>,
+    /// Time without progress after which a rollback has failed (default 10m)
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    pub rollback_progress_deadline: Option<Duration>,
 }
 
 /// Arguments of `orca service create`.

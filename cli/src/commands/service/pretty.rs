@@ -32,6 +32,9 @@ pub fn pretty(service: &Service) -> String {
     line("Service Mode:\t", mode_name);
     counts.iter().for_each(|count| line(count, ""));
     crate::output::schedule::details(service, clock::now()).iter().for_each(|text| line(text, ""));
+    if let Some(minimum) = spec.min_available {
+        line(" Min available:\t", &minimum.to_string());
+    }
     if spec.singleton {
         line(" Singleton:\t", "at most one container at a time");
     }
@@ -127,6 +130,9 @@ fn update_config(config: UpdateConfig) -> Vec<String> {
     lines.push(format!("Max failure ratio: {}", f64::from(config.max_failure_ratio) / 1e6));
     let order = if config.canary.is_some() { model::UpdateOrder::StartFirst } else { config.order };
     lines.push(format!("Update order:      {order}"));
+    if config.progress_deadline != UpdateConfig::default().progress_deadline {
+        lines.push(format!("Progress deadline: {:?}", config.progress_deadline));
+    }
     lines
 }
 

@@ -25,6 +25,12 @@ impl CommonFlags {
         set_if_given(&mut spec.endpoint_mode, self.endpoint_mode);
         set_if_given(&mut spec.placement.max_replicas, self.replicas_max_per_node);
         set_if_given(&mut spec.singleton, self.singleton);
+        if let Some(text) = &self.min_available {
+            let minimum = (text != "none").then(|| text.parse()).transpose();
+            spec.min_available = minimum
+                .map_err(|_| invalid("--min-available", text)("expected a number of replicas, or none".into()))?;
+        }
+
         let unsupported = match &mut spec.update {
             Some(_) if spec.mode.is_job() => Some("jobs do not support rolling updates: each change starts a new run"),
             Some(update) => {
@@ -125,6 +131,7 @@ impl UpdateFlags {
         set_if_given(&mut config.monitor, self.update_monitor);
         set_if_given(&mut config.order, self.update_order);
         set_if_given(&mut config.parallelism, self.update_parallelism);
+        set_if_given(&mut config.progress_deadline, self.update_progress_deadline);
     }
 }
 
@@ -149,6 +156,7 @@ impl RollbackFlags {
         set_if_given(&mut config.monitor, self.rollback_monitor);
         set_if_given(&mut config.order, self.rollback_order);
         set_if_given(&mut config.parallelism, self.rollback_parallelism);
+        set_if_given(&mut config.progress_deadline, self.rollback_progress_deadline);
     }
 }
 

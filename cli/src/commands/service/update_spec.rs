@@ -429,6 +429,7 @@ mod tests {
             failure_action: FailureAction::Continue,
             monitor: Duration::from_secs(4),
             max_failure_ratio: 250_000,
+            progress_deadline: UpdateConfig::default().progress_deadline,
             canary: None,
             order: UpdateOrder::StartFirst,
         };

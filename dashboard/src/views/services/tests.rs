@@ -1,5 +1,5 @@
 use model::{
-    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, JobRun, PreviousSpec, TaskId, TaskState, UpdateConfig,
+    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, JobRun, Revision, TaskId, TaskState, UpdateConfig,
     UpdateState, UpdateStatus,
 };
 use serde_json::{Value, json};
@@ -13,8 +13,14 @@ fn view(snapshot: &Snapshot) -> Value {
 
 /// Returns `web1` at the start of an update to its second spec.
 fn updating() -> Service {
-    let previous = Some(Box::new(PreviousSpec { spec: service(1).spec, spec_version: 1 }));
-    Service { spec_version: 2, previous, update: Some(UpdateStatus::started(UpdateState::Updating, NOW)), ..service(1) }
+    let previous = Some(Box::new(Revision { spec: service(1).spec, spec_version: 1 }));
+    Service {
+        spec_version: 2,
+        previous,
+        is_candidate: true,
+        update: Some(UpdateStatus::started(UpdateState::Updating, NOW)),
+        ..service(1)
+    }
 }
 
 fn replacement(task: Task) -> Task {

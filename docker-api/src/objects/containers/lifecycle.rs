@@ -42,7 +42,8 @@ pub async fn start(client: &mut Connection, container: &Container) -> Result<boo
 
 /// Stops a container and waits until it has exited.
 pub async fn stop(client: &mut Connection, container: &Container, options: &StopOptions) -> Result<()> {
-    let mut task = task_of(container);
+    // A swarm task has no stopped state to record. Its node ends it, also on a worker or without a quorum.
+    let mut task = task_of(container).filter(|_| !container.labels.contains_key("com.docker.swarm.task.id"));
     // A task intent cannot carry a signal or a timeout. If either is given, the intent is recorded after the stop.
     if let Some(task) = task.take_if(|_| *options == StopOptions::default()) {
         set_intent(client, task, IntentAction::Stop).await?;

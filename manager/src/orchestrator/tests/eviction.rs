@@ -37,11 +37,11 @@ fn new_constraint_moves_only_excluded_tasks_one_at_a_time() {
 
 #[test]
 fn unsatisfiable_constraint_does_not_stop_the_service() {
-    for (order, expected) in [(UpdateOrder::StopFirst, 2), (UpdateOrder::StartFirst, 3)] {
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
         let mut world = running(1, web(3, order));
         require_node(&mut world, 9);
         world.finish();
-        assert_eq!(serving(&world).len(), expected);
+        assert_eq!(serving(&world).len(), 3);
         require_node(&mut world, 1);
         world.finish();
         assert_eq!((serving(&world).len(), world.live("web").len()), (3, 3));

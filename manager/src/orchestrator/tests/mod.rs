@@ -1,5 +1,6 @@
 //! Orchestrator tests, run in a closed loop with simulated agents.
 
+mod budget;
 mod canary;
 mod compose;
 mod depends;
@@ -7,6 +8,7 @@ mod eviction;
 mod global;
 mod jobs;
 mod placement;
+mod revisions;
 mod rolling;
 mod scheduled;
 mod unhealthy;

@@ -132,7 +132,7 @@ fn failure_after_monitor_period_pauses_unfinished_update() {
     world.finish();
     assert_eq!(
         (serving_with_image(&world, "orca/demo"), state(&world)),
-        (1, UpdateState::Paused),
+        (2, UpdateState::Paused),
         "the monitor period only limits the wait after the last task"
     );
 }

@@ -1,9 +1,7 @@
 //! Starts, promotes and aborts canary releases, and stores their evidence.
 
 use model::proxy::CanaryStats;
-use model::{
-    CanaryEvidence, CanaryPhase, CanaryStatus, PreviousSpec, RouteSpec, Service, ServiceId, ServiceSpec, UpdateState,
-};
+use model::{CanaryEvidence, CanaryPhase, CanaryStatus, Revision, RouteSpec, Service, ServiceId, ServiceSpec};
 
 use super::{ApplyError, Draft};
 use crate::state::Event;
@@ -16,22 +14,14 @@ impl Draft<'_> {
     /// Starts, continues or ends a canary release. `after` is the changed service as a rolling update would leave it.
     pub(super) fn with_canary(&self, before: &Service, mut after: Service) -> Service {
         let is_new_version = after.spec_version != before.spec_version;
-        if let Some(stable) = before.stable()
-            && before.spec.needs_recreate(&after.spec)
-            && !stable.spec.needs_recreate(&after.spec)
-        {
-            // The stable version was deployed again, and its tasks are still running.
-            return Service { spec_version: stable.spec_version, ..after };
-        }
         let Some(update) = &mut after.update else { return after };
         if !is_new_version && before.stable().is_none() {
             // A promotion that is resumed keeps its canary tasks.
             update.canary = update.canary.take().or_else(|| before.unfinished_canary().cloned().map(Box::new));
             return after;
         }
-        let has_replicas = |spec: &ServiceSpec| spec.uses_rolling_updates() && spec.mode.slots() != Some(0);
-        let has_stable = before.stable().is_some() || has_replicas(&before.spec) && has_replicas(&after.spec);
-        if after.spec.canary().is_none() || !has_stable || before.removing {
+        let has_stable = after.is_candidate && (before.stable().is_some() || after.spec.mode.slots() != Some(0));
+        if after.spec.canary().is_none() || !has_stable {
             if update.canary.take().is_some() {
                 update.message = "update in progress".into();
             }
@@ -42,17 +32,19 @@ impl Draft<'_> {
             update.message = "canary starting".into();
         }
         // A promoted version is the new baseline, unless its rolling update has failed.
-        if before.canary().is_some_and(|canary| canary.phase == CanaryPhase::Promoted)
-            && before.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
-        {
-            after.previous =
-                Some(Box::new(PreviousSpec { spec: before.spec.clone(), spec_version: before.spec_version }));
+        if before.is_promoting() {
+            after.previous = Some(Box::new(Revision { spec: before.spec.clone(), spec_version: before.spec_version }));
         }
         after
     }
 
     pub(super) fn promote_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
         let mut service = self.service_at_version(id, expected_version)?;
+        if service.is_scheduled() {
+            self.record_start(id, service.spec_version);
+            return Ok(());
+        }
+
         match service.unfinished_canary().filter(|_| !service.removing).map(|canary| canary.phase) {
             Some(phase) if phase.is_observed() => {}
             Some(CanaryPhase::Promoted) => return Ok(()),

@@ -42,6 +42,7 @@ impl Draft<'_> {
             return Err(ApplyError::JobRestarts { service: service() });
         }
         super::schedules::check_schedule(spec)?;
+        self.check_update_settings(spec)?;
         spec.validate_canary().map_err(|reason| super::canary::refusal(spec, reason))?;
         if let Some(reason) = singleton_violation(spec) {
             return Err(ApplyError::Singleton { service: service(), reason });
@@ -62,6 +63,21 @@ impl Draft<'_> {
             return Err(many("a fixed address"));
         }
         self.check_secrets_and_configs(spec)
+    }
+
+    fn check_update_settings(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let invalid = |reason| ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason };
+        if [spec.update, spec.rollback].into_iter().flatten().any(|config| config.progress_deadline.is_zero()) {
+            return Err(invalid("the progress deadline must be longer than 0s".into()));
+        }
+
+        // A service can always be scaled and rolled back, so only a new minimum is checked.
+        let stored = self.state.service_named(&spec.name).into_iter();
+        let mut stored = stored.flat_map(|service| [Some(&service.spec), service.previous_spec()]).flatten();
+        if stored.any(|stored| stored.min_available == spec.min_available) {
+            return Ok(());
+        }
+        spec.validate_min_available().map_err(invalid)
     }
 
     /// Rejects a WireGuard key that belongs to another node. The key identifies a node in the mesh, so a duplicate
@@ -148,7 +164,7 @@ impl Draft<'_> {
 
     /// Returns the static addresses that no other service may request.
     fn held_addresses<'s>(&'s self, service: &'s Service) -> impl Iterator<Item = IpAddr> + 's {
-        let attachments = service.spec.network.attachments().iter();
+        let attachments = service.attachments();
         let addresses =
             attachments.flat_map(|on| on.ipv4_address.into_iter().chain(on.ipv6_address).map(move |at| (on, at)));
         addresses.filter(move |(on, _)| !on.local || !self.is_stopped(service)).map(|(_, address)| address)

@@ -13,6 +13,7 @@ mod networks;
 mod objects;
 mod releases;
 mod replicas;
+mod revisions;
 mod routes;
 mod scale_down;
 mod schedules;

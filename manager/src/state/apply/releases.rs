@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{Release, Service, ServiceId, ServiceSpec, TaskState, UpdateState, UpdateStatus};
 
-use super::stack::{ChangedObjects, check_owner, keep_replicas};
+use super::stack::{ChangedObjects, check_owner, keep_replicas, recreation};
 use super::{ApplyError, Draft};
 use crate::state::{IdSource, Recreate};
 
@@ -147,7 +147,7 @@ impl Draft<'_> {
         let is_paused =
             self.state.has_feature_level(2) && before.update.as_ref().is_some_and(|update| update.state.is_paused());
         if recreate || before.removing || before.spec != *spec || is_paused {
-            let mut after = self.with_new_spec(before, spec.clone(), recreate);
+            let mut after = self.with_new_spec(before, spec.clone(), recreation(recreate, changed.affects(spec)));
             // A rollback never runs a canary.
             after.update.iter_mut().for_each(|update| update.canary = None);
             self.put_service(Service { removing: false, ..after });

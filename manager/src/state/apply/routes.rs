@@ -32,7 +32,8 @@ fn conflict(spec: &ServiceSpec, route: &RouteSpec, holder: &ServiceSpec, held: &
     let name = &holder.name;
     if spec.owning_stack() != holder.owning_stack() {
         Some(taken_by(holder, held))
-    } else if route.host != held.host {
+    } else if route.host != held.host || !spec.routes.contains(route) || !holder.routes.contains(held) {
+        // Within a stack, a route that only a serving revision has is being handed over.
         None
     } else if route.path == held.path {
         Some(format!("service {name} has the same route; use another host or path, or remove it there"))

@@ -190,8 +190,7 @@ impl Draft<'_> {
         if !has_begun || tasks().any(|task| task.is_live() && !task.status.state.is_terminal()) {
             return Err(cannot_run(&service, IN_PROGRESS));
         }
-        let newest = tasks().map(|task| task.spec_version).fold(service.newest_version(), u64::max);
-        self.put_service(Service { spec_version: newest + 1, ..service });
+        self.put_service(Service { spec_version: self.next_version(&service), ..service });
         Ok(())
     }
 

@@ -1,12 +1,10 @@
 //! Commands on individual services: create, update, roll back and remove.
 
-use std::time::Duration;
-
-use model::{PreviousSpec, Service, ServiceId, ServiceSpec, UpdateState, UpdateStatus};
+use model::{Revision, Service, ServiceId, ServiceSpec, UpdateState, UpdateStatus};
 
 use super::scale_down::slots_after;
 use super::{ApplyError, Draft};
-use crate::state::IdSource;
+use crate::state::{IdSource, Recreate};
 
 impl Draft<'_> {
     pub(super) fn create_service(&mut self, spec: &ServiceSpec, mut ids: IdSource) -> Result<(), ApplyError> {
@@ -50,7 +48,8 @@ impl Draft<'_> {
         let mut spec = spec.clone();
         self.pin_secrets_and_configs(&mut spec)?;
         self.check_service(&spec)?;
-        let (name, recreate) = (spec.name.clone(), before.spec.needs_recreate(&spec));
+        let name = spec.name.clone();
+        let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
         let is_changed = before.spec != spec && self.state.has_feature_level(2);
         let mut after = self.with_new_spec(before, spec, recreate);
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
@@ -58,68 +57,6 @@ impl Draft<'_> {
         self.put_service(after);
         self.check_size_of_routes()?;
         self.check_conflicts(&name)
-    }
-
-    /// Returns the service with a new spec. If `recreate` is set, increments the spec version, which causes the
-    /// service's tasks to be replaced.
-    pub(super) fn with_new_spec(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
-        let after = self.with_rolling_update(before.clone(), spec, recreate);
-        self.with_canary(&before, after)
-    }
-
-    fn with_rolling_update(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
-        // The new version must be higher than that of every existing task, even after rollbacks.
-        let newest = self.state.tasks_of(before.id).map(|task| task.spec_version).max().unwrap_or_default();
-        let newest = newest.max(before.newest_version());
-        let spec_version = if recreate { newest + 1 } else { before.spec_version };
-        if !spec.uses_rolling_updates() {
-            let mut slots = before.slots.clone();
-            if recreate {
-                slots.added.clear();
-            }
-            slots.scale(before.spec.mode.slots().unwrap_or(0), spec.mode.slots().unwrap_or(0));
-            return Service { spec, spec_version, previous: None, update: None, slots, ..before };
-        }
-        let slots = slots_after(&self.state, &before, &spec);
-        // Any change to the service resumes a paused update.
-        let begins = recreate
-            || self.displaces_tasks(&before, &spec)
-            || before.update.as_ref().is_some_and(|update| update.state.is_paused());
-        let update =
-            if begins { Some(self.start_update(before.id, UpdateState::Updating)) } else { before.update.clone() };
-        let update = update.filter(|_| !spec.mode.is_job());
-        // A spec whose update is unfinished or has failed must not become the rollback target.
-        let unproven = matches!(&before.update, Some(update) if matches!(update.state, UpdateState::Updating | UpdateState::Paused));
-        let is_kept = unproven && before.previous.is_some() || before.spec == spec && !recreate;
-        // Scaling during an update also applies to the rollback target, so that a rollback does not undo it.
-        let is_scaled = is_kept && !recreate && before.spec.mode != spec.mode && self.state.has_feature_level(2);
-        let mut previous = match is_kept {
-            true => before.previous,
-            false => Some(Box::new(PreviousSpec { spec: before.spec, spec_version: before.spec_version })),
-        };
-        if let Some(previous) = previous.as_mut().filter(|_| is_scaled) {
-            previous.spec.mode = spec.mode;
-        }
-        Service { spec, spec_version, previous, update, slots, ..before }
-    }
-
-    /// Returns whether the constraints of `spec` exclude a node that has a replica. As in Swarm, a rolling update then
-    /// moves those replicas and keeps the others.
-    fn displaces_tasks(&self, before: &Service, spec: &ServiceSpec) -> bool {
-        let live = self.state.tasks_of(before.id).filter(|task| task.is_live() && task.pinned_node.is_none());
-        let mut nodes = live.filter_map(|task| self.state.nodes.get(&task.node?));
-        self.state.has_feature_level(2)
-            && before.spec.placement.constraints != spec.placement.constraints
-            && nodes.any(|node| spec.placement.unmet(node).is_some())
-    }
-
-    /// Returns the status of an update that starts now. The start time is later than the creation time of every task of
-    /// the service, regardless of clock skew between managers.
-    fn start_update(&self, service: ServiceId, state: UpdateState) -> UpdateStatus {
-        let created =
-            self.state.tasks_of(service).map(|task| task.meta.created_at).filter(|_| self.state.has_feature_level(1));
-        let newest = created.max().map_or(self.now, |newest| newest.plus(Duration::from_nanos(1)));
-        UpdateStatus::started(state, self.now.max(newest))
     }
 
     pub(super) fn rollback_service(
@@ -136,23 +73,30 @@ impl Draft<'_> {
         super::canary::check_rollback(&before)?;
         let canary = super::canary::rolled_back(&before, failed);
         let backup = self.state.clone();
-        let left = PreviousSpec { spec: before.spec.clone(), spec_version: before.spec_version };
+        let left = Revision { spec: before.spec.clone(), spec_version: before.spec_version };
         let mut update = self.start_update(id, UpdateState::RollbackStarted);
         update.canary.clone_from(&canary);
         if let Some(reason) = failed {
             update.message = format!("rollback in progress: {reason}");
         }
-        let PreviousSpec { spec, spec_version } = *previous;
+        let Revision { spec, spec_version } = *previous;
         let checked = self.check_service(&spec);
         let slots = slots_after(&self.state, &before, &spec);
-        self.put_service(Service {
+        // Dropping a candidate returns to the serving revision. An older revision must prove itself again.
+        let is_older = !before.has_candidate() && spec_version != before.spec_version;
+        let mut after = Service {
+            is_candidate: is_older && failed.is_none() && self.can_serve_until(&before, &spec),
+            started_version: if before.has_candidate() { spec_version } else { before.started_version },
             spec,
             slots,
             spec_version,
             previous: Some(Box::new(left)),
             update: Some(update).filter(|_| !before.spec.mode.is_job()),
             ..before.clone()
-        });
+        };
+        self.keep_placed_tasks(&before, &mut after);
+        self.put_service(after);
+
         let checked = checked.and_then(|()| self.check_size_of_routes());
         match (checked.and_then(|()| self.check_conflicts(&name)), failed) {
             (Ok(()), _) => Ok(()),
@@ -190,7 +134,8 @@ impl Draft<'_> {
     ) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
         if service.update.as_ref() != Some(status) {
-            self.put_service(Service { update: Some(status.clone()), ..service });
+            let is_candidate = service.is_candidate && !status.state.is_finished();
+            self.put_service(Service { update: Some(status.clone()), is_candidate, ..service });
         }
         Ok(())
     }

@@ -224,9 +224,10 @@ impl Draft<'_> {
         }
         let id = before.id;
         let create_only = apply.no_start || before.create_only && !apply.start_stopped;
-        let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
+        let is_paused = before.is_paused();
         if recreate || before.removing || before.create_only != create_only || before.spec != spec || is_paused {
-            let after = self.with_new_spec(before, spec, recreate);
+            let is_forced = is_forced || apply.recreate == Recreate::Force;
+            let after = self.with_new_spec(before, spec, recreation(recreate, is_forced));
             let renews = recreate && apply.renew_volumes;
             let volumes_since = if renews { after.spec_version } else { after.volumes_since };
             for task in kept {
@@ -271,7 +272,7 @@ impl Draft<'_> {
             recreated.insert(service.id);
             let mut spec = service.spec.clone();
             self.pin_secrets_and_configs(&mut spec)?;
-            let after = self.with_new_spec(service, spec, true);
+            let after = self.with_new_spec(service, spec, Recreate::Force);
             self.put_service(after);
         }
         Ok(())
@@ -312,7 +313,7 @@ impl Draft<'_> {
         let (rolling, others): (Vec<Service>, Vec<Service>) = dependents.partition(rolls);
         for service in rolling {
             let spec = service.spec.clone();
-            let after = self.with_new_spec(service, spec, true);
+            let after = self.with_new_spec(service, spec, Recreate::Force);
             self.put_service(after);
         }
         let is_selected = |service: &&Service| selected.iter().any(|spec| spec.name == service.spec.name);
@@ -384,6 +385,15 @@ impl Draft<'_> {
             self.put_service(Service { removing: true, ..service });
         }
         Ok(())
+    }
+}
+
+/// Says whether the containers of a service are recreated, and whether that has a reason outside their spec.
+pub(super) fn recreation(recreate: bool, is_forced: bool) -> Recreate {
+    match (recreate, is_forced) {
+        (false, _) => Recreate::Never,
+        (true, false) => Recreate::Changed,
+        (true, true) => Recreate::Force,
     }
 }
 

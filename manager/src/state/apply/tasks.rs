@@ -29,6 +29,10 @@ impl Draft<'_> {
     }
 
     fn put_status(&mut self, task: Task, status: TaskStatus) {
+        if status.has_run() && task.desired >= TaskState::Running {
+            self.record_start(task.service, task.spec_version);
+        }
+
         let task = Task { status, ..task };
         let with_volumes = (!task.volumes.is_empty()).then(|| task.clone());
         self.put_task(task);
@@ -92,7 +96,8 @@ impl Draft<'_> {
             return Err(ApplyError::NotFound { kind: "node", name: node.to_string() });
         }
         let status = TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() };
-        let is_leased = self.state.services.get(&task.service).is_some_and(|service| service.spec.needs_lease());
+        let service = self.state.services.get(&task.service);
+        let is_leased = service.is_some_and(|service| service.spec_for(task.spec_version).needs_lease());
         let fencing_token = is_leased.then_some(self.version);
         let volumes = self.bind_volumes(&task, node)?;
         self.put_task(Task { node: Some(node), status, fencing_token, volumes, ..task });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use compose::ProjectState;
 use explain::canary;
 use model::{
-    Availability, CanaryPhase, Node, NodeState, Service, ServiceId, Task, TaskId, TaskState, Timestamp, UpdateState,
+    Availability, CanaryPhase, Node, NodeState, Service, ServiceId, SlotKey, Task, TaskState, Timestamp, UpdateState,
 };
 
 use super::task::{TaskCriteria, TaskProgress};
@@ -59,7 +59,8 @@ pub struct ConvergenceTracker {
     since: u64,
     /// Whether the command requested a rollback.
     is_rollback: bool,
-    task_progress: BTreeMap<TaskId, TaskProgress>,
+    /// The progress of each slot and spec version. It outlasts a task, which moves to another node if it keeps crashing.
+    task_progress: BTreeMap<(ServiceId, SlotKey, u64), TaskProgress>,
     /// The reason for each rollback that the managers started, by service.
     rollback_reasons: BTreeMap<ServiceId, String>,
     /// The completion time of each service's latest update that is known to have finished. Such an update does not
@@ -233,7 +234,8 @@ impl ConvergenceTracker {
             monitored_until: service.update.as_ref().map_or(Timestamp::NEVER, |update| update.completed_at),
             blocked_reason: view.blocked.contains(&task.id).then(why),
         };
-        self.task_progress.entry(task.id).or_insert_with(|| TaskProgress::new(task)).observe(task, &criteria, now)
+        let slot = (service.id, task.slot_key(), task.spec_version);
+        self.task_progress.entry(slot).or_insert_with(|| TaskProgress::new(task)).observe(task, &criteria, now)
     }
 }
 
@@ -267,7 +269,7 @@ pub mod tests {
             attachments: Vec::new(),
         };
         Task {
-            id: TaskId::from_random(slot.into()),
+            id: model::TaskId::from_random(slot.into()),
             meta: Meta::default(),
             service: ID,
             slot,

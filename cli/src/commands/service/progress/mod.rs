@@ -251,9 +251,10 @@ fn counts(view: &ProjectState, service: &Service) -> (usize, usize) {
 
 /// Returns the reason why a task of the service is not running yet, such as no suitable node or a dependency that is
 /// not ready.
-fn pending_reason<'a>(view: &'a ProjectState, service: &Service) -> Option<&'a str> {
+fn pending_reason<'a>(view: &'a ProjectState, service: &'a Service) -> Option<&'a str> {
     let mut tasks = view.service_tasks(service.id).iter().filter(|task| task.is_live());
-    tasks.find_map(|task| view.waiting.get(&task.id)).map(String::as_str)
+    let of_update = || service.update.as_ref()?.message.strip_prefix("update in progress: ");
+    tasks.find_map(|task| view.waiting.get(&task.id)).map(String::as_str).or_else(of_update)
 }
 
 /// Displays the progress of tasks and services. On a terminal, the lines are redrawn in place. Otherwise a service's

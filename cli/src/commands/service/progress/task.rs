@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{ContainerPhase, Health, Task, TaskState, Timestamp};
+use model::{ContainerPhase, Health, RestartCondition, Task, TaskState, Timestamp};
 
 use super::convergence::Convergence;
 
@@ -57,8 +57,8 @@ impl TaskProgress {
     /// Records the current state of the task and returns whether it has converged.
     pub fn observe(&mut self, task: &Task, criteria: &TaskCriteria<'_>, now: Duration) -> Convergence {
         let new = restarts(task).saturating_sub(self.restarts);
+        self.restarts = restarts(task);
         if new > 0 {
-            self.restarts += new;
             self.exits += new;
             self.serving_since = None;
         }
@@ -68,8 +68,13 @@ impl TaskProgress {
                 return Convergence::failed(format!("{}: {}", task.name, exit_reason(task)));
             }
             TaskState::Complete => return Convergence::Converged,
-            // A task that a user has stopped counts as converged.
-            state if task.intent.stopped && state >= TaskState::Ready => return Convergence::Converged,
+            // A Compose container that a user has stopped counts as converged.
+            TaskState::Ready | TaskState::Starting | TaskState::Running if task.intent.stopped => {
+                return Convergence::Converged;
+            }
+            TaskState::Shutdown if task.desired == TaskState::Running && !is_always_replaced(task) => {
+                return Convergence::failed(format!("{}: its container was stopped or removed", task.name));
+            }
             _ => {}
         }
         match status.container.as_ref().map(|container| (container.phase, container.health)) {
@@ -125,6 +130,12 @@ impl TaskProgress {
             criteria.runs_to_completion && !task.spec.container.restart.may_restart_forever(self.restarts);
         (self.exits >= MAX_EXITS && !has_restart_limit).then(|| (CRASH_LOOP_GRACE.max(criteria.monitor), message))
     }
+}
+
+fn is_always_replaced(task: &Task) -> bool {
+    let policy = &task.spec.container.restart;
+    matches!(policy.condition, RestartCondition::Always | RestartCondition::UnlessStopped)
+        && policy.max_attempts.is_none()
 }
 
 fn restarts(task: &Task) -> u32 {

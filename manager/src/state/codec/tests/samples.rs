@@ -6,7 +6,7 @@ use model::{
     AddressPool, AttachmentSpec, Availability, Cluster, ClusterId, ClusterSpec, Config, ConfigId, ConfigSpec,
     ContainerSpec, Endpoint, FailureAction, FirewallAction, FirewallMatch, FirewallRule, IpSubnet, MeshKey, Meta,
     Network, NetworkId, NetworkMode, NetworkSpec, Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState,
-    Placement, PortSpec, PreviousSpec, Protocol, PublishMode, RaftMember, RootCa, RootRotation, RunRequest, Secret,
+    Placement, PortSpec, Protocol, PublishMode, RaftMember, Revision, RootCa, RootRotation, RunRequest, Secret,
     SecretData, SecretId, SecretSpec, Service, ServiceId, ServiceMode, ServiceSpec, Stack, StackMember, Task, TaskId,
     TaskSpec, TaskState, TaskStatus, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus, Vip,
     WireGuardEndpoint,
@@ -221,6 +221,8 @@ pub fn state() -> State {
         removing: true,
         create_only: false,
         runs: Default::default(),
+        is_candidate: false,
+        started_version: 1,
         rebalances: false,
         slots: Default::default(),
         endpoint: endpoint(),
@@ -410,6 +412,7 @@ fn rolling_spec() -> ServiceSpec {
         failure_action: FailureAction::Rollback,
         monitor: nanos(4),
         max_failure_ratio: 5,
+        progress_deadline: std::time::Duration::from_secs(6),
         order: UpdateOrder::StartFirst,
     };
     let rollback = UpdateConfig { failure_action: FailureAction::Continue, ..update };
@@ -492,7 +495,7 @@ pub fn secret_state() -> State {
 pub fn service_state() -> State {
     let mut state = state();
     let spec = ServiceSpec { mode: ServiceMode::GlobalJob, ..rolling_spec() };
-    let previous = PreviousSpec { spec: rolling_spec(), spec_version: 13 };
+    let previous = Revision { spec: rolling_spec(), spec_version: 13 };
     let service = state.services.get(&SERVICE).cloned().unwrap();
     let (previous, update) = (Some(Box::new(previous)), Some(update_status()));
     state.put_service(Service { spec, previous, update, ..service });

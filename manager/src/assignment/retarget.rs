@@ -1,0 +1,58 @@
+//! Keeps a service reachable while an update changes the ports on which its containers listen.
+//!
+//! A route or a published port has one target, so it leads to the revision that has more serving tasks.
+
+use model::{PortSpec, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
+
+use crate::state::State;
+
+/// Points the endpoint at one revision, if the two revisions of an unfinished update or rollback have different targets.
+pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
+    let is_rolling = service.update.as_ref().is_some_and(|update| !update.state.is_finished());
+    // A canary release divides the traffic itself.
+    let has_canary = service.stable().is_some() || service.is_promoting();
+    let Some(old) = service.previous.as_deref().filter(|_| is_rolling && !has_canary) else { return };
+    if !has_other_targets(&old.spec, &service.spec) {
+        return;
+    }
+
+    let version_of = |backend: &model::Backend| state.tasks.get(&backend.task).map(|task| task.spec_version);
+    let serving =
+        |version| endpoint.backends.iter().filter(|it| it.is_serving && version_of(it) == Some(version)).count();
+    let old_tasks = serving(old.spec_version);
+    let new_tasks = serving(service.spec_version);
+    let stays = old_tasks > new_tasks || old_tasks == new_tasks && service.is_paused() && service.has_candidate();
+    let (spec, version) = if stays { (&old.spec, old.spec_version) } else { (&service.spec, service.spec_version) };
+
+    for route in &mut endpoint.routes {
+        if let Some(own) = counterpart_route(spec, route) {
+            route.target = own.target;
+            route.protocol = own.protocol;
+        }
+    }
+    for port in &mut endpoint.ports {
+        port.target = counterpart_port(spec, port).map_or(port.target, |own| own.target);
+    }
+    super::avoid(&mut endpoint.backends, |backend| version_of(backend) != Some(version));
+}
+
+fn has_other_targets(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let is_route_moved = |route: &RouteSpec| {
+        counterpart_route(new, route).is_some_and(|it| (it.target, it.protocol) != (route.target, route.protocol))
+    };
+    let is_port_moved = |port: &PortSpec| counterpart_port(new, port).is_some_and(|it| it.target != port.target);
+    old.routes != new.routes && old.routes.iter().any(is_route_moved)
+        || old.ports != new.ports && old.ports.iter().any(is_port_moved)
+}
+
+/// Returns the route of `spec` that forwards the same requests as `route`.
+fn counterpart_route<'a>(spec: &'a ServiceSpec, route: &RouteSpec) -> Option<&'a RouteSpec> {
+    let found = spec.routes.iter().find(|it| it.host == route.host && it.path == route.path);
+    found.filter(|it| it.redirect.is_none() && route.redirect.is_none())
+}
+
+/// Returns the port of `spec` that accepts the same connections as `port`.
+fn counterpart_port<'a>(spec: &'a ServiceSpec, port: &PortSpec) -> Option<&'a PortSpec> {
+    let outside = |port: &PortSpec| (port.host_ip, port.published, port.protocol);
+    spec.ports.iter().find(|it| it.published.is_some() && outside(it) == outside(port))
+}

@@ -1,0 +1,66 @@
+//! The availability budget, which the updates, drains and volume moves of a service share (ADR 83).
+
+use model::{Service, SlotKey, Task, Timestamp};
+
+use super::slots::Slot;
+use super::task::{is_complete, restart_count};
+use super::update;
+
+/// The number of available replicas that may still be stopped.
+pub struct Budget<'a> {
+    service: &'a Service,
+    limit: usize,
+    /// The slots without an available task.
+    down: Vec<SlotKey>,
+    /// When one of them last got closer to serving. Restarts and retries do not count, so that waiting always ends.
+    pub last_progress: Timestamp,
+}
+
+impl<'a> Budget<'a> {
+    /// Counts the unavailable replicas. `slots` must include all of them, and all slots if there is a `min_available`.
+    pub fn new(service: &'a Service, slots: &[Slot<'_>]) -> Self {
+        // An update that is still running has been told to tolerate its failed tasks.
+        let is_excused = |slot: &Slot<'_>| slot.live().any(is_complete) || update::has_failed(service, slot);
+        let down = || slots.iter().filter(|slot| !slot.is_available && !is_excused(slot));
+        let is_first_start =
+            |task: &&Task| task.node.is_some() && task.failed_attempts == 0 && restart_count(task) == 0;
+        let starting = down().flat_map(Slot::live).filter(is_first_start);
+
+        Self {
+            service,
+            limit: service.max_unavailable(slots.len()),
+            down: down().map(|slot| slot.key).collect(),
+            last_progress: starting.map(|task| task.meta.updated_at).max().unwrap_or_default(),
+        }
+    }
+
+    /// Returns whether another replica may stop.
+    pub fn has_room(&self) -> bool {
+        self.down.len() < self.limit
+    }
+
+    /// Records that the available task of `slot` is being stopped.
+    pub fn spend(&mut self, slot: SlotKey, now: Timestamp) {
+        self.down.push(slot);
+        self.last_progress = now;
+    }
+
+    /// Explains why no other replica may stop and how to override that, or returns `None` if one may.
+    pub fn refusal(&self) -> Option<String> {
+        if self.has_room() {
+            return None;
+        }
+
+        let name = &self.service.spec.name;
+        let blocker = match self.down.first() {
+            Some(SlotKey::Slot(slot)) => format!("{name}.{slot} is unavailable, and "),
+            Some(SlotKey::Node(node)) => format!("{name}.{node} is unavailable, and "),
+            None => String::new(),
+        };
+        Some(format!(
+            "{blocker}at most {} of the replicas may be unavailable (to stop more, run `orca service update \
+             --min-available 0 {name}`)",
+            self.limit
+        ))
+    }
+}

@@ -1,0 +1,108 @@
+//! Explains what an update is waiting for, and fails it at its progress deadline (ADR 83).
+
+use model::{FailureAction, Node, Service, Task, Timestamp, UpdateState, UpdateStatus};
+
+use super::budget::Budget;
+use super::dependencies::{self, DependencyStatus};
+use super::slots::{self, Slot};
+use super::task::{is_running_migration, may_run, restart_count};
+use super::{Plan, update};
+use crate::scheduler;
+use crate::state::State;
+
+/// Applies the failure action if the service's update, which can take no step now, has reached its deadline. `misfit`
+/// is the reason why its next task is not even created.
+pub fn check(
+    state: &State,
+    service: &Service,
+    slots: &[Slot<'_>],
+    misfit: Option<String>,
+    now: Timestamp,
+    plan: &mut Plan,
+) {
+    let Some(status) = update::running(service) else { return };
+    if let Some(reason) = &misfit
+        && status.state == UpdateState::Updating
+        && !status.message.ends_with(reason)
+    {
+        let message = format!("update in progress: {reason}");
+        return plan.commands.push(update::set_status(service, UpdateStatus { message, ..status.clone() }));
+    }
+
+    let config = service.active_config();
+    let mut stalled = Vec::from_iter(slots.iter().filter(|slot| update::is_unfinished(service, slot)));
+    if service.spec.has_exclusive_container() {
+        stalled.extend(slots.iter().filter(|slot| slot.is_outdated(service)));
+    }
+    let awaited = awaited_services(state, service);
+    // A dependency that is being updated has its own deadline, or waits for a user to promote it.
+    let is_updated = |other: &&Service| update::running(other).is_some() || other.stable().is_some();
+    if stalled.is_empty() || config.failure_action == FailureAction::Continue || awaited.iter().any(is_updated) {
+        return;
+    }
+
+    let own = stalled.iter().flat_map(|slot| slot.tasks.iter().copied());
+    let tasks = own.chain(awaited.iter().flat_map(|other| state.tasks_of(other.id)));
+    let first_attempts = tasks.filter(|task| task.failed_attempts == 0 && restart_count(task) == 0);
+    let last_progress = first_attempts.map(|task| task.meta.updated_at).fold(status.started_at, Timestamp::max);
+
+    let mut deadline = config.progress_deadline;
+    if stalled.iter().any(|slot| slot.has_stopping_task) {
+        deadline = deadline.saturating_add(service.serving_spec().container.stop_grace());
+    }
+    if plan.has_elapsed(last_progress, deadline, now) {
+        let blocker = misfit.unwrap_or_else(|| blocker(state, service, &stalled));
+        plan.commands.push(update::fail(service, status, deadline_reason(service, &blocker)));
+    }
+}
+
+/// Words the failure of an update that `blocker` has held until its deadline.
+pub fn deadline_reason(service: &Service, blocker: &str) -> String {
+    format!("no progress within {:?}: {blocker}", service.active_config().progress_deadline)
+}
+
+/// Explains that `task` is a migration that must finish, and names the command that cancels it.
+pub fn migration_reason(state: &State, task: &Task) -> String {
+    let node = task.node.and_then(|node| state.nodes.get(&node)).map(Node::name).unwrap_or_default();
+    format!("waiting for a running migration (to cancel it, run `orca stop {}` on node {node})", task.name)
+}
+
+/// Explains why the old tasks of a service do not make way for their prepared replacements, if a rule holds them.
+pub fn hold_reason(state: &State, service: &Service) -> Option<String> {
+    let slots = slots::replicas(state, service, &mut Plan::default());
+    let mut old = slots.iter().flat_map(|slot| &slot.old);
+    match old.find(|task| is_running_migration(state, service, task)) {
+        Some(task) => Some(migration_reason(state, task)),
+        None => Budget::new(service, &slots).refusal(),
+    }
+}
+
+/// Returns the dependencies of a service that still waits for them.
+fn awaited_services<'a>(state: &'a State, service: &Service) -> Vec<&'a Service> {
+    let member = service.spec.stack.as_ref().filter(|_| !dependencies::check_start(state, service).is_met());
+    service.spec.depends_on.keys().filter_map(|key| state.service_of_stack(&member?.stack, key)).collect()
+}
+
+fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {
+    if let DependencyStatus::Waiting(reason) = dependencies::check_start(state, service) {
+        let running = |other: &Service| state.tasks_of(other.id).find(|task| is_running_migration(state, other, task));
+        return awaited_services(state, service)
+            .into_iter()
+            .find_map(running)
+            .map_or(reason, |task| migration_reason(state, task));
+    }
+
+    let is_held = |slot: &&Slot<'_>| slot.is_available && slot.current.is_none_or(|task| !may_run(task));
+    let held = stalled.iter().any(is_held).then(|| hold_reason(state, service)).flatten();
+    let mut unschedulable = scheduler::schedule(state).unschedulable;
+    let mut new = stalled.iter().filter_map(|slot| slot.current);
+    let unplaced =
+        new.clone().find_map(|task| Some(format!("task {}: {}", task.name, unschedulable.remove(&task.id)?)));
+
+    let reasons = Vec::from_iter(unplaced.into_iter().chain(held));
+    match new.next() {
+        _ if !reasons.is_empty() => reasons.join("; "),
+        Some(task) => format!("task {} is {}, but does not serve", task.name, task.status.state),
+        None => "the old task has not stopped".into(),
+    }
+}

@@ -1,0 +1,127 @@
+//! Brings one slot to one revision. Updates, rollbacks, drains, rebalancing and healing all take these steps.
+
+use std::collections::BTreeSet;
+
+use model::{Service, SlotKey, Task, TaskId, TaskState, Timestamp, UpdateOrder};
+
+use super::budget::Budget;
+use super::restart::retry_delay;
+use super::slots::Slot;
+use super::task::{
+    create, is_available, is_complete, is_running_migration, may_run, must_evict, new_task_in_state, reconcile_task,
+    set_desired, shut_down,
+};
+use super::{Plan, update};
+use crate::state::{Command, IdSource, State};
+
+/// Creates, starts and stops the tasks in the slots of one service.
+pub struct Replacer<'a> {
+    pub state: &'a State,
+    pub budget: Budget<'a>,
+    /// The old tasks whose replacements fit on a node only after they have stopped.
+    pub in_the_way: BTreeSet<TaskId>,
+    pub now: Timestamp,
+    pub ids: &'a mut IdSource,
+    pub plan: &'a mut Plan,
+}
+
+impl Replacer<'_> {
+    /// Plans the next step towards one running task of `target`, the revision for which `slot` was classified.
+    pub fn converge(&mut self, target: &Service, slot: &Slot<'_>) {
+        match (slot.current, self.keep_one_old(slot)) {
+            (None, old) if target.spec.has_exclusive_container() => self.replace_exclusive(target, slot, old),
+            (None, old) => {
+                let may_start = old.is_none() && !must_wait_for_stop(target, slot);
+                self.create(target, slot.key, may_start);
+            }
+            (Some(current), None) => self.heal(target, current),
+            (Some(current), Some(old)) => self.hand_over(target, slot, current, old),
+        }
+    }
+
+    /// Starts a task of `target` when it may start, and replaces it when it has failed.
+    pub fn heal(&mut self, target: &Service, task: &Task) {
+        reconcile_task(self.state, target, task, self.now, self.ids, self.plan);
+    }
+
+    /// Returns the most useful of the slot's old tasks, and stops any other that an interrupted update has left.
+    pub fn keep_one_old<'t>(&mut self, slot: &Slot<'t>) -> Option<&'t Task> {
+        let best = slot.old.iter().copied().max_by_key(|task| (is_available(self.state, task), may_run(task)))?;
+        let others = slot.old.iter().filter(|task| task.id != best.id);
+        self.plan.commands.extend(others.map(|task| shut_down(task)));
+        Some(best)
+    }
+
+    fn create(&mut self, target: &Service, key: SlotKey, may_start: bool) {
+        let starts = may_start && self.plan.may_start(self.state, target);
+        let desired = if starts { TaskState::Running } else { TaskState::Ready };
+        let task = new_task_in_state(self.state, target, key, self.ids, self.now, desired);
+        self.plan.commands.push(create(target, task).share_spec_with(self.plan.commands.last()));
+    }
+
+    /// Empties the slot, and only then creates its next task. Such a service has one replica, so there is no budget.
+    fn replace_exclusive(&mut self, target: &Service, slot: &Slot<'_>, old: Option<&Task>) {
+        match old {
+            Some(old) if !may_run(old) || slot.is_evicted || self.may_take_over(target, slot, old) => {
+                self.plan.commands.push(shut_down(old));
+            }
+            None if !slot.has_stopping_task => self.create(target, slot.key, true),
+            Some(_) | None => {}
+        }
+    }
+
+    /// Returns whether a task of `target` may start in place of `old`.
+    fn may_take_over(&mut self, target: &Service, slot: &Slot<'_>, old: &Task) -> bool {
+        let is_paused = target.is_paused() && slot.is_available && !slot.is_evicted;
+        let is_held = is_paused || is_running_migration(self.state, target, old);
+        self.plan.may_start(self.state, target) && !(is_held && old.spec_version != target.spec_version)
+    }
+
+    /// Advances a replacement whose new task exists.
+    fn hand_over(&mut self, target: &Service, slot: &Slot<'_>, current: &Task, old: &Task) {
+        // The slot is being rebalanced, or its drain was undone. The old task can stay if the move does not work.
+        let is_optional =
+            old.spec_version == target.spec_version && may_run(old) && !must_evict(self.state, target, old);
+        let waits = current.desired < TaskState::Running;
+        if is_optional && (waits || current.node.is_none() || slot.is_failing) {
+            let end = Command::SetRebalance { service: target.id, on: false, expected_version: target.meta.version };
+            return self.plan.commands.extend([end, shut_down(current)]);
+        }
+
+        let may_start = self.may_take_over(target, slot, old);
+        let starts_first = target.active_config().order == UpdateOrder::StartFirst;
+        if waits && starts_first && may_start {
+            self.plan.commands.push(set_desired(current, TaskState::Running));
+        }
+
+        // A task that has been told to start may still wait on its node for the old one to release a volume.
+        let is_prepared = current.status.state == TaskState::Ready && !starts_first && !is_optional;
+        let is_given_up =
+            slot.is_failing && old.spec_version != target.spec_version && update::ignores_failures(target);
+        let should_stop = may_start && (is_prepared || is_given_up || self.in_the_way.contains(&old.id))
+            || slot.is_evicted && current.node.is_none();
+
+        let is_replaced = is_available(self.state, current) || is_complete(current);
+        if is_replaced || !may_run(old) || should_stop && !slot.is_available {
+            self.plan.commands.push(shut_down(old));
+        } else if should_stop && self.budget.has_room() || slot.is_evicted && self.is_overdue(target, current) {
+            self.budget.spend(slot.key, self.now);
+            self.plan.commands.push(shut_down(old));
+        }
+        self.heal(target, current);
+    }
+
+    /// Returns whether a task that must leave its node has waited long enough for `replacement` and for the budget.
+    fn is_overdue(&mut self, target: &Service, replacement: &Task) -> bool {
+        /// Bounds the sum. So many retries take days.
+        const MAX_ATTEMPTS: u32 = 1000;
+
+        let earlier_attempts = (0..replacement.failed_attempts.min(MAX_ATTEMPTS)).map(retry_delay).sum();
+        let left = target.active_config().progress_deadline.saturating_sub(earlier_attempts);
+        self.plan.has_elapsed(replacement.meta.created_at.max(self.budget.last_progress), left, self.now)
+    }
+}
+
+fn must_wait_for_stop(target: &Service, slot: &Slot<'_>) -> bool {
+    slot.has_stopping_task && target.active_config().order == UpdateOrder::StopFirst
+}

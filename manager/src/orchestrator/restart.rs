@@ -1,0 +1,121 @@
+//! Decides whether a task is replaced, from its desired and its observed state alone (ADR 83).
+
+use std::time::Duration;
+
+use model::{ContainerPhase, Health, RestartCondition, Service, Task, TaskState};
+
+use crate::scheduler;
+use crate::state::State;
+
+/// Initial delay before retrying a task that a node rejected. Also Swarm's default delay before replacing a failed
+/// task.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Maximum delay before retrying a rejected task.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
+/// Minimum time before a failed task is replaced, so that clients waiting for the service can observe the failure.
+const MIN_FAILURE_VISIBILITY: Duration = Duration::from_secs(1);
+/// The number of crashes after which a task leaves its node. It doubles with each move, up to [`MAX_DOUBLINGS`] times.
+const CRASHES_PER_NODE: u32 = 4;
+const MAX_DOUBLINGS: u32 = 4;
+/// A container that has run for this long is not in a crash loop.
+const STABLE_RUN: Duration = Duration::from_secs(60);
+
+/// Returns the retry delay after `tries` earlier failed attempts. The delay doubles with each attempt.
+pub fn retry_delay(tries: u32) -> Duration {
+    INITIAL_RETRY_DELAY.saturating_mul(1 << tries.min(10)).min(MAX_RETRY_DELAY)
+}
+
+/// Returns the delay before a new task takes the place of `task`, or `None` if the task is not replaced.
+pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Option<Duration> {
+    use TaskState::{
+        Accepted, Assigned, Complete, Failed, New, Orphaned, Pending, Preparing, Ready, Rejected, Remove, Running,
+        Shutdown, Starting,
+    };
+
+    let policy = &task.spec.container.restart;
+    let is_swarm = service.spec.uses_rolling_updates();
+    let restarts = policy.condition != RestartCondition::No;
+    let limit = policy.max_attempts.filter(|_| is_swarm || service.is_scheduled());
+    let may_retry = restarts && limit.is_none_or(|limit| u64::from(consecutive_failures(task)) < limit);
+    let after_exit = policy.delay.unwrap_or(INITIAL_RETRY_DELAY).max(MIN_FAILURE_VISIBILITY);
+    let backoff = retry_delay(task.failed_attempts);
+
+    match (task.desired, task.status.state) {
+        // The managers ordered the end, and have already provided for the slot.
+        (Shutdown | Remove, _) => None,
+        // `apply` rejects these as desired and as observed states.
+        (New | Pending | Assigned | Accepted | Preparing | Starting | Complete | Failed | Rejected | Orphaned, _)
+        | (_, Remove) => None,
+
+        (Ready | Running, New | Pending | Assigned | Accepted | Preparing | Ready | Starting) => None,
+        (Ready | Running, Running) => should_leave_node(state, service, task).then_some(Duration::ZERO),
+        (Ready | Running, Rejected) => may_retry.then_some(backoff),
+
+        // As in Docker, a container of a Compose project that cannot start is not retried.
+        (Ready | Running, Failed) if task.status.failed_to_start() || has_failed_hook(task) => {
+            (may_retry && is_swarm).then_some(backoff.max(policy.delay.unwrap_or_default()))
+        }
+        (Ready | Running, Failed) if was_unhealthy(task) => may_retry.then_some(after_exit),
+        // The node has already restarted the container as often as the restart policy allows.
+        (Ready | Running, Failed | Complete) => None,
+
+        // Somebody else stopped or removed the container. One that has never run has not used up an attempt.
+        (Ready, Shutdown) => is_swarm.then_some(Duration::ZERO),
+        (Running, Shutdown) => {
+            let has_succeeded = exit_code(task) == Some(0) && !service.spec.mode.is_job();
+            let is_done = has_succeeded && policy.condition == RestartCondition::OnFailure;
+            (may_retry && is_swarm && !is_done).then_some(after_exit)
+        }
+
+        // The job may have run on the lost node.
+        (Running, Orphaned) if service.spec.runs_at_most_once() => None,
+        (Ready | Running, Orphaned) => (restarts || is_swarm).then_some(Duration::ZERO),
+    }
+}
+
+/// Returns the `failed_attempts` of the task that replaces `task`. Losing the node is not a failed attempt, and neither
+/// is losing a container that has not been told to start.
+pub fn attempts_after(task: &Task) -> u32 {
+    let is_blameless =
+        matches!((task.desired, task.status.state), (_, TaskState::Orphaned) | (TaskState::Ready, TaskState::Shutdown));
+    consecutive_failures(task).saturating_add(u32::from(!is_blameless))
+}
+
+/// Returns whether the task keeps crashing on its node, would be restarted there forever, and could run elsewhere.
+fn should_leave_node(state: &State, service: &Service, task: &Task) -> bool {
+    let Some(container) = &task.status.container else { return false };
+    let keeps_crashing = container.phase == ContainerPhase::Restarting
+        && container.exit_code != Some(0)
+        && container.restart_count >= CRASHES_PER_NODE << task.failed_attempts.min(MAX_DOUBLINGS)
+        && last_run(task) < STABLE_RUN;
+
+    keeps_crashing
+        && service.spec.uses_rolling_updates()
+        && task.spec.container.restart.may_restart_forever(container.restart_count)
+        && !task.is_tied_to_node()
+        && scheduler::fits_elsewhere(state, task)
+}
+
+/// Returns the number of consecutive failed attempts before this task. The count resets if the task ran for at least
+/// the restart policy's window.
+fn consecutive_failures(task: &Task) -> u32 {
+    let window = task.spec.container.restart.window.filter(|window| !window.is_zero());
+    if window.is_some_and(|window| last_run(task) >= window) { 0 } else { task.failed_attempts }
+}
+
+fn last_run(task: &Task) -> Duration {
+    task.status.container.as_ref().map_or(Duration::ZERO, |it| it.finished_at.since(it.started_at))
+}
+
+fn exit_code(task: &Task) -> Option<i32> {
+    task.status.container.as_ref()?.exit_code
+}
+
+fn was_unhealthy(task: &Task) -> bool {
+    task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy)
+}
+
+/// Returns whether the task ended in a `post_start` hook. An ordinary exit carries no error.
+fn has_failed_hook(task: &Task) -> bool {
+    !task.spec.container.post_start.is_empty() && task.status.error.is_some() && !was_unhealthy(task)
+}

@@ -1,0 +1,310 @@
+//! Tests for the serving revision, which keeps a service running after a release has failed.
+
+use std::time::Duration;
+
+use model::{
+    Availability, ContainerPhase, DependencyCondition, FailureAction, Health, Mount, MountSource, NodeState,
+    RestartCondition, RouteSpec, ServiceEndpoint, ServiceMode, ServiceSpec, Stack, Task, TaskState, UpdateOrder,
+    UpdateState,
+};
+
+use super::placement::{running, set_availability, web};
+use crate::assignment::assignments;
+use crate::state::Command;
+use crate::test_fixture::{TestCluster, dependency, hourly, node, port, rolling, stack};
+
+const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
+
+/// Returns a stack in which `spec` waits for a migration. Both have `version` as their image.
+fn release(version: &str, mut spec: ServiceSpec) -> Stack {
+    let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    let mut migrate = ServiceSpec { mode, ..rolling("migrate", |_| ()) };
+    migrate.container.restart.condition = RestartCondition::No;
+    migrate.container.image = version.into();
+
+    spec.container.image = version.into();
+    spec.depends_on.insert("migrate".into(), dependency(DependencyCondition::ServiceCompletedSuccessfully));
+    stack([migrate, spec])
+}
+
+fn deploy(world: &mut TestCluster, release: Stack) {
+    world.up_with(release, |apply| apply.start_stopped = true).unwrap();
+    world.converge();
+}
+
+fn end_migration(world: &mut TestCluster, code: i32) {
+    world.exit(&world.live("migrate")[0], if code == 0 { TaskState::Complete } else { TaskState::Failed }, code);
+    world.converge();
+}
+
+/// Returns a cluster that runs `old` as `v1`, and the migration of `new` as `v2`.
+fn migrating(old: ServiceSpec, new: ServiceSpec) -> TestCluster {
+    let mut world = TestCluster::new(3);
+    deploy(&mut world, release("v1", old));
+    end_migration(&mut world, 0);
+    deploy(&mut world, release("v2", new));
+    world
+}
+
+pub(super) fn serving(world: &TestCluster) -> Vec<Task> {
+    world.live("web").into_iter().filter(|task| task.status.is_serving()).collect()
+}
+
+fn images(world: &TestCluster) -> Vec<String> {
+    serving(world).iter().map(|task| task.spec.container.image.clone()).collect()
+}
+
+pub(super) fn status(world: &TestCluster, key: &str) -> model::UpdateStatus {
+    world.service(key).update.clone().unwrap()
+}
+
+/// Lets the delay before a replacement pass, but no progress deadline.
+fn wait_briefly(world: &mut TestCluster) {
+    world.converge();
+    world.now = world.now.plus(Duration::from_secs(10));
+    world.converge();
+}
+
+const FAULTS: [fn(&mut TestCluster, &Task); 4] = [
+    |world, task| set_availability(world, task.node.unwrap(), Availability::Drain),
+    |world, task| drop(world.apply([Command::SetNodeState { node: task.node.unwrap(), state: NodeState::Down }])),
+    |world, task| world.exit(task, TaskState::Shutdown, 0),
+    |world, task| {
+        world.run(task, Health::Unhealthy);
+        world.report(task, TaskState::Failed, |_| ());
+    },
+];
+
+/// Checks that after each fault, a new task of `image` takes over.
+fn assert_heals(world: &TestCluster, image: &str) {
+    for (index, fault) in FAULTS.iter().enumerate() {
+        let mut world = world.clone();
+        let task = serving(&world).remove(0);
+        fault(&mut world, &task);
+        wait_briefly(&mut world);
+
+        assert_eq!(images(&world), [image], "fault {index}");
+        assert_ne!(serving(&world)[0].id, task.id, "fault {index}");
+    }
+}
+
+#[test]
+fn serving_revision_heals_during_and_after_a_failed_migration() {
+    let singleton = ServiceSpec { singleton: true, ..web(1, UpdateOrder::StopFirst) };
+    for mut spec in ORDERS.map(|order| web(1, order)).into_iter().chain([singleton]) {
+        for action in [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback] {
+            spec.update.as_mut().unwrap().failure_action = action;
+            let mut world = migrating(spec.clone(), spec.clone());
+            assert_heals(&world, "v1");
+            end_migration(&mut world, 1);
+            assert_heals(&world, "v1");
+        }
+    }
+}
+
+#[test]
+fn unchanged_service_does_not_wait_for_a_later_migration() {
+    let mut world = TestCluster::new(3);
+    let mut stack = release("v1", web(1, UpdateOrder::StopFirst));
+    deploy(&mut world, stack.clone());
+    end_migration(&mut world, 0);
+
+    stack.services[0].container.image = "v2".into();
+    deploy(&mut world, stack);
+    end_migration(&mut world, 1);
+    assert_heals(&world, "v1");
+}
+
+#[test]
+fn revision_that_never_started_does_not_serve() {
+    let mut world = TestCluster::new(1);
+    for version in ["v1", "v2"] {
+        deploy(&mut world, release(version, web(2, UpdateOrder::StopFirst)));
+        end_migration(&mut world, 1);
+        assert_eq!(serving(&world), []);
+    }
+
+    deploy(&mut world, release("v3", web(2, UpdateOrder::StopFirst)));
+    end_migration(&mut world, 0);
+    assert_eq!(images(&world), ["v3"; 2]);
+}
+
+fn deploy_crashing(world: &mut TestCluster) {
+    world.update("web", |spec| spec.container.image = "bad".into());
+    world.converge();
+    world.exit(&serving(world)[0], TaskState::Failed, 1);
+    world.finish();
+    assert_eq!(status(world, "web").state, UpdateState::Paused);
+}
+
+#[test]
+fn slot_of_a_failed_candidate_returns_to_the_serving_revision() {
+    for order in ORDERS {
+        let mut world = running(3, web(1, order));
+        deploy_crashing(&mut world);
+        assert_heals(&world, "orca/demo");
+    }
+}
+
+pub(super) fn with_volume(mut spec: ServiceSpec) -> ServiceSpec {
+    let source =
+        MountSource::Volume { name: Some("data".into()), no_copy: false, subpath: None, spec: Default::default() };
+    spec.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
+    spec
+}
+
+#[test]
+fn slot_whose_volume_the_candidate_has_written_goes_back_only_by_a_rollback() {
+    let mut world = running(2, with_volume(web(1, UpdateOrder::StopFirst)));
+    world.state.cluster_mut().spec.task_history = 0;
+    deploy_crashing(&mut world);
+    assert_eq!(serving(&world), []);
+
+    // A later candidate that never runs does not make the volume safe again.
+    world.update("web", |spec| spec.container.image = "missing".into());
+    world.reconcile();
+    world.report(&world.live("web")[0], TaskState::Rejected, |_| ());
+    world.converge();
+    assert_eq!(serving(&world), []);
+
+    let service = world.service("web").clone();
+    world.apply([Command::RollbackService {
+        service: service.id,
+        failed: None,
+        expected_version: service.meta.version,
+    }]);
+    world.finish();
+    assert_eq!(images(&world), ["orca/demo"]);
+}
+
+#[test]
+fn candidate_that_fits_nowhere_stops_nothing_and_fails_at_its_deadline() {
+    for singleton in [false, true] {
+        let mut world = running(3, ServiceSpec { singleton, ..web(1, UpdateOrder::StopFirst) });
+        let task = world.task("web");
+        world.update("web", |spec| {
+            spec.placement.constraints = vec!["node.labels.disk==sdd".parse().unwrap()];
+            spec.update.as_mut().unwrap().failure_action = FailureAction::Rollback;
+        });
+        world.converge();
+        assert_heals(&world, "orca/demo");
+
+        world.finish();
+        assert_eq!(status(&world, "web").state, UpdateState::RollbackCompleted);
+        assert_eq!(world.live("web"), [task]);
+    }
+}
+
+#[test]
+fn deployment_waits_for_a_running_migration_until_its_deadline() {
+    let spec = web(1, UpdateOrder::StopFirst);
+    let mut world = migrating(spec.clone(), spec.clone());
+    let migration = world.live("migrate");
+    deploy(&mut world, release("v3", spec.clone()));
+
+    let mut late = world.clone();
+    late.finish();
+    assert_eq!(late.live("migrate"), migration);
+    assert_eq!(status(&late, "web").state, UpdateState::Paused);
+    assert!(status(&late, "migrate").message.contains(&format!("orca stop {}", migration[0].name)));
+
+    late.exit(&migration[0], TaskState::Shutdown, 143);
+    deploy(&mut late, release("v3", spec));
+    end_migration(&mut world, 0);
+    for mut world in [world, late] {
+        assert_eq!(images(&world), ["v1"]);
+        end_migration(&mut world, 0);
+        assert_eq!(images(&world), ["v3"]);
+    }
+}
+
+#[test]
+fn scheduled_job_runs_its_candidate_once_the_migration_has_succeeded() {
+    let spec = hourly(rolling("web", |_| ()));
+    for (code, image) in [(1, "v1"), (0, "v2")] {
+        let mut world = migrating(spec.clone(), spec.clone());
+        end_migration(&mut world, code);
+        world.advance_to_deadline();
+        world.converge();
+        assert_eq!(images(&world), [image]);
+    }
+}
+
+fn listening_on(target: u16, published: u16) -> ServiceSpec {
+    let routes = vec![RouteSpec { target, ..RouteSpec::named("shop.test") }];
+    let ports = vec![model::PortSpec { target, ..port(Some(published)) }];
+    ServiceSpec { routes, ports, ..web(3, UpdateOrder::StopFirst) }
+}
+
+fn endpoint(world: &TestCluster, key: &str) -> ServiceEndpoint {
+    assignments(&world.state, node(1)).endpoints.remove(&world.service(key).id).unwrap()
+}
+
+#[test]
+fn traffic_always_reaches_tasks_on_their_own_port() {
+    for (code, last) in [(1, 8000), (0, 3000)] {
+        let mut world = migrating(listening_on(8000, 8080), listening_on(3000, 8080));
+        world.exit(&world.live("migrate")[0], if code == 0 { TaskState::Complete } else { TaskState::Failed }, code);
+        for _ in 0..20 {
+            world.reconcile();
+            let endpoint = endpoint(&world, "web");
+            assert!(endpoint.backends.iter().any(|backend| backend.is_serving));
+            for backend in endpoint.backends.iter().filter(|backend| backend.is_serving) {
+                let own = if world.state.tasks[&backend.task].spec_version == 1 { 8000 } else { 3000 };
+                assert_eq!([endpoint.routes[0].target, endpoint.ports[0].target], [own; 2]);
+            }
+            world.run_agents();
+        }
+        assert_eq!(endpoint(&world, "web").routes[0].target, last);
+    }
+}
+
+#[test]
+fn routes_and_ports_are_given_up_only_when_the_release_has_succeeded() {
+    let mut world = TestCluster::new(3);
+    deploy(&mut world, release("v1", listening_on(80, 8080)));
+    end_migration(&mut world, 0);
+
+    let mut next = release("v2", listening_on(80, 9090));
+    let routes = std::mem::take(&mut next.services[1].routes);
+    next.services.push(ServiceSpec { routes, ..rolling("site", |_| ()) });
+    deploy(&mut world, next);
+
+    for (code, routes, ports) in [(1, [1, 0], vec![9090, 8080]), (0, [0, 1], vec![9090])] {
+        let mut world = world.clone();
+        end_migration(&mut world, code);
+        world.finish();
+        assert_eq!(["web", "site"].map(|key| endpoint(&world, key).routes.len()), routes);
+        assert_eq!(Vec::from_iter(endpoint(&world, "web").ports.iter().filter_map(|port| port.published)), ports);
+    }
+}
+
+#[test]
+fn outside_stop_is_an_exit_under_the_restart_policy() {
+    use RestartCondition::{Always, No, OnFailure};
+    for (condition, code, replicas) in [(Always, 0, 1), (OnFailure, 137, 1), (OnFailure, 0, 0), (No, 137, 0)] {
+        let mut spec = web(1, UpdateOrder::StopFirst);
+        spec.container.restart.condition = condition;
+        let mut world = running(1, spec);
+        world.exit(&world.task("web"), TaskState::Shutdown, code);
+        world.finish();
+        assert_eq!(serving(&world).len(), replicas, "{condition:?} after code {code}");
+    }
+}
+
+#[test]
+fn crashing_task_moves_unless_it_is_tied_to_its_node() {
+    let spec = web(1, UpdateOrder::StopFirst);
+    for (nodes, spec, expected) in [(2, spec.clone(), 2), (1, spec.clone(), 1), (2, with_volume(spec), 1)] {
+        let mut world = running(nodes, spec);
+        world.report(&world.task("web"), TaskState::Running, |status| {
+            let container = status.container.as_mut().unwrap();
+            container.phase = ContainerPhase::Restarting;
+            container.exit_code = Some(1);
+            container.restart_count = 4;
+        });
+        world.finish();
+        assert_eq!(world.live("web")[0].node, Some(node(expected)));
+        assert_eq!(world.tasks("web").len() as u128, expected);
+    }
+}

@@ -1,0 +1,155 @@
+//! Moves a service from one revision to the next (ADR 83).
+
+use std::time::Duration;
+
+use model::{Revision, Service, ServiceId, ServiceSpec, Task, UpdateState, UpdateStatus};
+
+use super::Draft;
+use super::scale_down::slots_after;
+use crate::state::{Event, Recreate};
+
+impl Draft<'_> {
+    /// Returns the service with a new spec. `recreate` says whether its containers differ (`Changed`), must be replaced
+    /// for another reason (`Force`), or stay (`Never`).
+    pub(super) fn with_new_spec(&mut self, before: Service, spec: ServiceSpec, recreate: Recreate) -> Service {
+        if !spec.uses_rolling_updates() {
+            return self.with_compose_spec(before, spec, recreate != Recreate::Never);
+        }
+
+        let is_new = recreate != Recreate::Never || self.displaces_tasks(&before, &spec);
+        // Any change to the service resumes a paused update.
+        let update = if is_new || before.is_paused() {
+            Some(self.start_update(before.id, UpdateState::Updating))
+        } else {
+            before.update.clone()
+        };
+        let mut after = Service {
+            slots: slots_after(&self.state, &before, &spec),
+            update: update.filter(|_| !spec.mode.is_job()),
+            is_candidate: (is_new || before.has_candidate()) && self.can_serve_until(&before, &spec),
+            spec,
+            ..before.clone()
+        };
+        after.previous = rollback_target(&before, &after, is_new);
+
+        let is_same = |serving: &&Revision| {
+            !serving.spec.needs_recreate(&after.spec) && serving.spec.placement == after.spec.placement
+        };
+        let may_return = recreate != Recreate::Force && (is_new || before.spec.placement != after.spec.placement);
+        if let Some(serving) = before.serving().filter(is_same).filter(|_| may_return) {
+            // The serving revision was deployed again, so its tasks stay.
+            after.spec_version = serving.spec_version;
+            after.started_version = serving.spec_version;
+            after.is_candidate = false;
+        } else if is_new {
+            after.spec_version = self.next_version(&before);
+        }
+
+        let mut after = self.with_canary(&before, after);
+        if recreate == Recreate::Never {
+            self.keep_placed_tasks(&before, &mut after);
+        }
+        after
+    }
+
+    fn with_compose_spec(&self, before: Service, spec: ServiceSpec, recreate: bool) -> Service {
+        let spec_version = if recreate { self.next_version(&before) } else { before.spec_version };
+        let mut slots = before.slots.clone();
+        if recreate {
+            slots.added.clear();
+        }
+        slots.scale(before.spec.mode.slots().unwrap_or(0), spec.mode.slots().unwrap_or(0));
+        Service { spec, spec_version, previous: None, is_candidate: false, update: None, slots, ..before }
+    }
+
+    /// Returns a spec version that is higher than that of every existing task, even after rollbacks.
+    pub(super) fn next_version(&self, service: &Service) -> u64 {
+        self.state.tasks_of(service.id).map(|task| task.spec_version).fold(service.newest_version(), u64::max) + 1
+    }
+
+    /// Returns whether the service has a revision that can stand in until `next` has succeeded. A migration has none,
+    /// because an older one must not run again.
+    pub(super) fn can_serve_until(&self, service: &Service, next: &ServiceSpec) -> bool {
+        let has_revision = service.has_started() || service.has_candidate();
+        if next.schedule.is_some() {
+            let is_ready = has_revision || service.spec.depends_on.is_empty();
+            return service.is_scheduled() && !service.removing && is_ready && !next.depends_on.is_empty();
+        }
+
+        let ends = service.spec.mode.is_job() || next.mode.is_job() || self.state.has_completion_dependents(service);
+        has_revision && service.wants_containers() && !ends
+    }
+
+    /// Returns whether the constraints of `spec` exclude a node that has a replica.
+    fn displaces_tasks(&self, before: &Service, spec: &ServiceSpec) -> bool {
+        let mut replicas = self.state.tasks_of(before.id).filter(|task| task.is_live() && task.pinned_node.is_none());
+        !spec.mode.is_job()
+            && before.spec.placement.constraints != spec.placement.constraints
+            && replicas.any(|task| self.is_displaced(task, spec))
+    }
+
+    fn is_displaced(&self, task: &Task, spec: &ServiceSpec) -> bool {
+        let node = task.node.and_then(|node| self.state.nodes.get(&node));
+        node.is_some_and(|node| spec.placement.unmet(node).is_some())
+    }
+
+    /// Hands tasks over to a revision that differs only in its constraints. As in Swarm, the update then moves only the
+    /// replicas that those exclude.
+    pub(super) fn keep_placed_tasks(&mut self, before: &Service, after: &mut Service) {
+        let is_moved = before.spec.placement.constraints != after.spec.placement.constraints;
+        let is_other_revision = after.spec_version != before.spec_version && after.stable().is_none();
+        if !is_moved || !is_other_revision || before.spec.needs_recreate(&after.spec) {
+            return;
+        }
+
+        if before.has_started() {
+            after.started_version = after.spec_version;
+        }
+        let stays = |task: &&Task| {
+            let is_placed = task.is_live() && task.node.is_some() && task.spec_version == before.spec_version;
+            is_placed && !self.is_displaced(task, &after.spec)
+        };
+        for task in Vec::from_iter(self.state.tasks_of(before.id).filter(stays).cloned()) {
+            self.put_task(Task { spec_version: after.spec_version, ..task });
+        }
+    }
+
+    /// Returns the status of an update that starts now. The start time is later than the creation time of every task of
+    /// the service, regardless of clock skew between managers.
+    pub(super) fn start_update(&self, service: ServiceId, state: UpdateState) -> UpdateStatus {
+        let created = self.state.tasks_of(service).map(|task| task.meta.created_at);
+        let newest = created.max().map_or(self.now, |newest| newest.plus(Duration::from_nanos(1)));
+        UpdateStatus::started(state, self.now.max(newest))
+    }
+
+    /// Records that the revision of a swarm service has got past its dependencies, with which a scheduled job's
+    /// candidate has succeeded. The service keeps its version, so that a concurrent update or a saved plan stays valid.
+    pub(super) fn record_start(&mut self, id: ServiceId, spec_version: u64) {
+        let is_first = |service: &&Service| {
+            service.spec_version == spec_version && !service.has_started() && service.spec.uses_rolling_updates()
+        };
+        let Some(service) = self.state.services.get(&id).filter(is_first).cloned() else { return };
+
+        let is_candidate = service.is_candidate && !service.is_scheduled();
+        self.events.insert(Event::Service(id));
+        self.state.put_service(Service { started_version: spec_version, is_candidate, ..service });
+    }
+}
+
+/// Returns the revision that a rollback of `after` restores. While `after` is a candidate, that is the serving one.
+fn rollback_target(before: &Service, after: &Service, is_new: bool) -> Option<Box<Revision>> {
+    let state = before.update.as_ref().map(|update| update.state);
+    let is_unproven = matches!(state, Some(UpdateState::Updating | UpdateState::Paused)) && before.previous.is_some();
+    let is_unchanged = before.spec == after.spec && !is_new;
+    let is_kept = before.has_candidate() || !after.is_candidate && (is_unproven || is_unchanged);
+    if !is_kept {
+        return Some(Box::new(Revision { spec: before.spec.clone(), spec_version: before.spec_version }));
+    }
+
+    // Scaling during an update also applies to the rollback target, so that a rollback does not undo it.
+    let mut previous = before.previous.clone()?;
+    if !is_new && before.spec.mode != after.spec.mode {
+        previous.spec.mode = after.spec.mode;
+    }
+    Some(previous)
+}

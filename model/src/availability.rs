@@ -1,0 +1,71 @@
+//! How the tasks of a service may be replaced: in which order, and how many may be unavailable (ADR 83).
+
+use crate::{AttachmentSpec, Service, ServiceSpec, UpdateConfig, UpdateOrder};
+
+impl ServiceSpec {
+    /// Returns whether the old container must be gone before its replacement is even created. This is true for a
+    /// singleton, and for a service whose only container has a fixed name or a static IP address.
+    pub fn has_exclusive_container(&self) -> bool {
+        let is_static = |on: &AttachmentSpec| on.ipv4_address.is_some() || on.ipv6_address.is_some();
+        self.singleton
+            || self.container_name.is_some() && self.mode.slots() == Some(1)
+            || self.network.attachments().iter().any(is_static)
+    }
+
+    /// Returns the order in which tasks are replaced if `requested` is configured.
+    fn effective_order(&self, requested: UpdateOrder) -> UpdateOrder {
+        if self.has_exclusive_container() || self.has_exclusive_volume() {
+            UpdateOrder::StopFirst
+        } else if self.canary().is_some() {
+            // Such a service can run two versions in parallel, so it never needs to give up capacity.
+            UpdateOrder::StartFirst
+        } else {
+            requested
+        }
+    }
+
+    /// Checks that `min_available` leaves room for an update.
+    ///
+    /// # Errors
+    /// Returns the reason, and what to change.
+    pub fn validate_min_available(&self) -> Result<(), String> {
+        let Some(minimum @ 1..) = self.min_available else { return Ok(()) };
+        let Some(update) = self.update.filter(|_| !self.mode.is_job()) else {
+            return Err("a minimum of available replicas applies only to services with rolling updates".into());
+        };
+        let Some(replicas @ 1..) = self.mode.slots() else { return Ok(()) };
+
+        let order = self.effective_order(update.order);
+        let highest = replicas - u32::from(order == UpdateOrder::StopFirst);
+        if minimum > highest {
+            return Err(format!(
+                "a minimum of {minimum} available out of {replicas} replicas permits no {order} update: add \
+                 replicas, or set x-orca-min-available (--min-available) to at most {highest}"
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Service {
+    /// Returns the settings by which tasks are replaced now: those of the rollback during an unfinished rollback, and
+    /// otherwise those of updates.
+    pub fn active_config(&self) -> UpdateConfig {
+        let is_rollback = self.update.as_ref().is_some_and(|it| it.state.is_rollback() && !it.state.is_finished());
+        let config = if is_rollback { self.spec.rollback } else { self.spec.update }.unwrap_or_default();
+        UpdateConfig { order: self.spec.effective_order(config.order), ..config }
+    }
+
+    /// Returns how many of `replicas` may be unavailable after an update, a drain or a move has stopped one.
+    pub fn max_unavailable(&self, replicas: usize) -> usize {
+        let config = self.active_config();
+        match (self.spec.min_available, config.parallelism) {
+            // Scaling down to the minimum must not block every later update.
+            (Some(minimum), _) => {
+                replicas.saturating_sub(minimum as usize).max(usize::from(config.order == UpdateOrder::StopFirst))
+            }
+            (None, 0) => usize::MAX,
+            (None, parallelism) => parallelism as usize,
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The revisions of a service: the one that serves, and at most one candidate to succeed it (ADR 83).
+
+use serde::{Deserialize, Serialize};
+
+use crate::{AttachmentSpec, RouteSpec, Service, ServiceSpec};
+
+/// An earlier definition of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision {
+    pub spec: ServiceSpec,
+    /// The `spec_version` of the revision's tasks. Those that remain need not be recreated on rollback.
+    pub spec_version: u64,
+}
+
+impl Service {
+    /// Returns the revision that serves while `spec` is a candidate, or `None` if `spec` itself serves.
+    pub fn serving(&self) -> Option<&Revision> {
+        self.previous.as_deref().filter(|_| self.is_candidate)
+    }
+
+    /// Returns whether `spec` has yet to succeed, so that an earlier revision serves.
+    pub fn has_candidate(&self) -> bool {
+        self.serving().is_some()
+    }
+
+    /// Returns the spec of the serving revision.
+    pub fn serving_spec(&self) -> &ServiceSpec {
+        self.serving().map_or(&self.spec, |serving| &serving.spec)
+    }
+
+    /// Returns the spec version of the serving revision.
+    pub fn serving_version(&self) -> u64 {
+        self.serving().map_or(self.spec_version, |serving| serving.spec_version)
+    }
+
+    /// Returns whether `spec` has got past its dependencies, which are then never checked again.
+    pub fn has_started(&self) -> bool {
+        self.started_version == self.spec_version
+    }
+
+    /// Returns whether the update or rollback of the service is paused.
+    pub fn is_paused(&self) -> bool {
+        self.update.as_ref().is_some_and(|update| update.state.is_paused())
+    }
+
+    /// Returns the service as if its candidate had not been deployed, or `None` if it has no candidate. The settings
+    /// that say how many tasks run, when they run and how they are replaced are always the newest.
+    pub fn without_candidate(&self) -> Option<Self> {
+        let serving = self.serving()?;
+        let spec = ServiceSpec {
+            mode: self.spec.mode,
+            schedule: self.spec.schedule.clone(),
+            update: self.spec.update,
+            min_available: self.spec.min_available,
+            ..serving.spec.clone()
+        };
+
+        Some(Self {
+            spec,
+            spec_version: serving.spec_version,
+            started_version: serving.spec_version,
+            is_candidate: false,
+            previous: None,
+            update: None,
+            ..self.clone()
+        })
+    }
+
+    /// Returns the spec that governs the tasks of `spec_version`.
+    pub fn spec_for(&self, spec_version: u64) -> &ServiceSpec {
+        if spec_version == self.serving_version() { self.serving_spec() } else { &self.spec }
+    }
+
+    /// Returns the networks of the candidate, followed by those that only the serving revision uses.
+    pub fn attachments(&self) -> impl Iterator<Item = &AttachmentSpec> {
+        let declared = self.spec.network.attachments();
+        let serving = self.serving().into_iter().flat_map(|serving| serving.spec.network.attachments());
+        declared.iter().chain(serving.filter(|on| declared.iter().all(|other| other.network != on.network)))
+    }
+
+    /// Returns the routes that the proxies serve. The serving revision's routes, if it has any, apply until the
+    /// candidate has succeeded or its canary has been promoted.
+    pub fn active_routes(&self) -> &[RouteSpec] {
+        let serving = &self.serving_spec().routes;
+        if serving.is_empty() || self.is_promoting() { &self.spec.routes } else { serving }
+    }
+
+    /// Returns the routes of the serving revision, followed by those that the candidate would add.
+    pub fn claimed_routes(&self) -> impl Iterator<Item = &RouteSpec> {
+        let serving = &self.serving_spec().routes;
+        let declared = self.serving().into_iter().flat_map(|_| &self.spec.routes);
+        serving.iter().chain(declared.filter(|route| !serving.contains(route)))
+    }
+}
