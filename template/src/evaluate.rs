@@ -7,7 +7,7 @@ use super::lexer::line;
 use super::node::{Branch, Command, Node, Operand, OperandKind, Pipeline};
 use super::quote::quote;
 use super::value::{NilKind, StructValue, Value};
-use super::{BYTES_PER_STEP, COPIES_MAX, DEPTH_MAX, Error, OUTPUT_MAX, STEPS_MAX, VALUES_MAX};
+use super::{BYTES_PER_STEP, COPIES_MAX, DEPTH_MAX, Error, OUTPUT_MAX, SOURCE_BYTES_PER_STEP, STEPS_MAX, VALUES_MAX};
 
 /// The style of error reported for a missing struct field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +41,7 @@ pub fn execute<'a>(
     };
     evaluator.variables.push(("$".into(), data.clone()));
     evaluator.list(blocks.get("").map_or(&[][..], Vec::as_slice), data)?;
+    evaluator.check_limits(0)?;
     Ok(evaluator.out)
 }
 
@@ -187,7 +188,7 @@ impl<'a> Evaluator<'a> {
 
     /// Executes one iteration of a `range`.
     fn iteration(&mut self, branch: &'a Branch, scope: usize, key: Value, item: Value) -> Result<Flow, Error> {
-        self.steps += 1;
+        self.steps += 1 + branch.pipe.len / SOURCE_BYTES_PER_STEP;
         self.check_limits(0)?;
         let pipe = &branch.pipe;
         let values = match pipe.variables.len() {
@@ -207,12 +208,13 @@ impl<'a> Evaluator<'a> {
     }
 
     fn template(&mut self, at: usize, name: &'a str, pipe: Option<&'a Pipeline>, dot: &Value) -> Result<(), Error> {
-        let call = Node::format_call(name, pipe);
+        self.steps += name.len() / SOURCE_BYTES_PER_STEP;
+        let call = || Node::format_call(name, pipe);
         let Some(nodes) = self.blocks.get(name) else {
-            return self.error(at, &call, &format!("template {} not defined", quote(name)));
+            return self.error(at, &call(), &format!("template {} not defined", quote(name)));
         };
         if self.depth >= DEPTH_MAX {
-            return self.error(at, &call, &format!("exceeded maximum template depth ({DEPTH_MAX})"));
+            return self.error(at, &call(), &format!("exceeded maximum template depth ({DEPTH_MAX})"));
         }
         let dot = pipe.map_or(Ok(Value::None), |pipe| self.pipe(pipe, dot))?;
         let outer = std::mem::replace(&mut self.variables, vec![("$".into(), dot.clone())]);
@@ -231,6 +233,7 @@ impl<'a> Evaluator<'a> {
     }
 
     fn pipe(&mut self, pipe: &Pipeline, dot: &Value) -> Result<Value, Error> {
+        self.steps += pipe.len / SOURCE_BYTES_PER_STEP;
         let mut value = None;
         for command in &pipe.commands {
             let result = self.command(command, dot, value)?;
@@ -392,7 +395,8 @@ impl<'a> Evaluator<'a> {
             && (record.labels.is_some() || record.is_header)
             && final_name == "Label"
         {
-            let mut values = args.iter().map(|arg| self.operand(arg, dot)).collect::<Result<Vec<_>, _>>()?;
+            let values = args.iter().map(|arg| self.operand(arg, dot).and_then(|value| self.count_copy(value)));
+            let mut values = values.collect::<Result<Vec<_>, _>>()?;
             values.extend(last);
             return match values.as_slice() {
                 [Value::Text(key)] => Ok(Value::Text(match &record.labels {

@@ -52,6 +52,12 @@ const COPIES_MAX: usize = 64 << 20;
 /// The number of bytes that a field lookup may copy for the cost of one step.
 const BYTES_PER_STEP: usize = 4096;
 
+/// The number of bytes of an action that are evaluated for the cost of one step.
+const SOURCE_BYTES_PER_STEP: usize = 16;
+
+/// Maximum number of variables in scope. Each use of a variable searches them all.
+const VARIABLES_MAX: usize = 500;
+
 /// An error in parsing or executing a template, with the same message as in Go.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("template: {0}")]

@@ -49,6 +49,8 @@ pub struct Branch {
 pub struct Pipeline {
     /// Byte offset in the template.
     pub at: usize,
+    /// Length in the template, in bytes.
+    pub len: usize,
     /// Names of the declared or assigned variables, including the `$`.
     pub variables: Vec<String>,
     /// Whether the variables are assigned (`=`) rather than declared (`:=`).

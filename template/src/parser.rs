@@ -6,7 +6,7 @@ use super::lexer::{Token, TokenKind, error_at, tokenize};
 use super::node::{Branch, Command, Node, Operand, OperandKind, Pipeline};
 use super::quote::{quote, unquote};
 use super::value::Value;
-use super::{DEPTH_MAX, Error, functions};
+use super::{DEPTH_MAX, Error, VARIABLES_MAX, functions};
 
 /// Parses a template. Returns it and the templates that it defines, keyed by name.
 pub fn parse(text: &str, lookups: &[&str]) -> Result<BTreeMap<String, Vec<Node>>, Error> {
@@ -264,7 +264,7 @@ impl Parser<'_> {
     fn pipe(&mut self, context: &str, end: TokenKind) -> Result<Pipeline, Error> {
         self.enter()?;
         self.skip_space();
-        let mut pipe = Pipeline { at: self.at(), variables: Vec::new(), assigns: false, commands: Vec::new() };
+        let mut pipe = Pipeline { at: self.at(), len: 0, variables: Vec::new(), assigns: false, commands: Vec::new() };
         self.declarations(&mut pipe, context)?;
         loop {
             self.skip_space();
@@ -298,6 +298,7 @@ impl Parser<'_> {
                 return self.error(&format!("non executable command in pipeline stage {}", index + 1));
             }
         }
+        pipe.len = self.at().saturating_sub(pipe.at);
         self.depth -= 1;
         Ok(pipe)
     }
@@ -320,6 +321,9 @@ impl Parser<'_> {
                     self.next += 1;
                     if !pipe.assigns {
                         self.variables.extend(names.iter().cloned());
+                    }
+                    if self.variables.len() > VARIABLES_MAX {
+                        return self.error(&format!("more than {VARIABLES_MAX} variables"));
                     }
                     pipe.variables = names;
                     return Ok(());

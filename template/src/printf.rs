@@ -7,6 +7,9 @@ use super::value::{Value, float_to_string, go_exponent};
 /// Maximum width and precision of a format verb. Go has the same limit.
 const WIDTH_MAX: usize = 1_000_000;
 
+/// The precision beyond which every digit of an `f64` is zero. Rust's formatter panics on a precision above 65,535.
+const FLOAT_DIGITS_MAX: usize = 1074;
+
 /// Formats like Go's `fmt.Sprint`, which adds a space between two operands if neither is a string.
 pub fn print(args: &[Value]) -> String {
     let mut out = String::new();
@@ -169,7 +172,7 @@ fn format_value(verb: char, value: &Value, flags: Flags) -> String {
         }
         _ => bad(),
     };
-    if verb != 'v' && matches!(value, Value::List(_) | Value::Map(_) | Value::Struct(_)) {
+    if !matches!(verb, 'v' | 'T') && matches!(value, Value::List(_) | Value::Map(_) | Value::Struct(_)) {
         return text;
     }
     let number = match value {
@@ -199,9 +202,9 @@ fn integer(n: i64, verb: char, flags: Flags) -> String {
         'b' => ("0b", format!("{size:b}")),
         _ => ("", size.to_string()),
     };
-    let least = flags.precision.unwrap_or(0);
+    let zeros = "0".repeat(flags.precision.unwrap_or(0).saturating_sub(digits.len()));
     let prefix = if flags.sharp || verb == 'O' { prefix } else { "" };
-    format!("{}{prefix}{digits:0>least$}", sign(n < 0, flags))
+    format!("{}{prefix}{zeros}{digits}", sign(n < 0, flags))
 }
 
 fn sign(negative: bool, flags: Flags) -> &'static str {
@@ -218,9 +221,13 @@ fn format_float(x: f64, verb: char, flags: Flags) -> String {
         return float_to_string(x);
     }
     let size = x.abs();
+    let precision = flags.precision.unwrap_or(6);
+    let digits = precision.min(FLOAT_DIGITS_MAX);
+    let zeros = || "0".repeat(precision - digits);
+
     let text = match verb {
-        'e' | 'E' => go_exponent(&format!("{size:.*e}", flags.precision.unwrap_or(6))),
-        'f' | 'F' => format!("{size:.*}", flags.precision.unwrap_or(6)),
+        'e' | 'E' => go_exponent(&format!("{size:.digits$e}")).replace('e', &(zeros() + "e")),
+        'f' | 'F' => format!("{size:.digits$}{}", zeros()),
         _ => format_general(size, flags.precision),
     };
     let text = if verb.is_ascii_uppercase() { text.to_uppercase() } else { text };
@@ -230,7 +237,7 @@ fn format_float(x: f64, verb: char, flags: Flags) -> String {
 /// Formats like `%g`: the shorter of `%e` and `%f`, with `precision` significant digits.
 fn format_general(size: f64, precision: Option<usize>) -> String {
     let Some(precision) = precision else { return float_to_string(size) };
-    let digits = precision.max(1);
+    let digits = precision.clamp(1, FLOAT_DIGITS_MAX);
     let scientific = format!("{size:.*e}", digits - 1);
     let power: i32 = scientific.split_once('e').and_then(|(_, power)| power.parse().ok()).unwrap_or(0);
     let trim = |text: &str| match text.contains('.') {

@@ -153,6 +153,9 @@ fn endless_loops_and_oversized_values_fail_with_limit_errors() {
     let long = "{{$x := \"abcdefgh\"}}{{range 17}}{{$x = print $x $x}}{{end}}";
     for (text, expected) in [
         ("{{range 9223372036854775807}}{{end}}".to_owned(), "maximum work"),
+        ("{{$y := 1}}".repeat(1000), "variables"),
+        (format!("{{{{range 9999}}}}{{{{$.Labels{}}}}}{{{{end}}}}", ".nope".repeat(9999)), "maximum work"),
+        (format!("{{{{range ${} := 9999}}}}{{{{end}}}}", "x".repeat(9999)), "maximum work"),
         (deep, "maximum template depth"),
         (format!("{long}{}", "{{$y := $x}}".repeat(100)), "maximum work"),
         (format!("{long}{}{}", "{{with $x}}".repeat(80), "{{end}}".repeat(80)), "maximum work"),
@@ -171,4 +174,22 @@ fn endless_loops_and_oversized_values_fail_with_limit_errors() {
     }
     let wide = format!("{{{{printf \"%999999s\" (split \"{}\" \",\")}}}}", ",".repeat(1000));
     assert_eq!(run(&wide, &data(), MissingField::Key), "%!(BADWIDTH)");
+}
+
+#[test]
+fn every_verb_accepts_a_large_width_and_precision() {
+    let printf = |args: &str| run(&format!("{{{{printf {args}}}}}"), &data(), MissingField::Key);
+    let zeros = "0".repeat(69_999);
+
+    assert_eq!(printf(r#""%.70000f" 1.5"#), format!("1.5{zeros}"));
+    assert_eq!(printf(r#""%.70000e" 1.5"#), format!("1.5{zeros}e+00"));
+    assert_eq!(printf(r#""%.70000g" 1.5"#), "1.5");
+    assert_eq!(printf(r#""%.*d" 70000 -7"#), format!("-{zeros}7"));
+
+    for verb in "vTtdxXoObcqUeEfFgGs".chars() {
+        for value in ["-7", "5e-324", "1e308", "0.0001", ".Names", ".State"] {
+            let output = printf(&format!(r#""%+070000.70000{verb}" {value}"#));
+            assert!(output.len() >= 70_000, "%{verb} of {value}");
+        }
+    }
 }

@@ -15,6 +15,8 @@ use template::{FunctionMode, MissingField, Template, Value};
 use crate::Result;
 use crate::record::ContainerRecord;
 
+/// The maximum size of a rendered tag in bytes. Every log line repeats the tag.
+const TAG_MAX: usize = 4096;
 /// Docker's default log tag template.
 const DEFAULT_TAG: &str = "{{.ID}}";
 
@@ -230,7 +232,13 @@ fn parse_tag(text: &str) -> Result<Template> {
 
 fn render_tag(text: &str, fields: &Value) -> Result<String> {
     let tag = parse_tag(text)?.execute(fields, MissingField::Field("*logger.Info"), FunctionMode::Standard);
-    Ok(tag.map_err(|error| LogError::value("tag", text, error.to_string()))?)
+    let reason = match tag {
+        Ok(tag) if tag.len() <= TAG_MAX => return Ok(tag),
+        Ok(tag) => format!("the tag has {} bytes, but at most {TAG_MAX} are allowed", tag.len()),
+        Err(error) => error.to_string().chars().take(TAG_MAX).collect(),
+    };
+
+    Err(LogError::value("tag", text, reason).into())
 }
 
 #[cfg(test)]
@@ -241,6 +249,7 @@ mod tests {
     fn tag_templates_are_rendered_and_validated() {
         let fields = Value::from(&json!({"Name": "web", "ID": "abc"}));
         assert_eq!(render_tag("a/{{ upper .Name }}/{{.ID}}", &fields).unwrap(), "a/WEB/abc");
+        assert!(render_tag(r#"{{printf "%.99999f" 1.5}}"#, &fields).is_err());
         for (bad, words) in [("{{.Name", "unclosed action"), ("{{.Nothing}}", "can't evaluate field Nothing")] {
             let error = render_tag(bad, &fields).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");
