@@ -33,6 +33,7 @@ impl ContainerManagerInner {
         if let Some(name) = &name {
             check_object_name("container", name)?;
         }
+        unset_empty_settings(&mut spec);
         spec.log = spec.log.with_defaults(self.executor.default_log());
         self.executor.check(&spec, &network).await?;
         check_shared_network(&network, &spec)?;
@@ -171,6 +172,8 @@ impl ContainerManagerInner {
         let mut spec = task.spec.container.clone();
         check_labels(&spec.labels)?;
         check_hostname_and_workdir(&spec)?;
+        unset_empty_settings(&mut spec);
+        spec.stop_signal.as_deref().map(signal::parse).transpose()?;
         spec.log = spec.log.with_defaults(self.executor.default_log());
         let mut record = ContainerRecord {
             id,
@@ -391,6 +394,15 @@ pub(super) fn parse_exposed_port(text: &str) -> Option<(u16, Protocol)> {
 
 /// The maximum hostname length on Linux, in bytes (sethostname(2)).
 const HOST_NAME_MAX: usize = 64;
+
+/// Treats empty settings as absent, as Docker does. An unset variable in `--user "$USER"` must select the image's
+/// user, and never root.
+fn unset_empty_settings(spec: &mut ContainerSpec) {
+    let ContainerSpec { user, working_dir, hostname, domainname, stop_signal, runtime, cgroup_parent, .. } = spec;
+    for setting in [user, working_dir, hostname, domainname, stop_signal, runtime, cgroup_parent] {
+        setting.take_if(|text| text.is_empty());
+    }
+}
 
 /// Validates the hostname, domain name and working directory. Otherwise they would fail only at start, with an obscure
 /// kernel error.

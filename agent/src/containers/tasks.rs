@@ -14,7 +14,7 @@ use crate::offload::blocking;
 use crate::record::TaskRef;
 use crate::task::Event;
 use crate::worker::{self, Action, Observed, ObservedContainer, VolumeWriter, first_revision};
-use crate::{Result, clock, signal};
+use crate::{Result, clock};
 
 /// The environment variable that passes the fencing token to a container.
 const FENCING_TOKEN: &str = "ORCA_FENCING_TOKEN";
@@ -146,10 +146,7 @@ impl ContainerManagerInner {
     fn create_task_container(self: &Arc<Self>, id: TaskId, desired: &Assignments) {
         let Some(task) = desired.tasks.get(&id) else { return };
         let task = &self.without_unavailable(self.expand_task(task, desired));
-        let signal = task.spec.container.stop_signal.as_deref().map_or(Ok(signal::TERM), signal::parse);
-        let created =
-            signal.and_then(|_| self.create_for_task(task, worker::desired_state_of(task, self.lease.is_held())));
-        match created {
+        match self.create_for_task(task, worker::desired_state_of(task, self.lease.is_held())) {
             Ok(()) => {
                 let created = self.state.lock().by_task(id);
                 if let Some(container) = created {

@@ -106,7 +106,7 @@ fn exec_process(
     let user = process.user_mut();
     let mut gids = user.additional_gids().clone().unwrap_or_default();
     // If the request names no user, reuse the container's numeric IDs, even if its passwd file has changed.
-    if let Some(requested) = &request.user {
+    if let Some(requested) = request.user.as_ref().filter(|user| !user.is_empty()) {
         let resolved = template.resolve_user(requested, root)?;
         user.set_uid(resolved.uid).set_gid(resolved.gid);
         gids = [resolved.additional_gids.as_slice(), &template.group_add].concat();
@@ -130,7 +130,7 @@ fn exec_process(
         process.set_capabilities(Some(built));
     }
     process.set_args(Some(request.args.clone())).set_env(Some(env)).set_terminal(Some(request.terminal));
-    if let Some(cwd) = &request.cwd {
+    if let Some(cwd) = request.cwd.as_ref().filter(|cwd| !cwd.is_empty()) {
         if !cwd.starts_with('/') {
             let source = std::io::Error::other("it must be an absolute path");
             return Err(ShimError::WorkingDirectory { path: cwd.clone(), source });
@@ -192,5 +192,19 @@ mod tests {
         assert_eq!(environment(&["A=1"]), ["HOME=/home", "A=1"]);
         drop(file);
         assert_eq!(environment(&[]), ["HOME=/home"]);
+    }
+
+    #[test]
+    fn empty_user_and_directory_select_those_of_the_container() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let process = json!({"cwd": "/tmp", "user": {"uid": 1000, "gid": 1000}, "env": ["HOME=/home"]});
+        std::fs::write(&file, json!({"process": process, "linux": {}}).to_string()).unwrap();
+        let template = ExecTemplate { config: file.path().into(), ..ExecTemplate::default() };
+
+        let request = serde_json::from_value(json!({"args": ["true"], "user": "", "cwd": ""})).unwrap();
+        let process = template.plan(std::process::id().cast_signed(), &request).unwrap().process;
+
+        assert_eq!(process.user().uid(), 1000);
+        assert_eq!(process.cwd().to_str(), Some("/tmp"));
     }
 }
