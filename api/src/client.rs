@@ -297,7 +297,6 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.node.v1.Node/InspectContainer",
     "orca.node.v1.Node/WaitContainer",
     "orca.node.v1.Node/SubscribeWait",
-    "orca.node.v1.Node/Logs",
     "orca.node.v1.Node/LogsBatched",
     "orca.node.v1.Node/FollowOutput",
     "orca.node.v1.Node/ListImages",

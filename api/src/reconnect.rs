@@ -8,7 +8,7 @@ use std::time::Duration;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-/// The window in milliseconds. Older releases neither send nor read it.
+/// The window in milliseconds.
 const HEADER: &str = "orca-reconnect-window";
 
 /// Adds `window` to a request or a refusal.

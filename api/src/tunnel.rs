@@ -46,7 +46,6 @@ const PROXIED_METHODS: &[&str] = &[
     "/orca.node.v1.Node/WaitContainer",
     "/orca.node.v1.Node/SubscribeWait",
     "/orca.node.v1.Node/ResizeContainer",
-    "/orca.node.v1.Node/Logs",
     "/orca.node.v1.Node/LogsBatched",
     "/orca.node.v1.Node/Attach",
     "/orca.node.v1.Node/CreateExec",

@@ -1,8 +1,7 @@
 //! Protocol version negotiation between releases. Pure.
 //!
 //! A release that changes the meaning of messages must also support the previous version, for as long as any cluster
-//! runs a release that needs it. Each side advertises a range of versions. The lowest version goes in the field where
-//! older releases sent their only version, and the highest goes in a separate field.
+//! runs a release that needs it. Each side advertises a range of versions.
 
 /// The supported versions of the session protocol between an agent and the managers.
 pub const SESSION: Versions = Versions { lowest: 1, highest: 1 };
@@ -75,7 +74,6 @@ mod tests {
             Versions::advertised(own.0, own.1)
                 .negotiate("this manager", ("the agent", Versions::advertised(other.0, other.1)))
         };
-        // Older releases send no highest version.
         for (own, other, version) in
             [((1, 1), (1, 0), 1), ((1, 2), (1, 0), 1), ((1, 2), (1, 5), 2), ((2, 3), (1, 2), 2)]
         {

@@ -9,13 +9,9 @@ use api::control::{ApplyStackRequest, PlanRequest};
 use crate::error::Result;
 use crate::plan::{DryRunStep, Plan};
 use crate::session::Session;
-use crate::version_skew;
 
 /// Asks the managers which steps a change would cause.
 pub async fn steps(session: &Session, change: Change) -> Result<Vec<DryRunStep>> {
-    if let Change::ApplyStack(request) = &change {
-        version_skew::warn_for_stack(session, request).await?;
-    }
     let reply = session.control().plan(PlanRequest { change: Some(change), save: false }).await?.into_inner();
     Ok(reply.steps.into_iter().map(DryRunStep::from).collect())
 }
@@ -23,7 +19,6 @@ pub async fn steps(session: &Session, change: Change) -> Result<Vec<DryRunStep>>
 /// Requests a plan from the managers. With `save`, the response includes an encrypted copy for `orca apply`.
 pub async fn plan(session: &Session, request: ApplyStackRequest, save: bool) -> Result<Plan> {
     let name = request.stack.as_ref().map(|stack| stack.name.clone()).unwrap_or_default();
-    version_skew::warn_for_stack(session, &request).await?;
     let request = PlanRequest { change: Some(Change::ApplyStack(request)), save };
     let reply = session.control().plan(request).await?.into_inner();
     reply.warnings.iter().for_each(|warning| session.reporter().warn(warning));

@@ -43,7 +43,6 @@ mod shared;
 mod stale_images;
 mod startup;
 mod state;
-pub mod version_skew;
 mod volumes;
 
 pub use deployment::Deployment;

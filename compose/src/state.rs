@@ -43,10 +43,6 @@ struct Assembler {
 impl Assembler {
     /// Applies a message, and returns the new snapshot unless the update continues in the next message.
     fn apply(&mut self, message: StackState) -> Result<Option<ProjectState>> {
-        // An older manager always sends the whole state.
-        if message.delta.is_none() {
-            *self = Self::default();
-        }
         let (state, delta) = (&mut self.state, message.delta.unwrap_or_default());
         if !delta.same_services {
             state.services = message.services.into_iter().map(Service::try_from).collect::<Result<_, api::Error>>()?;
@@ -128,8 +124,7 @@ impl ProjectState {
 
     /// Returns the tasks of a service without scanning those of the other services.
     pub fn service_tasks(&self, service: ServiceId) -> &[Task] {
-        // An older manager repeats a service that the request names twice. Its last position orders the tasks.
-        let position = |id: ServiceId| self.services.iter().rposition(|service| service.id == id);
+        let position = |id: ServiceId| self.services.iter().position(|service| service.id == id);
         let wanted = position(service);
         let rest = &self.tasks[self.tasks.partition_point(|task| position(task.service) < wanted)..];
         &rest[..rest.partition_point(|task| task.service == service)]
@@ -210,7 +205,6 @@ impl StateWatch {
         request: WatchStackRequest,
         retry: RetryWindow,
     ) -> Result<Self> {
-        let request = WatchStackRequest { deltas: true, ..request };
         let mut watcher = Watcher { control, request, states: None, assembler: Assembler::default(), retry };
         let first = watcher.next().await?;
         let rest = stream::try_unfold(watcher, |mut watcher| async move {
@@ -285,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn deltas_and_whole_states_give_complete_snapshots() {
+    fn deltas_give_complete_snapshots() {
         let mut assembler = Assembler::default();
         let mut apply = |slot: u32, waits: bool, delta: Option<StackDelta>| {
             let blocked = Vec::from_iter(waits.then(|| task(slot).id));
@@ -298,6 +292,5 @@ mod tests {
         assert_eq!(apply(2, true, Some(StackDelta::default())), Some((vec![1, 2], 2, 2)));
         let removal = StackDelta { removed_tasks: vec![task(1).id], ..Default::default() };
         assert_eq!(apply(2, false, Some(removal)), Some((vec![2], 0, 0)));
-        assert_eq!(apply(3, false, None), Some((vec![3], 0, 0)));
     }
 }

@@ -19,7 +19,7 @@ const MAX_CONCURRENT: usize = 16;
 /// Timeout per node. Pull progress is optional detail and not worth a longer wait.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns a description of each task's image pull. Omits tasks whose node does not respond or runs an older version.
+/// Returns a description of each task's image pull. Omits tasks whose node does not respond.
 pub async fn fetch_progress(client: &Connection, state: &ClusterState, tasks: &[&Task]) -> BTreeMap<TaskId, String> {
     let tasks: Vec<&Task> = tasks.iter().copied().filter(|task| task.status.state == TaskState::Preparing).collect();
     let node_ids: BTreeSet<NodeId> = tasks.iter().filter_map(|task| task.node).collect();

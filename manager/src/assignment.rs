@@ -243,8 +243,7 @@ fn prefixes(state: &State, network: &Network) -> BTreeMap<NodeId, Vec<IpSubnet>>
     prefixes
 }
 
-/// Returns the static addresses on a network: those in service specs, and those granted to nodes. Granted addresses are
-/// included so that older agents avoid them too.
+/// Returns the static addresses on a network: those in service specs, and those granted to nodes.
 fn static_addresses(state: &State, network: &Network) -> Vec<IpAddr> {
     let name = &network.spec.name;
     let attachments = state.services_on(name).flat_map(Service::attachments);

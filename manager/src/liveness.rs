@@ -26,8 +26,6 @@ impl Timing {
     fn for_size(state: &State, nodes: usize) -> Self {
         // There are few steps, because every agent reconnects at each.
         let (timeout_min, window) = match nodes {
-            // A leader of an older release would not wait for the longer leases.
-            _ if !state.has_feature_level(2) => (0, 0),
             0..=250 => (0, 0),
             251..=2_000 => (15, 2),
             _ => (30, 5),
@@ -258,9 +256,6 @@ mod tests {
         for node in (1..=251).map(id) {
             state.nodes.insert(node, Node::new(node, Meta::default(), Default::default(), NodeState::Down));
         }
-        state.cluster_mut().level = 1;
-        assert_eq!(timeout(&state), 5);
-        state.cluster_mut().level = 2;
         assert_eq!(timeout(&state), 15);
         state.nodes.modify(id(1), |node| node.state = NodeState::Unknown);
         assert_eq!(timeout(&state), 5);

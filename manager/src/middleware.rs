@@ -181,7 +181,6 @@ impl AuthProxyLayer {
             };
         }
         authz::check(&path, caller)?;
-        scope::check_supported(&request, || self.shared.store.snapshot())?;
         request.extensions_mut().insert(caller);
         if !authz::requires_leader(&path) {
             let request = request.map(|body| self.authorize_each_frame(body, &origin, path));

@@ -95,6 +95,7 @@ struct FakeAgent {
     tx: mpsc::Sender<AgentMessage>,
     rx: Streaming<ManagerMessage>,
     assignments: Assignments,
+    receiver: api::tables::AssignmentReceiver,
     sequence: u64,
 }
 
@@ -102,7 +103,7 @@ fn hello(protocol: u32) -> AgentMessage {
     let description =
         NodeDescription { hostname: "host".into(), nano_cpus: 2_000_000_000, memory: 1 << 30, ..Default::default() };
     let (node, description) = (node().to_string(), Some(description.into()));
-    let hello = Hello { protocol, node, description, supports_tunnels: true, ..Hello::default() };
+    let hello = Hello { protocol, node, description, ..Hello::default() };
     AgentMessage { message: Some(FromAgent::Hello(hello)) }
 }
 
@@ -124,7 +125,7 @@ impl FakeAgent {
         assert!(
             matches!(welcome, ToAgent::SessionAccepted(welcome) if welcome.protocol == 1 && welcome.heartbeat_period > 0)
         );
-        Self { tx, rx, assignments: Assignments::default(), sequence: 0 }
+        Self { tx, rx, assignments: Assignments::default(), receiver: Default::default(), sequence: 0 }
     }
 
     async fn send(&self, message: FromAgent) {
@@ -132,14 +133,19 @@ impl FakeAgent {
     }
 
     async fn receive(&mut self) {
-        let message = tokio::time::timeout(Duration::from_secs(10), self.rx.message()).await.expect("no assignments");
-        let Some(ToAgent::Assignments(assignments)) = message.unwrap().unwrap().message else {
-            panic!("a second welcome")
+        let assignments = loop {
+            let message = tokio::time::timeout(Duration::from_secs(10), self.rx.message()).await;
+            match message.expect("no assignments").unwrap().unwrap().message {
+                Some(ToAgent::Tables(tables)) => self.receiver.stage(tables).unwrap(),
+                Some(ToAgent::Assignments(assignments)) => break assignments,
+                other => panic!("unexpected message: {other:?}"),
+            }
         };
         assert_eq!(assignments.sequence, self.sequence + 1);
         assert_eq!(assignments.full, self.sequence == 0);
         self.sequence = assignments.sequence;
-        self.assignments.apply(assignments.diff.unwrap().try_into().unwrap());
+        let diff = assignments.diff.unwrap().try_into().unwrap();
+        self.assignments = Assignments::clone(&self.receiver.apply(node(), diff, assignments.full).unwrap());
         self.send(FromAgent::Acknowledge(Acknowledge { sequence: self.sequence })).await;
     }
 

@@ -99,10 +99,10 @@ fn golden(name: &str, config: &Value) {
         seccomp["syscalls"] = Value::from(seccomp["syscalls"].as_array().unwrap().len());
     }
     let text = serde_json::to_string_pretty(&config).unwrap() + "\n";
-    if std::env::var_os("ORCA_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("ORCA_BLESS").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
-    assert_eq!(text, std::fs::read_to_string(&path).unwrap(), "{path}; set ORCA_WRITE_GOLDEN=1 to regenerate it");
+    assert_eq!(text, std::fs::read_to_string(&path).unwrap(), "{path}; set ORCA_BLESS=1 to regenerate it");
 }
 
 #[test]

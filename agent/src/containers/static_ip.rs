@@ -156,13 +156,8 @@ impl ContainerManagerInner {
             self.state.lock().claims.reported.retain(|reported| *reported != claim);
             let detail = match status {
                 Some(ReservationStatus::Taken(holder)) => format!("belongs to {holder}: choose another address"),
-                Some(_) => {
-                    "is in the address block of a node that is not responding or runs an older version: choose another address"
-                        .into()
-                }
-                None => {
-                    "must be granted by the managers, but they are not responding or one of them runs an older version".into()
-                }
+                Some(_) => "is in the address block of a node that is not responding: choose another address".into(),
+                None => "must be granted by the managers, but they are not responding".into(),
             };
             let network = networks.get_by_id(claim.network).map(|network| network.name).unwrap_or_default();
             return Err(Error::NoAddress { network, reason: format!("address {} {detail}", claim.address) });

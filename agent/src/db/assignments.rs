@@ -16,7 +16,7 @@ use super::secret_store::SecretStore;
 use super::writer::{Change, Key};
 use crate::Result;
 
-/// The table of assignments. Databases from the first releases do not have it.
+/// The table of assignments.
 pub(crate) const ASSIGNED: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("assigned");
 /// The key of a marker row that shows that assignments have been stored. It distinguishes an empty set of tasks from no
 /// assignments.

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use api::agent as wire;
-use model::{Assignments, AssignmentsDiff, AttachConfig, Health, LocalNetwork, Task, TaskState, Timestamp};
+use model::{Assignments, AssignmentsDiff, Health, LocalNetwork, Task, TaskState, Timestamp};
 use prost::Message;
 
 use super::RECORD_FORMAT;
@@ -115,8 +115,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         publish_all,
         address_version,
         volumes_from,
-        // Omit the default value, so that the encoding matches records from the first releases.
-        attach_config: (attach != AttachConfig::default()).then(|| attach.into()),
+        attach_config: Some(attach.into()),
     }
     .encode_to_vec()
 }

@@ -39,7 +39,7 @@ const CACHE_BYTES: usize = 1 << 20;
 pub(crate) const META: TableDefinition<'static, &str, u64> = TableDefinition::new("meta");
 pub(crate) const CONTAINERS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("containers");
 pub(crate) const VOLUMES: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("volumes");
-/// The table of local-scope networks. Databases from the first releases do not have it.
+/// The table of local-scope networks.
 pub(crate) const LOCAL_NETWORKS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("local_networks");
 pub(crate) const NETWORKS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("networks");
 

@@ -18,7 +18,6 @@ pub(crate) fn record() -> ContainerRecord {
     ContainerRecord {
         id: ContainerId::from_random([0xab; 32]),
         name: "web-1".into(),
-        // The first release wrote this log configuration when no driver was specified.
         spec: ContainerSpec {
             image: "orca/demo".into(),
             tty: true,
@@ -351,7 +350,7 @@ async fn local_networks_table_is_added_to_old_database() {
 
 #[test]
 fn golden_format_1_record_round_trips() {
-    if std::env::var_os("ORCA_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("ORCA_BLESS").is_some() {
         std::fs::write(GOLDEN, codec::container(&record())).unwrap();
     }
     let bytes = std::fs::read(GOLDEN).unwrap();
@@ -396,7 +395,7 @@ fn restore(path: &Path, lines: &str) {
     transaction.commit().unwrap();
 }
 
-/// `ORCA_BLESS=1` writes the golden files only if they do not exist. A new format version gets new files.
+/// `ORCA_BLESS=1` rewrites the golden files.
 #[tokio::test]
 async fn golden_format_1_assignments_and_networks_are_readable() {
     let [golden, key] = ["assigned-1.txt", "contents-key-1.txt"].map(|name| Path::new(GOLDEN).with_file_name(name));
@@ -409,7 +408,7 @@ async fn golden_format_1_assignments_and_networks_are_readable() {
     };
     let own = local_network();
     let dir = tempfile::tempdir().unwrap();
-    if std::env::var_os("ORCA_BLESS").is_some() && !golden.exists() {
+    if std::env::var_os("ORCA_BLESS").is_some() {
         let path = dir.path().join("blessed.db");
         let (db, _) = Db::open(&path).unwrap();
         db.save_assigned(&assigned, true);

@@ -1,15 +1,11 @@
-//! Batches parsed log lines, either as individual records or as formatted text. Pure.
+//! Batches parsed log lines as formatted text. Pure.
 
 use std::collections::BTreeMap;
-
-use model::Timestamp;
 
 use super::line::Line;
 
 /// The approximate size of a text batch, in bytes.
 const TEXT_BATCH_BYTES: usize = 256 * 1024;
-/// The approximate number of records in a batch.
-const RECORDS_PER_BATCH: usize = 512;
 
 /// Collects log lines into batches.
 pub trait LogBatcher: Send + 'static {
@@ -21,37 +17,6 @@ pub trait LogBatcher: Send + 'static {
     fn is_full(&self) -> bool;
     /// Takes the current batch. Returns `None` if it is empty.
     fn take(&mut self) -> Option<Self::Batch>;
-}
-
-/// A log record: one line of output, or one part of a line that was too long.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Record {
-    /// The time at which the output was written.
-    pub at: Timestamp,
-    /// Whether the output came from standard error.
-    pub stderr: bool,
-    /// The output, including its trailing newline if it has one.
-    pub line: Vec<u8>,
-}
-
-/// A collector that produces individual records.
-#[derive(Debug, Default)]
-pub struct Records(Vec<Record>);
-
-impl LogBatcher for Records {
-    type Batch = Vec<Record>;
-
-    fn push(&mut self, line: Line<'_>) {
-        self.0.push(Record { at: line.at, stderr: line.stderr, line: line.text.to_vec() });
-    }
-
-    fn is_full(&self) -> bool {
-        self.0.len() >= RECORDS_PER_BATCH
-    }
-
-    fn take(&mut self) -> Option<Vec<Record>> {
-        Some(std::mem::take(&mut self.0)).filter(|records| !records.is_empty())
-    }
 }
 
 /// Consecutive output from one stream.
@@ -150,7 +115,7 @@ mod tests {
     use super::*;
 
     fn line<'a>(stderr: bool, text: &'a str, attrs: &'a str) -> Line<'a> {
-        Line { at: Timestamp(1), stamp: b"TIME", stderr, text: text.as_bytes(), attrs: attrs.as_bytes() }
+        Line { at: model::Timestamp(1), stamp: b"TIME", stderr, text: text.as_bytes(), attrs: attrs.as_bytes() }
     }
 
     #[test]

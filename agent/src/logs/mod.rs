@@ -22,7 +22,7 @@ use model::Timestamp;
 use tokio::sync::mpsc;
 
 use crate::{Error, Result};
-pub use batch::{LogBatcher, Record, Records, Text, TextChunk};
+pub use batch::{LogBatcher, Text, TextChunk};
 pub use line::Line;
 pub use reader::{Progress, Reader};
 

@@ -7,6 +7,37 @@ use proptest::prelude::*;
 
 use super::*;
 
+/// A log record: one line of output, or one part of a line that was too long.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Record {
+    /// The time at which the output was written.
+    at: Timestamp,
+    /// Whether the output came from standard error.
+    stderr: bool,
+    /// The output, including its trailing newline if it has one.
+    line: Vec<u8>,
+}
+
+/// A collector that produces individual records.
+#[derive(Debug, Default)]
+struct Records(Vec<Record>);
+
+impl LogBatcher for Records {
+    type Batch = Vec<Record>;
+
+    fn push(&mut self, line: line::Line<'_>) {
+        self.0.push(Record { at: line.at, stderr: line.stderr, line: line.text.to_vec() });
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.len() >= 512
+    }
+
+    fn take(&mut self) -> Option<Vec<Record>> {
+        Some(std::mem::take(&mut self.0)).filter(|records| !records.is_empty())
+    }
+}
+
 fn encode(at: i64, stderr: bool, text: &str) -> String {
     let stream = if stderr { "stderr" } else { "stdout" };
     let time = Timestamp(at).to_rfc3339();

@@ -41,7 +41,7 @@ pub async fn create_container(
         ports: ports.into_iter().map(TryInto::try_into).collect::<Result<_, api::Error>>()?,
         auto_remove,
         publish_all,
-        // Assume that clients of earlier releases attach to the containers they start.
+        // Assume that a client that sends no options attaches to the container.
         attach: attach_config.map_or(AttachConfig { stdin: true, ..AttachConfig::default() }, Into::into),
         task: None,
         contents: SecretPayloads { secrets: secrets.into_iter().map(SecretData::new).collect(), configs },

@@ -1,11 +1,10 @@
 //! Converts agent state to protobuf messages. Pure.
 
 use api::node as wire;
-use model::Timestamp;
 use net::plan::Family;
 
 use crate::health::Probe;
-use crate::logs::{Record, TextChunk};
+use crate::logs::TextChunk;
 use crate::record::{AttachmentView, ContainerView, MountView, TaskRef};
 
 pub fn container(view: ContainerView) -> wire::Container {
@@ -102,8 +101,4 @@ fn probe(Probe { start, end, exit_code, output }: Probe) -> wire::HealthcheckRes
 
 pub fn log_batch(runs: Vec<TextChunk>) -> wire::LogBatch {
     wire::LogBatch { runs: runs.into_iter().map(|TextChunk { stderr, text }| wire::LogRun { stderr, text }).collect() }
-}
-
-pub fn log_record(Record { at: Timestamp(at), stderr, line }: Record) -> wire::LogRecord {
-    wire::LogRecord { at, stderr, line }
 }

@@ -10,22 +10,11 @@ use tonic::Status;
 use super::{NodeService, ResponseStream, convert};
 use crate::bundle::logging::has_log_files;
 use crate::containers::ContainerManager;
-use crate::logs::{self, LogBatcher, Query, Record, Records, Text};
+use crate::logs::{self, LogBatcher, Query, Text, TextChunk};
 use crate::{Error, Result};
 
-/// Number of single-line messages buffered for a slow client.
-const LINE_CAPACITY: usize = 256;
 /// Number of batched messages buffered for a slow client.
 const BATCH_CAPACITY: usize = 4;
-
-/// Streams logs with one line per message, for clients that predate [`logs_batched`].
-pub async fn logs(
-    service: &NodeService,
-    request: wire::LogsRequest,
-) -> Result<ResponseStream<wire::LogRecord>, Status> {
-    let messages = |records: Vec<Record>| records.into_iter().map(convert::log_record).collect();
-    Ok(forward(open(service, &request, Records::default())?, LINE_CAPACITY, messages))
-}
 
 /// Streams logs in batches of lines that are already formatted for display.
 pub async fn logs_batched(
@@ -33,7 +22,7 @@ pub async fn logs_batched(
     request: wire::LogsRequest,
 ) -> Result<ResponseStream<wire::LogBatch>, Status> {
     let collect = Text::new(request.timestamps, request.details);
-    Ok(forward(open(service, &request, collect)?, BATCH_CAPACITY, |runs| vec![convert::log_batch(runs)]))
+    Ok(forward(open(service, &request, collect)?))
 }
 
 fn open<C: LogBatcher>(
@@ -66,12 +55,8 @@ fn open<C: LogBatcher>(
 }
 
 /// Converts log batches to messages and streams them to the client.
-fn forward<B: Send + 'static, T: Send + 'static>(
-    mut batches: mpsc::Receiver<Result<B>>,
-    capacity: usize,
-    messages: impl Fn(B) -> Vec<T> + Send + 'static,
-) -> ResponseStream<T> {
-    let (sender, receiver) = mpsc::channel(capacity);
+fn forward(mut batches: mpsc::Receiver<Result<Vec<TextChunk>>>) -> ResponseStream<wire::LogBatch> {
+    let (sender, receiver) = mpsc::channel(BATCH_CAPACITY);
     tokio::spawn(async move {
         loop {
             let batch = tokio::select! {
@@ -79,14 +64,8 @@ fn forward<B: Send + 'static, T: Send + 'static>(
                 () = sender.closed() => None,
             };
             let Some(batch) = batch else { return };
-            let messages: Vec<Result<T, Status>> = match batch {
-                Ok(batch) => messages(batch).into_iter().map(Ok).collect(),
-                Err(error) => vec![Err(error.into())],
-            };
-            for message in messages {
-                if sender.send(message).await.is_err() {
-                    return;
-                }
+            if sender.send(batch.map(convert::log_batch).map_err(Status::from)).await.is_err() {
+                return;
             }
         }
     });

@@ -131,7 +131,6 @@ macro_rules! delegate {
     ($($module:ident :: $name:ident ($request:ty) -> $reply:ty;)+) => {
         #[tonic::async_trait]
         impl node_server::Node for NodeService {
-            type LogsStream = ResponseStream<wire::LogRecord>;
             type LogsBatchedStream = ResponseStream<wire::LogBatch>;
             type AccessLogsStream = ResponseStream<wire::AccessLogBatch>;
             type FollowOutputStream = ResponseStream<wire::LiveOutput>;
@@ -174,7 +173,6 @@ delegate! {
     wait::subscribe_wait(wire::WaitContainerRequest) -> ResponseStream<wire::WaitContainerResponse>;
     wait::wait_container(wire::WaitContainerRequest) -> wire::WaitContainerResponse;
     containers::resize_container(wire::ResizeContainerRequest) -> wire::ResizeContainerResponse;
-    logs::logs(wire::LogsRequest) -> ResponseStream<wire::LogRecord>;
     logs::logs_batched(wire::LogsRequest) -> ResponseStream<wire::LogBatch>;
     access_logs::access_logs(wire::AccessLogsRequest) -> ResponseStream<wire::AccessLogBatch>;
     live_output::follow_output(wire::FollowOutputRequest) -> ResponseStream<wire::LiveOutput>;

@@ -27,8 +27,6 @@ pub fn hello(node: NodeId, description: NodeDescription, table_digests: Vec<u8>,
         node: node.to_string(),
         description: Some(super::outgoing::description(description)),
         is_clone,
-        supports_tunnels: true,
-        supports_tables: true,
         table_digests,
     })
 }
@@ -61,7 +59,6 @@ pub async fn await_handshake(incoming: &mut tonic::Streaming<ManagerMessage>) ->
         Some(ManagerMessage {
             message: Some(FromManager::SessionAccepted(SessionAccepted { protocol, heartbeat_period, .. })),
         }) => {
-            // Managers of earlier releases report their only version, regardless of what the agent supports.
             let agreed = SESSION.negotiate("this agent", ("the manager", Versions::advertised(protocol, 0)));
             agreed.map_err(|error| Error::Session(error.to_string()))?;
             Ok(Duration::from_nanos(heartbeat_period).max(Duration::from_millis(10)))

@@ -43,8 +43,7 @@ pub struct Session {
     pub input: SessionInput,
 }
 
-/// The reading half of a session. If it is not read, the shim stops reading too and the process blocks. Shims of
-/// earlier releases instead disconnect slow attached clients with [`Event::Dropped`].
+/// The reading half of a session. If it is not read, the shim stops reading too and the process blocks.
 #[derive(Debug)]
 pub struct SessionOutput {
     reader: Reader,

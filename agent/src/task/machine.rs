@@ -150,8 +150,7 @@ impl StateMachine {
             post_start_passed,
             pre_stop_finished,
             post_start_killed: false,
-            // Earlier daemons marked the task as failed while the container was still running.
-            post_start_failed: post_start_failed || task_state == TaskState::Failed,
+            post_start_failed,
             user_signaled,
             pre_stop_deadline: None,
             stopped_unhealthy,

@@ -1,10 +1,8 @@
 //! Reads the lists of the control API page by page.
-//!
-//! An older manager ignores some filters and sends everything in one page, so callers must accept additional objects.
 
 use std::collections::BTreeMap;
 
-use model::{Network, Node, Service, Task, TaskCounts, Timestamp};
+use model::{Network, Service, Task, TaskCounts};
 use tonic::Status;
 
 use super::PolicyChannel;
@@ -51,8 +49,6 @@ impl ControlClient<PolicyChannel> {
             request.page_token = page.next_page_token;
         }
         list.tasks.sort_by_cached_key(|task| task.id);
-        // An older manager that becomes the leader between two pages starts over.
-        list.tasks.dedup_by_key(|task| task.id);
         Ok(list)
     }
 
@@ -61,42 +57,18 @@ impl ControlClient<PolicyChannel> {
         Ok(self.service_pages(request).await?.into_iter().map(|(service, _)| service).collect())
     }
 
-    /// Returns the services of `stack`, or all services, with their task counts. `now` is needed only if the manager is
-    /// too old to count tasks.
-    pub async fn counted_services(
-        &mut self,
-        stack: Option<String>,
-        now: Timestamp,
-    ) -> Result<Vec<(Service, TaskCounts)>, Status> {
-        let request = ListServicesRequest { stack: stack.clone(), count_tasks: true, ..Default::default() };
-        let services = self.service_pages(request).await?;
-        let (mut tasks, mut nodes) = (Vec::new(), BTreeMap::new());
-        if services.iter().any(|(_, counts)| counts.is_none()) {
-            tasks = self.tasks(ListTasksRequest { stack, ..Default::default() }).await?.tasks;
-            for node in self.cluster_with_all_nodes().await?.nodes {
-                let node = Node::try_from(node)?;
-                nodes.insert(node.id, node);
-            }
-        }
-        let is_running = |task: &Task| task.counts_as_running(task.node.and_then(|id| nodes.get(&id)), now);
-        let counted = services.into_iter().map(|(service, counts)| {
-            let own = Vec::from_iter(tasks.iter().filter(|task| task.service == service.id));
-            let counts = counts.unwrap_or_else(|| TaskCounts::new(&service, &own, is_running));
-            (service, counts)
-        });
-        Ok(counted.collect())
+    /// Returns the services of `stack`, or all services, with their task counts.
+    pub async fn counted_services(&mut self, stack: Option<String>) -> Result<Vec<(Service, TaskCounts)>, Status> {
+        self.service_pages(ListServicesRequest { stack, count_tasks: true, ..Default::default() }).await
     }
 
-    async fn service_pages(
-        &mut self,
-        mut request: ListServicesRequest,
-    ) -> Result<Vec<(Service, Option<TaskCounts>)>, Status> {
+    async fn service_pages(&mut self, mut request: ListServicesRequest) -> Result<Vec<(Service, TaskCounts)>, Status> {
         let mut services = BTreeMap::new();
         request.page_token = Some(String::new());
         while request.page_token.is_some() {
             let mut page = self.list_services(request.clone()).await?.into_inner();
             for service in page.services {
-                let counts = page.counts.remove(&service.id).map(TaskCounts::from);
+                let counts = TaskCounts::from(page.counts.remove(&service.id).unwrap_or_default());
                 let service = Service::try_from(service)?;
                 services.insert(service.id, (service, counts));
             }
@@ -132,8 +104,7 @@ impl ControlClient<PolicyChannel> {
         let request = |token| GetClusterRequest { page_token: Some(token), nodes: nodes.clone() };
         let mut all = self.get_cluster(request(String::new())).await?.into_inner();
         while let Some(token) = all.next_page_token.take() {
-            let mut page = self.get_cluster(request(token)).await?.into_inner();
-            page.nodes.retain(|node| all.nodes.last().is_none_or(|last| node.id > last.id));
+            let page = self.get_cluster(request(token)).await?.into_inner();
             all.nodes.extend(page.nodes);
             all.next_page_token = page.next_page_token;
         }

@@ -312,8 +312,7 @@ impl TryFrom<types::ClusterSpec> for model::ClusterSpec {
 impl control::UpdateClusterRequest {
     /// Applies the request to `before` and returns the new settings.
     ///
-    /// A request carries both the individual changes and a complete `spec` for older managers. If any individual field
-    /// is set, `spec` is ignored, because another client may have changed the other settings in the meantime.
+    /// A request carries either individual changes or a complete `spec`, which is ignored if any other field is set.
     ///
     /// # Errors
     /// Returns an error if `spec` or a port is invalid.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    WireEnum, from_wire_list, map_values, nanos, or_default, parse_field, parse_list, security, string_list, strings,
+    WireEnum, from_wire_list, map_values, nanos, or_default, parse_field, parse_list, string_list, strings,
     to_wire_list,
 };
 use crate::{Error, types};
@@ -99,10 +99,8 @@ impl From<model::ContainerSpec> for types::ContainerSpec {
             devices: to_wire_list(devices),
             device_requests: to_wire_list(device_requests),
             resources: Some(resources.into()),
-            pid: security::legacy_pid(&pid).number(),
-            ipc: security::legacy_ipc(&ipc).number(),
-            pid_mode: security::pid_text(&pid),
-            ipc_mode: security::ipc_text(&ipc),
+            pid: pid.to_string(),
+            ipc: ipc.to_string(),
             uts: uts.number(),
             userns: userns.number(),
             cgroupns: cgroupns.number(),
@@ -167,8 +165,6 @@ impl TryFrom<types::ContainerSpec> for model::ContainerSpec {
             log,
             exposed,
             init,
-            pid_mode,
-            ipc_mode,
             uts,
             userns,
             cgroupns,
@@ -216,8 +212,8 @@ impl TryFrom<types::ContainerSpec> for model::ContainerSpec {
             devices: from_wire_list(devices)?,
             device_requests: from_wire_list(device_requests)?,
             resources: or_default(resources)?,
-            pid: security::decode_pid(pid, pid_mode)?,
-            ipc: security::decode_ipc(ipc, ipc_mode)?,
+            pid: parse_field("container.pid", pid)?,
+            ipc: parse_field("container.ipc", ipc)?,
             uts: WireEnum::from_number("container.uts", uts)?,
             userns: WireEnum::from_number("container.userns", userns)?,
             cgroupns: WireEnum::from_number("container.cgroupns", cgroupns)?,

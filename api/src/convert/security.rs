@@ -1,54 +1,6 @@
-//! Conversions for namespace modes and security options. The legacy `pid` and `ipc` fields can only express `private`
-//! and `host`, so other modes are sent in `pid_mode` and `ipc_mode`, in Docker's syntax.
+//! Conversions for security options.
 
-use model::{IpcMode, NamespaceMode, PidMode};
-
-use super::{WireEnum, parse_field};
 use crate::{Error, types};
-
-/// Returns the value of the legacy `pid` wire field, which can only express `Host` and `Private`.
-pub fn legacy_pid(mode: &PidMode) -> NamespaceMode {
-    if *mode == PidMode::Host { NamespaceMode::Host } else { NamespaceMode::Private }
-}
-
-/// Returns the value of the legacy `ipc` wire field, which can only express `Host` and `Private`.
-pub fn legacy_ipc(mode: &IpcMode) -> NamespaceMode {
-    if *mode == IpcMode::Host { NamespaceMode::Host } else { NamespaceMode::Private }
-}
-
-/// Returns the value of the `pid_mode` field, which is empty if the legacy field can express the mode.
-pub fn pid_text(mode: &PidMode) -> String {
-    match mode {
-        PidMode::Private | PidMode::Host => String::new(),
-        PidMode::Container(_) => mode.to_string(),
-    }
-}
-
-/// Returns the value of the `ipc_mode` field, which is empty if the legacy field can express the mode.
-pub fn ipc_text(mode: &IpcMode) -> String {
-    match mode {
-        IpcMode::Private | IpcMode::Host => String::new(),
-        IpcMode::None | IpcMode::Shareable | IpcMode::Container(_) => mode.to_string(),
-    }
-}
-
-/// Decodes the PID mode from the legacy `pid` field and `pid_mode`.
-pub fn decode_pid(old: i32, mode: String) -> Result<PidMode, Error> {
-    match (NamespaceMode::from_number("container.pid", old)?, mode.as_str()) {
-        (NamespaceMode::Host, "") => Ok(PidMode::Host),
-        (NamespaceMode::Private, "") => Ok(PidMode::Private),
-        _ => parse_field("container.pid_mode", mode),
-    }
-}
-
-/// Decodes the IPC mode from the legacy `ipc` field and `ipc_mode`.
-pub fn decode_ipc(old: i32, mode: String) -> Result<IpcMode, Error> {
-    match (NamespaceMode::from_number("container.ipc", old)?, mode.as_str()) {
-        (NamespaceMode::Host, "") => Ok(IpcMode::Host),
-        (NamespaceMode::Private, "") => Ok(IpcMode::Private),
-        _ => parse_field("container.ipc_mode", mode),
-    }
-}
 
 impl From<model::SecurityOptions> for types::SecurityOptions {
     fn from(security: model::SecurityOptions) -> Self {

@@ -43,7 +43,7 @@ fn errors_name_the_field_and_the_value() {
         (service(|spec| spec.ports[0].host_ip = Some("localhost".into())), "port.host_ip cannot be \"localhost\""),
         (service(|spec| spec.ports[0].protocol = 3), "port.protocol cannot be \"3\""),
         (service(|spec| spec.endpoint_mode = -1), "service.endpoint_mode cannot be \"-1\""),
-        (container(|spec| spec.pid = 2), "container.pid cannot be \"2\""),
+        (container(|spec| spec.uts = 2), "container.uts cannot be \"2\""),
         (container(|spec| spec.dns = vec!["dns".into()]), "container.dns cannot be \"dns\""),
         (container(|spec| spec.mounts[0].source = None), "no mount.source"),
         (container(|spec| spec.extra_hosts[0].address = "host-gateway".into()), "host_entry.address cannot be"),

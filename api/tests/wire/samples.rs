@@ -1,4 +1,4 @@
-//! The sample values for the version 1 golden files. No field has its default value, so every field number is covered.
+//! The sample values for the golden files.
 
 use std::time::Duration;
 
@@ -120,7 +120,7 @@ fn container(test: HealthTest) -> ContainerSpec {
         },
         pid: PidMode::Host,
         ipc: IpcMode::Host,
-        // These fields were added after version 1. The round-trip tests that use `strategies` cover them.
+        // The round-trip tests that use `strategies` cover the remaining fields.
         uts: NamespaceMode::Private,
         userns: NamespaceMode::Private,
         cgroupns: CgroupnsMode::Default,
@@ -162,7 +162,7 @@ fn member() -> Option<StackMember> {
     Some(StackMember { stack: text("shop"), key: text("web") })
 }
 
-/// Returns a service spec with every version 1 field set.
+/// Returns a service spec with most fields set.
 pub fn service_spec() -> ServiceSpec {
     let attachment = AttachmentSpec {
         network: text("shop_front"),
@@ -186,7 +186,6 @@ pub fn service_spec() -> ServiceSpec {
         schedule: None,
         depends_on: map([("db", dependency)]),
         placement: Placement { node: Some(NodeId::from_random(13)), ..Placement::default() },
-        // These fields were added later, so the golden messages of this version do not contain them.
         step_of: None,
         update: None,
         rollback: None,
@@ -249,7 +248,7 @@ fn task_with(id: u128, spec: TaskSpec) -> Task {
     }
 }
 
-/// Returns a task with every version 1 field set.
+/// Returns a task with most fields set.
 pub fn task() -> Task {
     let test = HealthTest::Exec(strings(&["/probe", "--fast"]));
     task_with(21, TaskSpec { container: container(test), network: NetworkMode::Host, ..TaskSpec::default() })
@@ -325,7 +324,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
     }
 }
 
-/// Returns the version 2 sample, which adds the WireGuard mesh.
+/// Returns a diff that also has the WireGuard mesh.
 pub fn mesh_diff() -> AssignmentsDiff {
     let mut diff = assignments_diff();
     let node = NodeId::from_random(35);
@@ -347,14 +346,14 @@ pub fn mesh_diff() -> AssignmentsDiff {
     AssignmentsDiff { removed_peers: vec![NodeId::from_random(36)], data_path_port: Some(Some(2378)), ..diff }
 }
 
-/// Returns the version 3 sample, which adds image serving between nodes.
+/// Returns a diff that also has image serving between nodes.
 pub fn images_diff() -> AssignmentsDiff {
     let mut diff = mesh_diff();
     diff.upserts.peers.values_mut().for_each(|end| end.images = Some("192.0.2.7:2377".parse().unwrap()));
     diff
 }
 
-/// Returns the version 4 sample, which adds the standalone containers of other nodes.
+/// Returns a diff that also has the standalone containers of other nodes.
 pub fn peer_endpoints_diff() -> AssignmentsDiff {
     let mut diff = images_diff();
     let addresses = vec!["10.4.0.130".parse().unwrap()];

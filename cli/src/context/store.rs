@@ -64,8 +64,7 @@ impl Context {
 #[serde(default, rename_all = "camelCase")]
 struct Config {
     orca_context: Option<String>,
-    /// The fallback if `orca_context` is not set. Earlier releases stored the current context under this key, and
-    /// Docker uses it for its own current context.
+    /// Docker's current context, which applies if `orca_context` is not set.
     current_context: String,
 }
 

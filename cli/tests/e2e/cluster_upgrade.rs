@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::cluster::{node_ls, task_nodes, with_busybox};
+use crate::cluster::{node_ls, with_busybox};
 use crate::hosts::{Cluster, Host};
 use crate::traffic::start_load;
 
@@ -151,8 +151,6 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     with_busybox(&cluster);
     cluster.form(3, 0);
     cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 1) == 3);
-    // `swarm join --import` needs a feature that the older managers lack, so the node cannot join yet and keeps its
-    // local state.
     let fourth = cluster.host(4);
     let file = tempfile::NamedTempFile::new().unwrap();
     let text = "services:\n  a:\n    image: busybox\n    command: sleep 600\n    stop_grace_period: 0s\n";
@@ -162,17 +160,13 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     assert!(fourth.orca_with(&["secret", "create", "key", "-"], "tiger").status.success());
     let container = fourth.ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]);
     assert_eq!(feature_level(cluster.host(2)), "0");
-    let external = ["swarm", "ca", "--rotate", "--external-ca", "protocol=cfssl,url=https://10.77.0.9"];
-    assert!(cluster.host(2).fails(&external).contains("not all managers support external CAs yet"));
     let mut labels = Vec::new();
     for (turn, number) in [2, 3, 1].into_iter().enumerate() {
         for via in 1..=3 {
             labels.push(format!("turn{turn}by{via}"));
             write_label(cluster.host(via), labels.last().unwrap());
         }
-        let token = cluster.host(1).ok(&["swarm", "join-token", "-q", "worker"]);
-        let error = cluster.host(4).fails(&["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"]);
-        assert!(error.contains("import approvals, which not all managers support yet"), "{error}");
+        assert_eq!(feature_level(cluster.host(number)), "0");
         // Keep writing through another manager during the restart.
         let other = cluster.host(number % 3 + 1);
         let mut writer = Command::new("sh");
@@ -185,7 +179,7 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
         assert!(written.status.success(), "{written:?}");
         labels.extend(String::from_utf8_lossy(&written.stdout).lines().map(str::to_owned));
     }
-    // All managers now support imports. The node joins without restarting its container.
+    // The last upgrade raises the level. A new node joins without restarting its container.
     let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let join = ["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"];
@@ -204,107 +198,4 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     assert_three_managers_agree(first);
     let written = first.ok(&["node", "inspect", "-f", "{{json .Spec.Labels}}", "host1"]);
     assert!(labels.iter().all(|label| written.contains(label)), "{written}");
-}
-
-/// Deploys a stack whose tasks run the script `name` in `dir`. Returns the command's stderr.
-fn deploy_release(host: &Host, dir: &Path, name: &str) -> String {
-    write_executable(&dir.join(name), b"#!/bin/sh\nwhile :; do sleep 600; done\n");
-    let text = format!(
-        "services:
-  web:
-    image: busybox
-    command: /s/{name}
-    environment: [HAS_NO_VALUE]
-    volumes: ['{}:/s']
-    network_mode: none
-    stop_grace_period: 0s
-    deploy:
-      replicas: 4
-      update_config: {{parallelism: 4, monitor: 500ms, failure_action: rollback}}
-      rollback_config: {{parallelism: 4, monitor: 100ms}}
-",
-        dir.display()
-    );
-    let file = dir.join("stack.yml");
-    std::fs::write(&file, text).unwrap();
-    let output = host.orca(&["stack", "deploy", "-c", file.to_str().unwrap(), "shop"]);
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8_lossy(&output.stderr).into_owned()
-}
-
-/// Returns the host name and PID of every process of release `name`.
-fn release_processes(cluster: &Cluster, name: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    for host in &cluster.hosts {
-        let output = host.command("pgrep").args(["-f", &format!("^/bin/sh /s/{name}$")]).output().unwrap();
-        found.extend(String::from_utf8_lossy(&output.stdout).lines().map(|pid| format!("{} {pid}", host.name())));
-    }
-    found
-}
-
-/// If `ORCA_PREVIOUS=/path/to/orca` is set, the nodes start with that earlier binary. In any case, they start limited
-/// to the previous feature level.
-#[test]
-fn stack_deploy_and_rollback_work_at_previous_feature_level() {
-    let before = (api::feature_level::LEVEL - 1).to_string();
-    let previous = std::env::var_os("ORCA_PREVIOUS").map(|path| std::fs::canonicalize(path).unwrap());
-    let program = previous.unwrap_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_orca")));
-    let args = ["--feature-level", before.as_str()];
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::empty(&program, None);
-    (0..4).for_each(|_| cluster.add(&args));
-    with_busybox(&cluster);
-    cluster.form(3, 1);
-    let wait_until_healthy = |cluster: &Cluster, via: usize| {
-        let host = cluster.host(via);
-        let ready = || node_ls(host).iter().filter(|line| line.contains(" Ready ")).count();
-        let verifies = || host.orca(&["swarm", "verify"]).status.success();
-        cluster.wait_for("all nodes are ready and the managers agree", || {
-            reachable_managers(cluster, via) == 3 && ready() == 4 && verifies()
-        });
-    };
-    let upgrade = |cluster: &mut Cluster, number: usize| {
-        restart_with_current_version(cluster, number);
-        wait_until_healthy(cluster, 2);
-    };
-    let wait_for_counts = |cluster: &Cluster, counts: [usize; 2]| {
-        let now = || ["one", "two"].map(|name| release_processes(cluster, name).len());
-        cluster.wait_for(&format!("the two releases have {counts:?} tasks running"), || now() == counts);
-    };
-    wait_until_healthy(&cluster, 1);
-    deploy_release(cluster.host(1), dir.path(), "one");
-    assert_eq!(task_nodes(cluster.host(1)), ["host1", "host2", "host3", "host4"]);
-    // The leader still runs the older version. Feature level 1 cannot unset a variable.
-    upgrade(&mut cluster, 2);
-    let (second, warning) = (cluster.host(2), "service shop_web keeps the image's value of HAS_NO_VALUE");
-    let stderr = deploy_release(second, dir.path(), "two");
-    assert_eq!(stderr.matches(warning).count(), 1, "{stderr}");
-    let create = "service create -d --name idle --replicas 0 --network none -e HAS_NO_VALUE busybox";
-    let output = second.orca(&create.split(' ').collect::<Vec<_>>());
-    assert!(output.status.success(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("service idle keeps the image's value"), "{output:?}");
-    second.ok(&["service", "scale", "shop_web=5"]);
-    wait_for_counts(&cluster, [0, 5]);
-    second.ok(&["stack", "rollback", "shop", "1"]);
-    wait_for_counts(&cluster, [4, 0]);
-    assert_three_managers_agree(second);
-    // At feature level 1 a rollback is an ordinary update. If it fails, it is itself rolled back and the command fails.
-    upgrade(&mut cluster, 1);
-    std::fs::remove_file(dir.path().join("two")).unwrap();
-    let output = cluster.host(2).orca(&["stack", "rollback", "shop", "2"]);
-    assert_eq!(output.status.code(), Some(123), "{output:?}");
-    wait_for_counts(&cluster, [4, 0]);
-    assert_eq!(feature_level(cluster.host(2)), before);
-    assert_three_managers_agree(cluster.host(2));
-    // Upgrade the last manager. Raising the feature level restarts no container, and the old worker still runs its
-    // assignments.
-    let processes = release_processes(&cluster, "one");
-    upgrade(&mut cluster, 3);
-    let second = cluster.host(2);
-    cluster.wait_for("the feature level is raised", || feature_level(second) == api::feature_level::LEVEL.to_string());
-    assert_eq!(release_processes(&cluster, "one"), processes);
-    let stderr = deploy_release(second, dir.path(), "two");
-    assert!(!stderr.contains(warning), "{stderr}");
-    wait_for_counts(&cluster, [0, 4]);
-    assert_three_managers_agree(second);
 }

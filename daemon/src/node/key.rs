@@ -85,10 +85,6 @@ impl ClusterNode {
             self.store_key_unencrypted().map_err(internal)?;
             return Ok(true);
         }
-        // Managers of the previous release do not support a separate agent key, so leave the node key unencrypted.
-        if manager.feature_level() == 0 {
-            return Ok(true);
-        }
         let is_older = |membership: &MembershipState| {
             membership.for_agent.as_ref().is_none_or(|certificate| certificate.issued_at < membership.issued_at)
         };

@@ -82,7 +82,6 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.node.v1.Node/InspectContainer", VIEWER.redact::<node::Container>()),
     ("/orca.node.v1.Node/WaitContainer", VIEWER.redact::<node::WaitContainerResponse>()),
     ("/orca.node.v1.Node/SubscribeWait", VIEWER.redact::<node::WaitContainerResponse>()),
-    ("/orca.node.v1.Node/Logs", VIEWER.restrict::<node::LogsRequest>()),
     ("/orca.node.v1.Node/LogsBatched", VIEWER.restrict::<node::LogsRequest>()),
     ("/orca.node.v1.Node/AccessLogs", VIEWER),
     ("/orca.node.v1.Node/ListImages", VIEWER.redact::<node::ListImagesResponse>()),

@@ -305,7 +305,6 @@ mod tests {
     #[test]
     fn shutdown_in_a_large_cluster_outlasts_the_reconnects_after_a_failover() {
         let (mut world, _) = stopping_task();
-        world.state.cluster_mut().level = 2;
         for id in (4..=2001).map(node) {
             world
                 .state

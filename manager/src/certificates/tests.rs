@@ -185,7 +185,7 @@ fn deployer_gets_local_certificates_only_for_local_names() {
 }
 
 #[test]
-fn commands_and_state_round_trip_and_need_feature_level_two() {
+fn commands_and_state_round_trip() {
     let mut world = cluster([HOST.into()]);
     let (now, text) = (world.now, String::from);
     let pair = issue(HOST, now).pair;
@@ -217,7 +217,6 @@ fn commands_and_state_round_trip_and_need_feature_level_two() {
     commands.push(put("k", record(AcmeChallenge::Http { token: text("l"), key_authorization: text("m") }), u64::MAX));
     let entry = Entry::new(now, commands);
     assert_eq!(codec::decode_entry(&codec::encode_entry(&entry)).unwrap(), entry);
-    assert!(codec::check_entry(1, &codec::encode_entry(&entry)).is_err());
     world.apply(entry.commands);
     assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).unwrap().certificates, world.state.certificates);
 }

@@ -225,7 +225,7 @@ mod tests {
             let expected =
                 Vec::from_iter(state.tasks.in_order().filter(|it| is_wanted(it)).map(|it| it.id.to_string()));
             assert_eq!(listed, expected, "{request:?}");
-            assert_eq!(tasks(state, &request, BTreeMap::new).unwrap().tasks.len(), expected.len(), "an older client");
+            assert_eq!(tasks(state, &request, BTreeMap::new).unwrap().tasks.len(), expected.len(), "without paging");
         };
         let (all, nodes) = (ListTasksRequest::default, vec![some.node.unwrap().to_string()]);
         check(all(), &|_| true);

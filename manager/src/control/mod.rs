@@ -514,12 +514,12 @@ impl Control for ControlApi {
         &self,
         request: Request<WatchStackRequest>,
     ) -> Result<Response<Self::WatchStackStream>, Status> {
-        let WatchStackRequest { stack, services, deltas } = request.into_inner();
+        let WatchStackRequest { stack, services } = request.into_inner();
         let services = services.iter().map(|service| parse(service)).collect::<Result<Vec<ServiceId>, Status>>()?;
         if !services.is_empty() {
-            return Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Services(services), deltas)));
+            return Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Services(services))));
         }
         model::check_project_name(&stack).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack), deltas)))
+        Ok(Response::new(watch::watch(self.store.clone(), WatchTarget::Stack(stack))))
     }
 }

@@ -152,10 +152,6 @@ pub async fn rotate_ca(api: &ControlApi, request: RotateCaRequest) -> Result<Rot
         if next.signer == signer && (certificate.is_empty() || digest(&certificate) == digest(&next.ca)) {
             return Ok(RotateCaResponse {});
         }
-        if !state.has_feature_level(1) {
-            let reason = "another CA rotation is in progress: wait until `orca swarm ca --rotate` finishes";
-            return Err(Status::failed_precondition(reason));
-        }
     }
     if !signer.is_empty() && certificate.is_empty() && identity.signer.is_empty() {
         return Err(Status::invalid_argument("the external CA's certificate is required: specify it with cacert=FILE"));

@@ -48,7 +48,7 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
     };
     let (stack, mut command) = match change {
         Change::ApplyStack(request) => {
-            let apply = stacks::parse_apply_request(&state, request)?;
+            let apply = stacks::parse_apply_request(request)?;
             (apply.stack.name.clone(), Command::ApplyStack(Box::new(apply)))
         }
         Change::RemoveStack(request) => {
@@ -59,7 +59,7 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
             let command = intent_command(request)?;
             (stack_of(&state, &command).unwrap_or_default(), command)
         }
-        Change::UpdateService(request) => (String::new(), services::update_command(&state, request)?),
+        Change::UpdateService(request) => (String::new(), services::update_command(request)?),
         Change::RunJob(request) => (String::new(), Command::RunJob { service: parse(&request.service)?, request: 0 }),
         Change::RollbackStack(request) => {
             let release =

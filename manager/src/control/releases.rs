@@ -124,11 +124,7 @@ pub async fn rollback(api: &ControlApi, request: RollbackStackRequest) -> Result
     // If no new release was recorded, the stack is unchanged.
     let release =
         last(&applied.after).map_or(release, |last| if last.rollback_of > 0 { last.rollback_of } else { last.number });
-    Ok(RollbackStackResponse {
-        release,
-        version: applied.after.version,
-        as_rollback: applied.after.has_feature_level(2),
-    })
+    Ok(RollbackStackResponse { release, version: applied.after.version })
 }
 
 #[cfg(test)]

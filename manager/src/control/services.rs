@@ -8,21 +8,15 @@ use model::{ContainerSpec, MountSource, ServiceSpec};
 use tonic::Status;
 
 use super::{ControlApi, parse, to_status};
-use crate::state::{Command, State};
+use crate::state::Command;
 use crate::store::id_source;
 use crate::volume_warnings;
 
-fn parse_spec(state: &State, spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>, Status> {
+fn parse_spec(spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>, Status> {
     let spec =
         spec.ok_or_else(|| Status::invalid_argument("cannot create or update the service: the request has no spec"))?;
-    let mut spec = ServiceSpec::try_from(spec)?;
+    let spec = ServiceSpec::try_from(spec)?;
     super::jobs::validate_schedule(&spec)?;
-    // Managers of the previous release do not support `unset_env` and would reject the whole spec. The CLI warns about
-    // this.
-    if !state.has_feature_level(2) {
-        spec.container.unset_env.clear();
-        spec.verbatim.clear();
-    }
     match invalid_setting(&spec.container).filter(|_| spec.uses_rolling_updates()) {
         Some(reason) => Err(Status::invalid_argument(format!("service {}: {reason}", spec.name))),
         None => Ok(Box::new(spec)),
@@ -56,7 +50,7 @@ fn duplicate_target<'a>(kind: &str, mut targets: impl Iterator<Item = &'a String
 }
 
 pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<CreateServiceResponse, Status> {
-    let spec = parse_spec(&api.store.snapshot(), request.spec)?;
+    let spec = parse_spec(request.spec)?;
     let name = spec.name.clone();
     let ids = id_source().map_err(|error| to_status(&error))?;
     let applied = api.propose(Command::CreateService { spec, ids }).await?;
@@ -68,18 +62,18 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
 }
 
 /// Converts the request to a state machine command.
-pub fn update_command(state: &State, request: UpdateServiceRequest) -> Result<Command, Status> {
+pub fn update_command(request: UpdateServiceRequest) -> Result<Command, Status> {
     let UpdateServiceRequest { service, spec: wanted, expected_version, rollback, promote } = request;
     let service = parse(&service)?;
     Ok(match rollback {
         true => Command::RollbackService { service, failed: None, expected_version },
         false if promote => Command::PromoteService { service, expected_version },
-        false => Command::UpdateService { service, spec: parse_spec(state, wanted)?, expected_version },
+        false => Command::UpdateService { service, spec: parse_spec(wanted)?, expected_version },
     })
 }
 
 pub async fn update(api: &ControlApi, request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
-    let command = update_command(&api.store.snapshot(), request)?;
+    let command = update_command(request)?;
     let applied = api.propose(command).await?;
     let warnings = volume_warnings::between(&applied.before, &applied.after);
     Ok(UpdateServiceResponse { version: applied.after.version, warnings })
@@ -101,7 +95,7 @@ mod tests {
         let rejects = |expected: &str, change: fn(&mut ContainerSpec)| {
             let mut spec = rolling("web", |_| ());
             change(&mut spec.container);
-            let error = parse_spec(&State::default(), Some(spec.into())).unwrap_err();
+            let error = parse_spec(Some(spec.into())).unwrap_err();
             assert!(error.message().contains(expected), "{error}");
         };
         rejects("6 MiB", |it| it.resources.limits.memory = Some(512));

@@ -23,8 +23,6 @@ pub enum WatchTarget {
 /// The state that one client will have once it has received the unsent changes.
 pub struct StackDiff {
     target: WatchTarget,
-    /// Whether the client accepts deltas. Otherwise each message has the whole state.
-    deltas: bool,
     /// The version of the latest state, or `None` before the first.
     version: Option<u64>,
     services: Vec<Service>,
@@ -35,14 +33,14 @@ pub struct StackDiff {
 }
 
 impl StackDiff {
-    pub fn new(mut target: WatchTarget, deltas: bool) -> Self {
+    pub fn new(mut target: WatchTarget) -> Self {
         if let WatchTarget::Services(ids) = &mut target {
             // Each repetition would send all tasks of the service again.
             let mut seen = BTreeSet::new();
             ids.retain(|id| seen.insert(*id));
         }
         let (services, networks, tasks, unsent_tasks) = Default::default();
-        Self { target, deltas, version: None, services, networks, tasks, unsent_tasks, has_unsent_services: false }
+        Self { target, version: None, services, networks, tasks, unsent_tasks, has_unsent_services: false }
     }
 
     /// Returns whether [`next_message`](Self::next_message) has returned every change.
@@ -75,9 +73,6 @@ impl StackDiff {
             self.tasks.insert(task.id, entry);
         }
         self.unsent_tasks.extend(known.into_keys());
-        if !self.deltas && !self.is_sent() {
-            (self.unsent_tasks, self.has_unsent_services) = (tasks.iter().map(|task| task.id).collect(), true);
-        }
         let ran_scheduler = tasks.iter().any(|task| task.node.is_none() && task.is_live());
         tasks.len() + if ran_scheduler { state.nodes.len() } else { 0 }
     }
@@ -91,7 +86,7 @@ impl StackDiff {
             message.services = self.services.iter().cloned().map(Into::into).collect();
         }
         let (mut removed_tasks, mut bytes) = (Vec::new(), 0);
-        while (bytes < PAGE_BYTES || !self.deltas)
+        while bytes < PAGE_BYTES
             && let Some(id) = self.unsent_tasks.pop_front()
         {
             let Some((task, reason)) = self.tasks.get(&id) else {
@@ -107,7 +102,7 @@ impl StackDiff {
                 message.blocked.extend(is_blocked.then(|| id.to_string()));
             }
         }
-        message.delta = self.deltas.then_some(StackDelta { removed_tasks, same_services, partial: !self.is_sent() });
+        message.delta = Some(StackDelta { removed_tasks, same_services, partial: !self.is_sent() });
         Some(message)
     }
 }
@@ -136,15 +131,15 @@ mod tests {
         let mut world = TestCluster::new(1);
         world.up(stack([rolling("web", |_| ())])).unwrap();
         world.finish();
-        let mut diff = StackDiff::new(WatchTarget::Services(vec![world.service("web").id; 2]), true);
+        let mut diff = StackDiff::new(WatchTarget::Services(vec![world.service("web").id; 2]));
         assert_eq!(sizes(&mut diff, &world), [[1, 1, 0, 0]]);
         assert!(sizes(&mut diff, &world).is_empty());
     }
 
     #[test]
-    fn only_changes_are_sent_unless_the_client_is_old() {
+    fn only_changes_are_sent() {
         let mut world = TestCluster::new(1);
-        let [mut new, mut old] = [true, false].map(|deltas| StackDiff::new(WatchTarget::Stack(STACK.into()), deltas));
+        let mut new = StackDiff::new(WatchTarget::Stack(STACK.into()));
         assert_eq!(sizes(&mut new, &world), [[0; 4]]);
         let mut web = ServiceSpec { mode: replicas(6), ..rolling("web", |_| ()) };
         web.container.labels.insert("padding".into(), "x".repeat(PAGE_BYTES / 4));
@@ -152,11 +147,9 @@ mod tests {
         world.up(stack([web])).unwrap();
         world.reconcile();
         assert_eq!(sizes(&mut new, &world), [[1, 4, 0, 0], [0, 2, 1, 0]]);
-        assert_eq!(sizes(&mut old, &world), [[1, 6, 1, 0]]);
-        assert!(sizes(&mut new, &world).is_empty() && sizes(&mut old, &world).is_empty());
+        assert!(sizes(&mut new, &world).is_empty());
         world.run(&world.tasks("web")[0], Health::None);
         assert_eq!(sizes(&mut new, &world), [[0, 1, 0, 0]]);
-        assert_eq!(sizes(&mut old, &world), [[1, 6, 1, 0]]);
         world.update("web", |spec| spec.mode = replicas(5));
         world.reconcile();
         assert_eq!(sizes(&mut new, &world), [[1, 0, 0, 1]]);

@@ -3,8 +3,6 @@
 use api::control::{
     ApplyStackRequest, ApplyStackResponse, Recreate as WireRecreate, RemoveStackRequest, RemoveStackResponse,
 };
-use model::ContainerSpec;
-use model::compose_label::CONFIG_HASH;
 use tonic::Status;
 
 use super::{ControlApi, to_status};
@@ -21,18 +19,12 @@ fn recreate(number: i32) -> Result<Recreate, Status> {
 }
 
 /// Converts the request to a state machine command.
-pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<ApplyStack, Status> {
+pub fn parse_apply_request(request: ApplyStackRequest) -> Result<ApplyStack, Status> {
     let stack = request
         .stack
         .ok_or_else(|| Status::invalid_argument("invalid ApplyStack request: the request has no stack"))?;
-    let mut stack = model::Stack::try_from(stack).map_err(Status::from)?;
-    for spec in &mut stack.services {
-        super::jobs::validate_schedule(spec)?;
-        let before = state.service_named(&spec.name).map(|before| &before.spec.container);
-        if !state.has_feature_level(2) || before.is_some_and(|before| predates_unset_env(before, &spec.container)) {
-            spec.container.unset_env.clear();
-        }
-    }
+    let stack = model::Stack::try_from(stack).map_err(Status::from)?;
+    stack.services.iter().try_for_each(super::jobs::validate_schedule)?;
     let stale_tasks: Result<Vec<model::TaskId>, _> = request.stale_tasks.iter().map(|id| id.parse()).collect();
     Ok(ApplyStack {
         recreate: recreate(request.recreate)?,
@@ -49,15 +41,8 @@ pub fn parse_apply_request(state: &State, request: ApplyStackRequest) -> Result<
     })
 }
 
-/// Returns whether `before` is the same definition as `now`, but was deployed before managers supported `unset_env`. A
-/// difference in `unset_env` alone must not recreate the containers.
-fn predates_unset_env(before: &ContainerSpec, now: &ContainerSpec) -> bool {
-    let is_same = before.labels.get(CONFIG_HASH).is_some_and(|hash| now.labels.get(CONFIG_HASH) == Some(hash));
-    is_same && before.env == now.env && before.unset_env.is_empty()
-}
-
 pub async fn apply(api: &ControlApi, request: ApplyStackRequest) -> Result<ApplyStackResponse, Status> {
-    let apply = parse_apply_request(&api.store.snapshot(), request)?;
+    let apply = parse_apply_request(request)?;
     let applied = api.propose(Command::ApplyStack(Box::new(apply.clone()))).await?;
     let changes = changed_services(&applied.before, &applied.after, &apply);
     Ok(ApplyStackResponse {
@@ -81,21 +66,4 @@ fn newly_removed(before: &State, after: &State, stack: &str) -> Vec<String> {
     let was = |service: &model::Service| before.services.get(&service.id).is_some_and(|before| before.removing);
     let removing = after.services_of_stack(stack).filter(|service| service.removing && !was(service));
     removing.map(|service| service.spec.key().to_owned()).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn missing_unset_env_is_ignored_only_for_an_unchanged_definition() {
-        let container = |hash: &str, unset: &[&str]| ContainerSpec {
-            labels: [(CONFIG_HASH.to_owned(), hash.to_owned())].into(),
-            unset_env: unset.iter().map(|name| (*name).to_owned()).collect(),
-            ..ContainerSpec::default()
-        };
-        assert!(predates_unset_env(&container("a", &[]), &container("a", &["B"])));
-        assert!(!predates_unset_env(&container("a", &[]), &container("b", &["B"])));
-        assert!(!predates_unset_env(&container("a", &["B"]), &container("a", &["B"])));
-    }
 }

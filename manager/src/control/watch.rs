@@ -32,9 +32,9 @@ struct Watcher {
     due: Option<Instant>,
 }
 
-/// Streams the state of the watched stack or services whenever it changes. With `deltas`, omits what has not changed.
-pub fn watch(store: Arc<Store>, target: WatchTarget, deltas: bool) -> StackStream {
-    let watcher = Watcher { changes: store.watch(), store, diff: StackDiff::new(target, deltas), due: None };
+/// Streams the state of the watched stack or services whenever it changes. Omits what has not changed.
+pub fn watch(store: Arc<Store>, target: WatchTarget) -> StackStream {
+    let watcher = Watcher { changes: store.watch(), store, diff: StackDiff::new(target), due: None };
     Box::pin(futures::stream::unfold(watcher, |mut watcher| async move {
         loop {
             watcher.wait().await?;

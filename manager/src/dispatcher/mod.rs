@@ -9,13 +9,11 @@
 //! - `canary`: stores the request counts of canary releases
 //! - `registrar`: writes node descriptions that have changed
 //! - `inbound`: validates and throttles messages from an agent
-//! - `outbound`: encodes assignments in the form that an agent supports
 
 mod acks;
 mod canary;
 mod inbound;
 mod machines;
-mod outbound;
 mod registrar;
 mod session;
 mod sessions;

@@ -10,6 +10,7 @@ use api::dispatcher::manager_message::Message as ToAgent;
 use api::dispatcher::{
     AgentMessage, Assignments as WireAssignments, ClusterView, Hello, Lease, ManagerMessage, SessionAccepted,
 };
+use api::tables::TableSender;
 use api::version::{SESSION, Versions};
 use futures::Stream;
 use model::{NodeDescription, NodeId, NodeRole, NodeState};
@@ -22,7 +23,6 @@ use tonic::{Status, Streaming};
 use super::DispatcherState;
 use super::inbound::{Inbound, warn_if_truncated};
 use super::machines::{Applicant, Verdict};
-use super::outbound::Encoder;
 use super::sessions::ChangeSignal;
 use crate::assignment::{AssignmentTracker, Event};
 use crate::authz::Caller;
@@ -123,9 +123,7 @@ struct AgentCapabilities {
     /// The negotiated protocol version.
     protocol: u32,
     boot_id: u64,
-    /// Whether the agent opens reverse tunnels on request.
-    supports_tunnels: bool,
-    encoder: Encoder,
+    tables: TableSender,
 }
 
 /// The parsed contents of an agent's hello message.
@@ -141,16 +139,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let Some(AgentMessage { message: Some(FromAgent::Hello(hello)) }) = message else {
         return Err(Status::invalid_argument("protocol error: the first message of a session must be a hello message"));
     };
-    let Hello {
-        protocol,
-        highest_protocol,
-        node,
-        description,
-        is_clone,
-        supports_tunnels,
-        supports_tables,
-        table_digests,
-    } = hello;
+    let Hello { protocol, highest_protocol, node, description, is_clone, table_digests } = hello;
     let supported = Versions::advertised(protocol, highest_protocol);
     let protocol = SESSION
         .negotiate("this manager", ("the agent", supported))
@@ -163,12 +152,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
         node,
         is_clone,
         description: description.try_into()?,
-        agent: AgentCapabilities {
-            protocol,
-            boot_id,
-            supports_tunnels,
-            encoder: Encoder::new(supports_tables, &table_digests),
-        },
+        agent: AgentCapabilities { protocol, boot_id, tables: TableSender::new(&table_digests) },
     })
 }
 
@@ -236,8 +220,9 @@ async fn send(
     if !shared.machines.attach(node, agent.boot_id, outgoing) {
         return Some(superseded());
     }
-    let _presence = shared.node_proxy.register(node, agent.supports_tunnels.then(|| outgoing.clone()));
-    let (mut tracker, mut encoder) = (AssignmentTracker::default(), agent.encoder);
+    let _presence = shared.node_proxy.register(node, outgoing.clone());
+    let mut tracker = AssignmentTracker::default();
+    let mut sender = agent.tables;
     let mut needs_lease = shared.store.snapshot().tasks_on(node).any(|task| task.fencing_token.is_some());
     let mut last_view = None;
     let (mut sequence, mut answered) = (0, 0);
@@ -253,7 +238,7 @@ async fn send(
             shared.sessions.take_changes(&shared.store, &shared.acks, (node, session), |state, tables, due| {
                 tracker.update(state, tables, node, due, |next| recheck_at = shared.acks.delay_shutdowns(state, next))
             });
-        let Some((state, own)) = updated else { return Some(superseded()) };
+        let Some((state, diff)) = updated else { return Some(superseded()) };
         if let Some(end) = termination_reason(&state, node, timing) {
             return Some(end);
         }
@@ -264,7 +249,7 @@ async fn send(
         }
         let view = cluster_view(&state, node);
         let view_changed = view != last_view;
-        let (mut tables, diff) = encoder.encode(&tracker, node, own);
+        let mut tables = sender.update(tracker.tables());
         let first_tables = tables.next();
         // Decide on the lease before anything waits, and send it after the assignments from the same state version.
         // Otherwise the lease could keep a task running that has moved to another node.
@@ -357,7 +342,7 @@ fn cluster_view(state: &State, node: NodeId) -> Option<ClusterView> {
 mod tests {
     use super::*;
 
-    /// Builds a hello message for these protocol versions from raw field numbers. Older releases omit `highest`.
+    /// Builds a hello message for these protocol versions from raw field numbers.
     fn hello(protocol: u8, highest: Option<u8>) -> AgentMessage {
         let node = NodeId::from_random(1).to_string();
         let name = [&[0x12, node.len() as u8], node.as_bytes()].concat();

@@ -16,9 +16,6 @@ use crate::state::{ApplyError, Command, Entry, ImportApproval, State, codec, nex
 pub use limits::{LimitError, check_encoded};
 pub use pending::{PendingImport, PendingImports};
 
-/// The feature level that introduced import approvals.
-const LEVEL: u32 = 2;
-
 /// The outcome of reviewing an import request.
 #[derive(Debug, Clone)]
 pub enum Review {
@@ -38,10 +35,6 @@ pub enum Review {
 /// Fails if the import is too large or inherently invalid. A conflict with the cluster's objects is not an error. It is
 /// recorded in the pending request instead, so that a join token cannot be used to probe for names, ports and subnets.
 pub fn review(state: &State, node: NodeId, mut projects: LocalState, now: Timestamp) -> Result<Review, ApplyError> {
-    if !state.has_feature_level(LEVEL) {
-        let level = state.cluster.as_ref().map_or(0, |cluster| cluster.level);
-        return Err(ApplyError::FeatureLevel { what: "import approvals".into(), level });
-    }
     let refuse = |error: LimitError| ApplyError::Invalid {
         kind: "import of node",
         name: node.to_string(),

@@ -81,6 +81,5 @@ async fn propose_bootstrap(store: &Store) -> Result<(), Error> {
     let bridge = NetworkId::from_random(id_source()?.next_id());
     let bootstrap = Command::Bootstrap { cluster: store.cluster(), bridge };
     // This is the only manager, so its feature level is the cluster's.
-    let level = Some(store.level()).filter(|level| *level > 0).map(|level| Command::SetLevel { level });
-    store.propose([bootstrap].into_iter().chain(level).collect()).await.map(|_| ())
+    store.propose(vec![bootstrap, Command::SetLevel { level: store.level() }]).await.map(|_| ())
 }

@@ -4,18 +4,9 @@ use http::{HeaderName, HeaderValue, Request};
 use tonic::Status;
 
 use crate::deployer::Scope;
-use crate::state::State;
 
 /// The stacks, separated by commas. A request without this header is not restricted.
 const SCOPE_HEADER: HeaderName = HeaderName::from_static("orca-stacks");
-
-/// Rejects a deployer's request while the leader may be of a release that would ignore the header.
-pub fn check_supported<B>(request: &Request<B>, state: impl FnOnce() -> std::sync::Arc<State>) -> Result<(), Status> {
-    match request.extensions().get::<Scope>().is_none() || state().has_feature_level(2) {
-        true => Ok(()),
-        false => Err(Status::failed_precondition("deployers cannot make changes until all managers are upgraded")),
-    }
-}
 
 /// Copies the request's [`Scope`] extension to the header.
 pub fn add_header<B>(request: &mut Request<B>) -> Result<(), Status> {
@@ -48,7 +39,6 @@ mod tests {
             request.extensions_mut().clear();
             accept_header(&mut request, true);
             assert_eq!(request.extensions().get(), Some(&scope));
-            assert!(check_supported(&request, Default::default).is_err());
         }
     }
 }

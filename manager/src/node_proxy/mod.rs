@@ -39,7 +39,7 @@ pub const NODE_HEADER: HeaderName = HeaderName::from_static(tunnel::NODE_HEADER)
 
 /// The log-streaming RPCs, which share tunnels. Following a service's logs makes one call per task, and a node may have
 /// hundreds of tasks.
-const LOG_RPC_PATHS: [&str; 2] = ["/orca.node.v1.Node/Logs", "/orca.node.v1.Node/LogsBatched"];
+const LOG_RPC_PATH: &str = "/orca.node.v1.Node/LogsBatched";
 /// The maximum number of log-streaming RPCs that share one tunnel.
 const MAX_CALLS_PER_TUNNEL: u32 = 16;
 /// Flow-control window in bytes of each call on a shared tunnel, so that a slow reader does not block the others.
@@ -57,9 +57,8 @@ pub type TunnelStream = ReceiverStream<Result<TunnelData, Status>>;
 pub struct NodeProxy {
     store: Arc<Store>,
     next_registration: AtomicU64,
-    /// The registration number and session of each node. The session is `None` if the node's release does not support
-    /// tunnels.
-    sessions: watch::Sender<BTreeMap<NodeId, (u64, Option<Session>)>>,
+    /// The registration number and session of each node.
+    sessions: watch::Sender<BTreeMap<NodeId, (u64, Session)>>,
     pending: Mutex<BTreeMap<Ticket, PendingDial>>,
     permits: Mutex<Permits>,
     /// The tunnels that log-streaming RPCs share.
@@ -135,7 +134,7 @@ impl NodeProxy {
     }
 
     /// Registers a node's new session, replacing any earlier one.
-    pub fn register(self: &Arc<Self>, node: NodeId, session: Option<Session>) -> Registration {
+    pub fn register(self: &Arc<Self>, node: NodeId, session: Session) -> Registration {
         let number = self.next_registration.fetch_add(1, Ordering::Relaxed);
         self.sessions.send_modify(|sessions| drop(sessions.insert(node, (number, session))));
         Registration { proxy: self.clone(), node, number }
@@ -150,7 +149,7 @@ impl NodeProxy {
         let name = self.name_of(node)?;
         request.headers_mut().remove(NODE_HEADER);
         let key = TunnelKey { node, is_restricted: request.extensions().get::<Scope>().is_some() };
-        let tunnel = self.get_or_create_tunnel(key, &name, LOG_RPC_PATHS.contains(&request.uri().path()))?;
+        let tunnel = self.get_or_create_tunnel(key, &name, request.uri().path() == LOG_RPC_PATH)?;
         let broken = |reason: String| Status::aborted(format!("lost connection to node {name}: {reason}"));
         let mut channel = tunnel.opened.clone().await?.channel;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|error| broken(error.to_string()))?;
@@ -230,9 +229,8 @@ impl NodeProxy {
     async fn session(&self, node: NodeId, name: &str) -> Result<Session, Status> {
         let mut sessions = self.sessions.subscribe();
         let found = sessions.wait_for(|sessions| sessions.contains_key(&node)).await;
-        let session = found.ok().and_then(|sessions| sessions.get(&node).and_then(|(_, session)| session.clone()));
-        let old = "runs an older release that cannot be reached through a manager: upgrade the node";
-        session.ok_or_else(|| Status::failed_precondition(format!("node {name} {old}")))
+        let session = found.ok().and_then(|sessions| sessions.get(&node).map(|(_, session)| session.clone()));
+        session.ok_or_else(|| Status::unavailable(format!("node {name} is not connected")))
     }
 
     /// Returns a future that completes when the node is down or has been removed.

@@ -273,12 +273,11 @@ fn stopped(stopped: bool) -> RunRequest {
     RunRequest { stopped, ..RunRequest::default() }
 }
 
-/// Builds the immutable spec of a new task. Secret and config references without an ID, which come from services
-/// created before IDs were recorded, are resolved by name.
+/// Builds the immutable spec of a new task.
 fn task_spec(state: &State, service: &Service) -> TaskSpec {
     let mut spec = TaskSpec::from(&service.spec);
     let container = &mut spec.container;
-    container.restart.ends_unhealthy = service.spec.uses_rolling_updates() && state.has_feature_level(1);
+    container.restart.ends_unhealthy = service.spec.uses_rolling_updates();
     if service.is_scheduled() && container.restart.condition == RestartCondition::OnFailure {
         container.restart.max_attempts.get_or_insert(DEFAULT_RUN_RETRIES);
     }
@@ -292,12 +291,6 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
     // The label is on the service, so that adding it does not replace running tasks.
     if let Some(stack) = service.spec.labels.get(CONFINED_LABEL) {
         container.labels.insert(CONFINED_LABEL.into(), stack.clone());
-    }
-    for file in container.secrets.iter_mut().filter(|file| file.id.is_none()) {
-        file.id = state.secret_named(&file.secret).map(|secret| secret.id);
-    }
-    for file in container.configs.iter_mut().filter(|file| file.id.is_none()) {
-        file.id = state.config_named(&file.config).map(|config| config.id);
     }
     spec
 }

@@ -6,7 +6,7 @@ use api::swarm::raft_client::RaftClient;
 use futures::channel::mpsc;
 use futures::{StreamExt, stream};
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 /// Maximum size of a message on the stream, in bytes. Larger messages use a unary call, because the stream would keep
 /// their buffer allocated.
@@ -19,9 +19,6 @@ pub enum AppendStream {
     Closed,
     /// The stream is open, and every message sent has received its response.
     Open(mpsc::UnboundedSender<RaftMessage>, Box<Streaming<RaftMessage>>),
-    /// The peer runs an older release that lacks the streaming RPC, so unary calls are used. Streaming is tried again
-    /// after a call fails, because the peer may have been upgraded.
-    Unsupported,
 }
 
 impl AppendStream {
@@ -42,28 +39,14 @@ impl AppendStream {
                     return Ok(response);
                 }
             }
-            Self::Unsupported => return self.send_unary(client, message).await,
         }
         let (sender, later) = mpsc::unbounded();
-        let mut responses = match client.append_stream(stream::iter([message.clone()]).chain(later)).await {
-            Err(status) if status.code() == Code::Unimplemented => return self.send_unary(client, message).await,
-            opened => opened?.into_inner(),
-        };
+        let mut responses = client.append_stream(stream::iter([message]).chain(later)).await?.into_inner();
         let response = responses
             .message()
             .await?
             .ok_or_else(|| Status::unavailable("the append stream closed without a response"))?;
         *self = Self::Open(sender, Box::new(responses));
-        Ok(response)
-    }
-
-    async fn send_unary(
-        &mut self,
-        mut client: RaftClient<Channel>,
-        message: RaftMessage,
-    ) -> Result<RaftMessage, Status> {
-        let response = client.append(message).await?.into_inner();
-        *self = Self::Unsupported;
         Ok(response)
     }
 }
@@ -86,7 +69,6 @@ mod tests {
     /// A server that echoes each message, with `level` set to the number of stream requests so far. It closes each
     /// stream after three messages.
     struct Echo {
-        has_streams: bool,
         streams: AtomicU32,
     }
 
@@ -100,7 +82,7 @@ mod tests {
         ) -> Result<Response<Self::AppendStreamStream>, Status> {
             let level = self.streams.fetch_add(1, Ordering::Relaxed) + 1;
             let responses = request.into_inner().take(3).map(move |message| Ok(RaftMessage { level, ..message? }));
-            self.has_streams.then(|| Response::new(responses.boxed())).ok_or_else(|| Status::unimplemented(""))
+            Ok(Response::new(responses.boxed()))
         }
 
         async fn append(&self, request: Request<RaftMessage>) -> RaftResult {
@@ -125,10 +107,10 @@ mod tests {
     }
 
     /// Sends five messages, optionally cancelling one. Returns the server's count of stream requests at each response.
-    async fn stream_counts(has_streams: bool, cancelled: Option<u64>) -> Vec<u32> {
+    async fn stream_counts(cancelled: Option<u64>) -> Vec<u32> {
         let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
         let address = format!("http://{}", incoming.local_addr().unwrap());
-        let echo = RaftServer::new(Echo { has_streams, streams: AtomicU32::new(0) });
+        let echo = RaftServer::new(Echo { streams: AtomicU32::new(0) });
         tokio::spawn(Server::builder().serve_with_incoming(echo, incoming));
         let client = RaftClient::new(Channel::from_shared(address).unwrap().connect_lazy());
         let (mut appends, mut seen) = (AppendStream::default(), Vec::new());
@@ -147,16 +129,11 @@ mod tests {
 
     #[tokio::test]
     async fn stream_is_reused_and_reopened_transparently() {
-        assert_eq!(stream_counts(true, None).await, [1, 1, 1, 2, 2]);
+        assert_eq!(stream_counts(None).await, [1, 1, 1, 2, 2]);
     }
 
     #[tokio::test]
     async fn late_response_is_not_matched_to_next_request() {
-        assert_eq!(stream_counts(true, Some(1)).await, [1, 2, 2, 2]);
-    }
-
-    #[tokio::test]
-    async fn streaming_is_tried_only_once_when_peer_lacks_it() {
-        assert_eq!(stream_counts(false, None).await, [1; 5]);
+        assert_eq!(stream_counts(Some(1)).await, [1, 2, 2, 2]);
     }
 }

@@ -135,19 +135,7 @@ fn current_membership(raft: &OpenRaft) -> Result<(Arc<StoredMembership>, Precond
 ///
 /// This avoids openraft's `change_membership`, which writes two entries. A leader failure between those entries leaves
 /// the group in a joint configuration, which needs two majorities and lets the departing member become the leader.
-/// Earlier Orca releases used `change_membership`, so any leftover joint configuration is resolved first.
 async fn change_in_one_entry(
-    raft: &OpenRaft,
-    edit: impl FnOnce(&mut BTreeSet<u64>, &mut BTreeMap<u64, Address>),
-) -> Result<(), Error> {
-    let (group, _) = current_membership(raft)?;
-    if group.get_joint_config().len() > 1 {
-        append(raft, |_, _| ()).await?;
-    }
-    append(raft, edit).await
-}
-
-async fn append(
     raft: &OpenRaft,
     edit: impl FnOnce(&mut BTreeSet<u64>, &mut BTreeMap<u64, Address>),
 ) -> Result<(), Error> {

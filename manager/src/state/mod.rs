@@ -111,12 +111,6 @@ impl State {
         self.releases.values().flatten().flat_map(|release| &release.services)
     }
 
-    /// Returns whether the audit log, releases and request IDs are recorded. Recording requires feature level 1,
-    /// because the managers' states would diverge if only some of them recorded this history.
-    pub fn keeps_history(&self) -> bool {
-        self.has_feature_level(1)
-    }
-
     /// Returns whether all managers support feature level `level`.
     pub fn has_feature_level(&self, level: u32) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.level >= level)

@@ -146,8 +146,7 @@ impl Store {
         // fields are rejected.
         let are_reports =
             commands.iter().all(|it| matches!(it, Command::RegisterNode { .. } | Command::ReportStatuses { .. }));
-        let meta = if self.shared.state().keeps_history() { meta.clone() } else { RequestMeta::default() };
-        let RequestMeta { actor, request_id } = meta;
+        let RequestMeta { actor, request_id } = meta.clone();
         let mut entry = codec::encode_entry(&Entry { actor, request_id, ..Entry::new(now(), commands) });
         if let Err(CodecError::UnknownField { what }) = codec::check_entry(level, &entry) {
             entry = match codec::strip_unsupported_fields(level, &entry) {

@@ -118,7 +118,6 @@ impl Client {
             .ok_or_else(|| Error::NetdMessage { reason: "cannot add entries before the tables are set".into() })?;
         let dns = more.dns.with_addresses_from(&sent.dns);
         let request = match more.ports.is_empty() {
-            // Older netd versions also support this request.
             true => Request::AddNames(Box::new(dns)),
             false => Request::AddTables(Box::new(Tables { dns, ..more })),
         };

@@ -141,13 +141,12 @@ pub enum Request {
     },
     /// Replaces all tables.
     SetTables(Box<Tables>),
-    /// Adds DNS names and clients, replacing entries with the same keys. An older netd closes the connection on this
-    /// request.
+    /// Adds DNS names and clients, replacing entries with the same keys.
     AddNames(Box<resolve::Tables>),
-    /// Adds DNS entries like `AddNames`, and also new ports. An older netd closes the connection on this request.
+    /// Adds DNS entries like `AddNames`, and also new ports.
     AddTables(Box<Tables>),
     /// Reserves exactly these ports, ahead of the `SetTables` request that lists them. The response is
-    /// [`Reply::Report`]. An older netd closes the connection on this request.
+    /// [`Reply::Report`].
     Reserve(Vec<Reservation>),
     /// Asks the running netd to hand its state over to the sender, a new netd. The response is [`Reply::Handover`],
     /// followed by the file descriptors. The sender confirms receipt with a second `TakeOver`, after which the old netd
@@ -157,19 +156,16 @@ pub enum Request {
     Shutdown,
     /// Pings all mesh peers. The response is [`Reply::Peers`].
     Peers,
-    /// Requests the last known state of the mesh peers, without pinging them. The response is [`Reply::Peers`]. An
-    /// older netd closes the connection on this request.
+    /// Requests the last known state of the mesh peers, without pinging them. The response is [`Reply::Peers`].
     KnownPeers,
     /// Sends an echo request to each of these mesh peers. The response is [`Reply::Echo`].
     Echo(BTreeSet<MeshKey>),
-    /// Probes the path MTU to the mesh peers. The response is [`Reply::Lengths`]. An older netd closes the connection
-    /// on this request.
+    /// Probes the path MTU to the mesh peers. The response is [`Reply::Lengths`].
     ProbeMtu {
         /// The largest packet size to probe, in bytes.
         max_packet_bytes: u32,
     },
-    /// Replaces this node's WireGuard key, because another node has the same key. An older netd closes the connection
-    /// on this request.
+    /// Replaces this node's WireGuard key, because another node has the same key.
     RenewKey,
 }
 

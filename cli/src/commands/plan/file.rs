@@ -25,7 +25,7 @@ const FILE_MAX: u64 = 128 << 20;
 pub struct SavedPlan {
     /// The plan as encrypted by the managers.
     pub encrypted: Vec<u8>,
-    /// The image IDs that the image names resolved to at planning time. Empty in files from older versions.
+    /// The image IDs that the image names resolved to at planning time.
     pub image_ids: ResolvedImages,
     /// The local networks to create. The managers do not know them.
     pub networks: Vec<NetworkSpec>,
@@ -94,12 +94,6 @@ mod tests {
         let networks = vec![NetworkSpec { name: "shop_default".into(), ..NetworkSpec::default() }];
         write(&path, &Plan { name: "shop".into(), reply, nodes: Vec::new() }, &[], &image_ids, &networks).unwrap();
         assert_eq!(read(&path).unwrap(), SavedPlan { encrypted: vec![1, 2, 255], image_ids, networks });
-        std::fs::write(&path, "{\"orcaPlan\":1,\"sealed\":\"AQ==\"}").unwrap();
-        assert_eq!(
-            read(&path).unwrap(),
-            SavedPlan { encrypted: vec![1], image_ids: ResolvedImages::new(), networks: Vec::new() },
-            "file from an older version"
-        );
         for (text, reason) in [
             ("", "not a plan file"),
             ("{}", "not a plan file"),

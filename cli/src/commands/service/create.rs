@@ -33,9 +33,7 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     if with_registry_auth {
         pull_private(&mut client, [spec.container.image.clone()].into(), !wait.shows_progress()).await?;
     }
-    let spec: api::types::ServiceSpec = spec.into();
-    compose::version_skew::warn_for_services(&reporter::session(&client), std::slice::from_ref(&spec)).await?;
-    let reply = client.control.create_service(CreateServiceRequest { spec: Some(spec) }).await;
+    let reply = client.control.create_service(CreateServiceRequest { spec: Some(spec.into()) }).await;
     let reply = reply.map_err(change_failed)?.into_inner();
     reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
     format::write(&format!("{}\n", reply.id))?;

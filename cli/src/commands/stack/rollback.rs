@@ -29,6 +29,13 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let is_present = |service: &Service| !service.removing;
     // The managers may apply the rollback as an ordinary update. Wait for an update in that case, so that an automatic
     // rollback of that update counts as a failure.
-    let operation = if reply.as_rollback { service::Operation::Rollback } else { service::Operation::Update };
-    service::wait_for_stack(&mut client, &args.stack, is_present, reply.version, operation, &args.wait).await
+    service::wait_for_stack(
+        &mut client,
+        &args.stack,
+        is_present,
+        reply.version,
+        service::Operation::Rollback,
+        &args.wait,
+    )
+    .await
 }

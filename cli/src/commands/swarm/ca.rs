@@ -11,9 +11,6 @@ use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::format;
 
-/// The lowest cluster feature level at which all managers support external CAs.
-const EXTERNAL_CA_LEVEL: u32 = 1;
-
 /// Interval between checks of a rotation's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -58,14 +55,6 @@ pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
 /// Starts a CA rotation, either to an external CA or to a newly generated internal one.
 pub async fn start_rotation(client: &mut Client, external: Option<&ExternalCa>) -> Result<()> {
     let request = rotation_request(external)?;
-    if external.is_some() {
-        let cluster = client.control.cluster().await?.cluster;
-        // A leader on an older version would ignore the external CA and generate an internal one.
-        if cluster.is_some_and(|cluster| cluster.level < EXTERNAL_CA_LEVEL) {
-            let reason = "not all managers support external CAs yet: upgrade them first".into();
-            return Err(Error::NotConverged(reason));
-        }
-    }
     client.control.rotate_ca(request).await?;
     Ok(())
 }

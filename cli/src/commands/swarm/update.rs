@@ -112,18 +112,13 @@ pub async fn update_cluster(client: &mut Client, changes: UpdateClusterRequest) 
     let others = UpdateClusterRequest { proxy_http_port: None, proxy_https_port: None, ..changes };
     let is_allowed = |cluster: &Cluster| cluster.identity.is_some() || others == UpdateClusterRequest::default();
     let cluster = cluster.map(Cluster::try_from).transpose()?.filter(is_allowed);
-    let before = cluster.ok_or_else(|| {
+    cluster.ok_or_else(|| {
         Error::NotConverged(
             "this node is not part of a cluster: use `orca swarm init` or `orca swarm join` first".into(),
         )
     })?;
-    client.control.update_cluster(with_full_spec(changes, before.spec)?).await?;
+    client.control.update_cluster(changes).await?;
     Ok(())
-}
-
-/// Adds the complete spec to a request, because managers on older versions reject a request without one.
-fn with_full_spec(changes: UpdateClusterRequest, before: ClusterSpec) -> Result<UpdateClusterRequest> {
-    Ok(UpdateClusterRequest { spec: Some(changes.apply_to(before)?.into()), ..changes })
 }
 
 /// Updates the settings of the swarm.
@@ -153,15 +148,7 @@ mod tests {
         let request = UpdateClusterRequest { rebalance: Some(true), ..UpdateClusterRequest::default() };
         assert_eq!(changes.changes(), request);
         let before = ClusterSpec { task_history: 7, ..ClusterSpec::default() };
-        let request = with_full_spec(request, before).unwrap();
-        // A leader on an older version applies all of `spec` and ignores the other fields.
-        assert_eq!(request.spec, Some(ClusterSpec { rebalance: true, ..before }.into()));
-        // A current leader applies only the given fields and keeps concurrent changes. If the request comes from an
-        // older CLI, the leader applies the whole spec.
-        let meanwhile = ClusterSpec { task_history: 9, ..before };
-        assert_eq!(request.apply_to(meanwhile).unwrap(), ClusterSpec { rebalance: true, ..meanwhile });
-        let older = UpdateClusterRequest { spec: Some(before.into()), ..UpdateClusterRequest::default() };
-        assert_eq!(older.apply_to(meanwhile).unwrap(), before);
+        assert_eq!(request.apply_to(before).unwrap(), ClusterSpec { rebalance: true, ..before });
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use api::image::{GetRegistriesRequest, GetRegistriesResponse};
+use api::image::GetRegistriesRequest;
 use api::node::GetNodeRequest;
 use clap::Args;
 use docker_api::types::ClientInfo;
@@ -29,11 +29,7 @@ pub async fn info(host: &DaemonTarget, args: InfoArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();
     let now = clock::now();
-    let settings = match client.images.get_registries(GetRegistriesRequest {}).await {
-        // Daemons of earlier releases do not implement this RPC.
-        Err(status) if status.code() == tonic::Code::Unimplemented => GetRegistriesResponse::default(),
-        reply => reply?.into_inner(),
-    };
+    let settings = client.images.get_registries(GetRegistriesRequest {}).await?.into_inner();
     let mut info = convert::system_info(&node, &settings, objects::system::swarm_info(&mut client).await?, now);
     let version = env!("CARGO_PKG_VERSION").into();
     info.client_info = Some(ClientInfo { version, context: host.context.clone(), ..ClientInfo::default() });

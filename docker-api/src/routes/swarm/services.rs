@@ -37,7 +37,7 @@ pub async fn list(mut engine: Engine, query: Query) -> Result<Json<Vec<Service>>
 
 async fn with_statuses(engine: &mut Engine) -> Result<Vec<(model::Service, Option<ServiceStatus>)>> {
     state::require_manager(engine).await?;
-    let mut services = engine.control.counted_services(None, crate::clock::now()).await?;
+    let mut services = engine.control.counted_services(None).await?;
     services.retain(|(service, _)| state::is_visible(service));
     let status = |model::TaskCounts { running, desired, completed, .. }| ServiceStatus {
         running_tasks: running,
@@ -88,7 +88,7 @@ fn needs_endpoint(spec: &model::ServiceSpec) -> bool {
 /// update that follows immediately.
 async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
     let is_pending = |it: &model::Service| needs_endpoint(&it.spec) && it.endpoint == model::Endpoint::default();
-    let request = WatchStackRequest { stack: String::new(), services: vec![id], deltas: true };
+    let request = WatchStackRequest { stack: String::new(), services: vec![id] };
     let mut updates = engine.control.watch_stack(request).await?.into_inner();
     while let Some(update) = updates.message().await? {
         let services: Vec<model::Service> = state::decode(update.services)?;

@@ -20,7 +20,7 @@ use super::rpc_timeout::wait_for_stall;
 use super::runtime::Runtime;
 use super::snapshot::SnapshotStore;
 use super::state_machine::StateMachine;
-use super::types::{Address, Membership, Payload, Proposal};
+use super::types::{Address, Proposal};
 use super::writer::ACK_BEFORE_FSYNC;
 use super::{OpenRaft, Reply};
 use crate::error::Error;
@@ -435,23 +435,6 @@ fn removed_leader_cannot_change_membership() {
         first.change_membership(itself, false).await.unwrap();
         assert!(first.is_leader());
         assert!(matches!(membership::add_learner(&first, 4, String::new()).await, Err(Error::NotLeader)));
-    });
-}
-
-/// A leader from an earlier release could leave a joint configuration behind if it crashed during a membership change.
-#[test]
-fn leftover_joint_config_resolves_to_new_voters() {
-    Runtime::with_seed(1).block_on(async {
-        let (_network, _hosts, first) = start_healthy_group(3, 0).await;
-        let (own, other) = (*first.node_id(), *first.node_id() % 3 + 1);
-        let group = first.metrics().borrow_watched().membership_config.clone();
-        let members: BTreeMap<u64, Address> = group.nodes().map(|(id, address)| (*id, address.clone())).collect();
-        let voters = vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([own])];
-        let joint = Membership::new(voters, members).unwrap();
-        first.append_membership(joint, Payload::Blank, []).await.unwrap();
-        let has_expected_voters = || first.voter_ids().eq(BTreeSet::from([own, other]));
-        let promoted = async { while membership::promote(&first, other).await.is_err() || !has_expected_voters() {} };
-        Runtime::timeout(CONVERGENCE_TIMEOUT, promoted).await.unwrap();
     });
 }
 

@@ -27,9 +27,8 @@ impl Draft<'_> {
 
     fn put_cluster(&mut self, mut cluster: Cluster) {
         let now = self.now;
-        // Remember how long leases and certificates issued under the old, longer settings stay valid. Managers below
-        // feature level 1 do not support these fields.
-        if let Some(before) = self.state.cluster.as_ref().filter(|_| self.state.keeps_history()) {
+        // Remember how long leases and certificates issued under the old, longer settings stay valid.
+        if let Some(before) = &self.state.cluster {
             let ClusterSpec { heartbeat, certificate_expiry, .. } = before.spec;
             if cluster.spec.heartbeat < heartbeat {
                 cluster.outstanding_leases.retain(|until, lease| *until > now && *lease > heartbeat);
@@ -195,11 +194,7 @@ impl Draft<'_> {
         // rotation replaces the pending one, which may never finish if an external CA has stopped responding. Replacing
         // is safe: all nodes still trust the current CA, which has cross-signed both new CAs.
         let is_builtin = |next: &RootRotation| next.signer.is_empty();
-        if identity
-            .next
-            .as_ref()
-            .is_some_and(|before| !self.state.has_feature_level(1) || (is_builtin(before) && is_builtin(next)))
-        {
+        if identity.next.as_ref().is_some_and(|before| is_builtin(before) && is_builtin(next)) {
             return Err(ApplyError::AlreadyExists { kind: "CA rotation for cluster", name: cluster.id.to_string() });
         }
         let identity = RootCa { next: Some(next.clone()), ..identity };
@@ -313,8 +308,7 @@ impl Draft<'_> {
         let mut cluster = self.cluster()?;
         let (now, expiry) = (self.now, cluster.spec.certificate_expiry);
         // Keep removed nodes blocked past their certificates' expiry, because another manager's clock may be behind.
-        let skew = if self.state.keeps_history() { MAX_CLOCK_SKEW } else { Duration::ZERO };
-        cluster.removed.retain(|_, until| until.plus(skew) > now);
+        cluster.removed.retain(|_, until| until.plus(MAX_CLOCK_SKEW) > now);
         cluster.removed.insert(id, cluster.certificates_expire_by.max(now.plus(expiry)));
         let rules = cluster.firewall.rules().iter().filter(|rule| rule.clients.node != Some(id)).copied();
         cluster.firewall = rules.collect();
@@ -362,11 +356,8 @@ impl Draft<'_> {
         }
         let mut cluster = self.cluster()?;
         // Block the removed managers permanently, because they have the CA key and can renew their certificates
-        // forever. Earlier releases would let the block expire, but the states cannot diverge, because no other manager
-        // applies this command.
-        if self.state.keeps_history() {
-            cluster.removed.extend(others.iter().map(|other| (other.id, Timestamp(i64::MAX))));
-        }
+        // forever.
+        cluster.removed.extend(others.iter().map(|other| (other.id, Timestamp(i64::MAX))));
         cluster.removed.remove(&id);
         self.put_cluster(cluster);
         let known = self.state.nodes.get(&id).cloned();

@@ -50,7 +50,7 @@ impl Draft<'_> {
         if let Some(name) = &spec.container_name {
             model::check_object_name("container", name)?;
             // The replicas of a swarm service get generated names instead.
-            if is_many && !(spec.uses_rolling_updates() && self.state.has_feature_level(2)) {
+            if is_many && !spec.uses_rolling_updates() {
                 return Err(many("a container_name"));
             }
         }
@@ -83,8 +83,7 @@ impl Draft<'_> {
     /// Rejects a WireGuard key that belongs to another node. The key identifies a node in the mesh, so a duplicate
     /// would receive the other node's traffic.
     pub(super) fn check_mesh_key(&self, id: NodeId, description: &NodeDescription) -> Result<(), ApplyError> {
-        // Managers below feature level 1 do not perform this check.
-        let Some(end) = description.mesh.filter(|_| self.state.keeps_history()) else { return Ok(()) };
+        let Some(end) = description.mesh else { return Ok(()) };
         let is_other_member = |node: &&Node| node.id != id && !node.key.is_empty();
         let Some(holder) = self.state.nodes.with_mesh_key(end.key).find(is_other_member).map(Node::name) else {
             return Ok(());
@@ -186,7 +185,7 @@ impl Draft<'_> {
             let tasks =
                 self.state.tasks_on(node).filter(|it| it.service != service.id && !it.status.state.is_terminal());
             let others = tasks.filter_map(|task| self.state.services.get(&task.service));
-            others.flat_map(|other| &other.spec.ports).any(|held| ports_conflict(held, port, true))
+            others.flat_map(|other| &other.spec.ports).any(|held| ports_conflict(held, port))
         })
     }
 
@@ -197,9 +196,6 @@ impl Draft<'_> {
         if !self.needs_ports(service) {
             return Ok(());
         }
-        // Below feature level 2, managers neither distinguish nodes nor treat 0.0.0.0 as all addresses.
-        let is_exact = self.state.has_feature_level(2);
-        let ports_conflict = |held: &PortSpec, port: &PortSpec| ports_conflict(held, port, is_exact);
         // The current holder of each port. Ports are looked up by number, because each service may have thousands.
         let ports = &service.spec.ports;
         let mut holders: Vec<Option<&Service>> = vec![None; ports.len()];
@@ -214,8 +210,8 @@ impl Draft<'_> {
             return Ok(());
         }
         let others = self.state.services.values().filter(|other| other.id != service.id && self.needs_ports(other));
-        for other in others.filter(|other| !is_exact || may_share_node(&service.spec, &other.spec)) {
-            let are_apart = std::cell::LazyCell::new(|| is_exact && self.are_scheduled_apart(service, other));
+        for other in others.filter(|other| may_share_node(&service.spec, &other.spec)) {
+            let are_apart = std::cell::LazyCell::new(|| self.are_scheduled_apart(service, other));
             for (held, is_allocated) in held_ports(other) {
                 let Some(number) = held.published else { continue };
                 for index in wanted.get(&(held.protocol, number)).into_iter().flatten() {
@@ -266,10 +262,7 @@ fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     places.is_none_or(|(one, other)| one == other)
 }
 
-fn ports_conflict(held: &PortSpec, port: &PortSpec, is_exact: bool) -> bool {
-    let apart = match is_exact {
-        true => !model::addresses_conflict(held.host_ip, port.host_ip),
-        false => matches!((held.host_ip, port.host_ip), (Some(held), Some(port)) if held != port),
-    };
+fn ports_conflict(held: &PortSpec, port: &PortSpec) -> bool {
+    let apart = !model::addresses_conflict(held.host_ip, port.host_ip);
     held.published.is_some() && held.published == port.published && held.protocol == port.protocol && !apart
 }

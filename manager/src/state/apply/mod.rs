@@ -86,10 +86,8 @@ pub fn next_state(before: &State, entry: &Entry) -> Result<Option<(State, Vec<Ev
         return Ok(None);
     }
     state.version = version;
-    if state.keeps_history() {
-        let audit_events = audit::derive_events(before, &state, &events, entry.now, &entry.actor);
-        audit_events.into_iter().for_each(|event| state.audit_log.add(event));
-    }
+    let audit_events = audit::derive_events(before, &state, &events, entry.now, &entry.actor);
+    audit_events.into_iter().for_each(|event| state.audit_log.add(event));
     state.requests.add(entry.request_id);
     Ok(Some((state, events.into_iter().collect())))
 }

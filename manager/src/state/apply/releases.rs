@@ -18,8 +18,7 @@ impl Draft<'_> {
     pub(super) fn record_release(&mut self, stack: &str, rollback_of: u64, keep_replicas: &[String]) {
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing);
         let services: Vec<ServiceSpec> = members.map(|service| service.spec.clone()).collect();
-        let keep_replicas = if self.state.has_feature_level(2) { keep_replicas } else { &[] };
-        if !self.state.keeps_history() || !services.iter().any(ServiceSpec::uses_rolling_updates) {
+        if !services.iter().any(ServiceSpec::uses_rolling_updates) {
             return;
         }
         let networks = self.state.networks.values().map(|network| &network.spec);
@@ -79,10 +78,8 @@ impl Draft<'_> {
         }
         self.check_dependencies(stack)?;
         self.restart_dependents(stack, &found.services, &recreated, &mut ids);
-        if self.state.has_feature_level(2) {
-            self.start_stopped(&found.services, &mut ids);
-            self.mark_updates_as_rollback(stack);
-        }
+        self.start_stopped(&found.services, &mut ids);
+        self.mark_updates_as_rollback(stack);
         self.record_release(stack, found.number, &scaled);
         Ok(())
     }
@@ -142,10 +139,8 @@ impl Draft<'_> {
         // Do not rerun the older version of a completed migration. The older migration is not needed and could not read
         // the newer schema.
         let differs = before.spec.needs_recreate(spec) || changed.affects(spec);
-        let (id, recreate) =
-            (before.id, differs && !(self.state.has_feature_level(2) && self.is_completed_one_off(&before)));
-        let is_paused =
-            self.state.has_feature_level(2) && before.update.as_ref().is_some_and(|update| update.state.is_paused());
+        let (id, recreate) = (before.id, differs && !self.is_completed_one_off(&before));
+        let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
         if recreate || before.removing || before.spec != *spec || is_paused {
             let mut after = self.with_new_spec(before, spec.clone(), recreation(recreate, changed.affects(spec)));
             // A rollback never runs a canary.

@@ -23,7 +23,7 @@ pub(super) fn slots_after(state: &State, service: &Service, after: &ServiceSpec)
         return SlotHistory { skipped, ..SlotHistory::default() };
     }
     let mut slots: Vec<u32> = service.slots.numbers(old).collect();
-    if state.has_feature_level(2) && !has_slot_identity(&after.container) {
+    if !has_slot_identity(&after.container) {
         slots = by_priority(state, service, slots);
     }
     let kept: BTreeSet<u32> = slots.into_iter().take(new as usize).collect();

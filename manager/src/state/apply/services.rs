@@ -50,7 +50,7 @@ impl Draft<'_> {
         self.check_service(&spec)?;
         let name = spec.name.clone();
         let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
-        let is_changed = before.spec != spec && self.state.has_feature_level(2);
+        let is_changed = before.spec != spec;
         let mut after = self.with_new_spec(before, spec, recreate);
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
         after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);

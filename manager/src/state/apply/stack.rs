@@ -212,10 +212,7 @@ impl Draft<'_> {
             Recreate::Force => true,
             Recreate::Never => false,
         };
-        let is_partial = apply.recreate == Recreate::Changed
-            && !is_forced
-            && !apply.renew_volumes
-            && self.state.has_feature_level(2);
+        let is_partial = apply.recreate == Recreate::Changed && !is_forced && !apply.renew_volumes;
         let stays = |task: &&&Task| recreate && is_partial && can_keep(task, &before.spec, &spec);
         let kept: Vec<Task> = current.iter().filter(stays).copied().cloned().collect();
         let keeps_all = !kept.is_empty() && kept.len() == current.len() + outdated.len();
@@ -303,12 +300,8 @@ impl Draft<'_> {
             let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
             !recreated.contains(&service.id) && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
         };
-        let rolls = |service: &Service| {
-            self.state.has_feature_level(1)
-                && service.spec.uses_rolling_updates()
-                && !service.spec.mode.is_job()
-                && !service.removing
-        };
+        let rolls =
+            |service: &Service| service.spec.uses_rolling_updates() && !service.spec.mode.is_job() && !service.removing;
         let dependents = self.state.services_of_stack(stack).filter(depends).cloned();
         let (rolling, others): (Vec<Service>, Vec<Service>) = dependents.partition(rolls);
         for service in rolling {

@@ -10,7 +10,7 @@ use super::{ApplyError, Draft};
 impl Draft<'_> {
     /// Makes a new service a member of the stack that its label names.
     pub(super) fn join_labelled_stack(&self, spec: &mut ServiceSpec) -> Result<(), ApplyError> {
-        let Some(member) = spec.labelled_membership().filter(|_| self.state.has_feature_level(2)) else {
+        let Some(member) = spec.labelled_membership() else {
             return Ok(());
         };
         if self.state.service_of_stack(&member.stack, &member.key).is_some() {
@@ -33,7 +33,7 @@ impl Draft<'_> {
 
     fn transfer_labelled(&mut self, stack: &str, from: Option<&str>, to: Option<&str>) {
         let is_swarm = self.state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
-        if !is_swarm || !self.state.has_feature_level(2) {
+        if !is_swarm {
             return;
         }
         macro_rules! transfer {

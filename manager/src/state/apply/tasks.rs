@@ -64,8 +64,7 @@ impl Draft<'_> {
         let before = newest.or_else(|| self.state.last_task_creation(task.service).max(update));
         // The newer of two tasks in one slot takes precedence, so their creation times must differ.
         let others = self.state.tasks_in_slot(task.service, place).map(|other| other.meta.created_at);
-        let after_slot =
-            others.max().filter(|_| self.state.has_feature_level(1)).map(|at| at.plus(Duration::from_nanos(1)));
+        let after_slot = others.max().map(|at| at.plus(Duration::from_nanos(1)));
         let new_meta = self.new_meta();
         let meta = Meta { created_at: new_meta.created_at.max(before.max(after_slot).unwrap_or_default()), ..new_meta };
         self.newest_task = Some((task.service, meta.created_at));
@@ -245,8 +244,7 @@ impl Draft<'_> {
     fn must_reschedule(&self, ended: &Task) -> bool {
         let Some(service) = self.state.services.get(&ended.service) else { return false };
         let is_lost = service.spec.runs_at_most_once() && ended.status.state == TaskState::Orphaned;
-        self.state.has_feature_level(2)
-            && (is_lost || ended.node.is_some_and(|node| self.is_host_port_taken(service, node)))
+        is_lost || ended.node.is_some_and(|node| self.is_host_port_taken(service, node))
     }
 
     /// Replaces a terminated task with a new task that reuses the same container. If the old task never had a
@@ -255,7 +253,7 @@ impl Draft<'_> {
         let predecessor = ended.status.container.is_some().then_some(ended.id);
         // During a rolling update, a replacement task must not start before its turn.
         let rolls = self.state.services.get(&ended.service).is_some_and(|service| service.spec.uses_rolling_updates());
-        let desired = if rolls && self.state.has_feature_level(1) { ended.desired } else { TaskState::Running };
+        let desired = if rolls { ended.desired } else { TaskState::Running };
         let next = Task {
             id,
             meta: self.new_meta(),

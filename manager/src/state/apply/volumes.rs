@@ -7,14 +7,11 @@ use model::{ClusterVolume, Node, NodeId, NodeState, SlotVolume, Task, TaskState,
 use super::{ApplyError, Draft};
 use crate::state::{Event, NodeVolumes};
 
-/// The feature level from which volumes are recorded.
-const FEATURE_LEVEL: u32 = 2;
-
 impl Draft<'_> {
     /// Binds the task's slot to its volumes on `node`, and returns the task's claims.
     pub(super) fn bind_volumes(&mut self, task: &Task, node: NodeId) -> Result<VolumeClaims, ApplyError> {
         let mut claims = VolumeClaims::new();
-        let service = self.state.services.get(&task.service).filter(|_| self.state.has_feature_level(FEATURE_LEVEL));
+        let service = self.state.services.get(&task.service);
         let (Some(service), Some(node)) = (service, self.state.nodes.get(&node)) else { return Ok(claims) };
         let is_moving = self.state.blocking_move(task, node.id).is_some();
         for wanted in SlotVolume::all(service, &task.spec.container, task.slot) {

@@ -343,8 +343,7 @@ impl From<State> for wire::State {
             releases: releases.map(|release| (*release).clone().into()).collect(),
             users: users.by_name.values().map(|user| model::ApiUser::clone(user).into()).collect(),
             user_ca: users.ca.as_deref().cloned().map(Into::into),
-            // Older feature levels reject the field even if it is empty.
-            certificates: (certificates != Default::default()).then(|| certificates.into()),
+            certificates: Some(certificates.into()),
             requests: requests.ids().collect(),
             import_approvals: import_approvals.into_iter().map(approval).collect(),
         }

@@ -154,12 +154,6 @@ fn services_pinned_to_different_nodes_can_share_a_port() {
     for place in [Some(node(1)), None] {
         assert!(deploy_error(&mut world, at(place)).ends_with("is already published by service shop-web"), "{place:?}");
     }
-    world.state.cluster_mut().level = 1;
-    assert!(
-        deploy_error(&mut world, at(Some(node(2)))).contains("published"),
-        "feature level 1 rejects the shared port"
-    );
-    world.state.cluster_mut().level = 2;
     world.up(at(Some(node(2)))).unwrap();
 }
 

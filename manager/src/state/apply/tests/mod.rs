@@ -3,7 +3,6 @@
 mod addresses;
 mod conflicts;
 mod force_new_cluster;
-mod levels;
 mod networks;
 mod objects;
 mod random;

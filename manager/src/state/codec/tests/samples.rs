@@ -176,7 +176,7 @@ fn apply_stack() -> ApplyStack {
     }
 }
 
-/// Returns the commands of the first golden file, ordered by field number.
+/// Returns the basic commands, ordered by field number.
 pub fn commands() -> Vec<Command> {
     let expected_version = 20;
     vec![
@@ -340,15 +340,7 @@ pub fn request_state() -> State {
     state
 }
 
-/// Returns the commands for autolock.
-pub fn lock_commands() -> Vec<Command> {
-    vec![
-        Command::SetUnlockKey { key: SecretData::new(vec![7; 32]) },
-        Command::SetUnlockKey { key: SecretData::default() },
-    ]
-}
-
-/// Returns a multi-node cluster state, with the fields that the first golden file lacks.
+/// Returns a multi-node cluster state.
 pub fn cluster_state() -> State {
     let mut state = State { version: 22, ..State::default() };
     let cluster = Cluster {
@@ -507,7 +499,7 @@ pub fn service_state() -> State {
     state
 }
 
-/// Returns the commands that were added with feature levels.
+/// Returns the commands for feature levels and agent keys.
 pub fn level_commands() -> Vec<Command> {
     vec![
         Command::SetLevel { level: 1 },
