@@ -150,7 +150,7 @@ partition: ## Ping across WireGuard rekeying, then partition a node for an hour:
 faults: ## Kill the daemon, netd and shims at each step of create, start, stop and rm: make faults [FAULTS=n] [SEED=n]
 	ORCA_FAULTS=$(or $(FAULTS),all) ORCA_SEED=$(or $(SEED),1) cargo test --locked -q -p orca --test e2e -- --nocapture faults::
 
-chaos: quick ## Run PostgreSQL and Redis Cluster on five nodes under random faults (needs root): make chaos [MINUTES=n] [SEED=n]
+chaos: quick ## Run databases and a web application on five nodes under random faults (needs root): make chaos [MINUTES=n] [SEED=n]
 	@scripts/need e2fsprogs iproute2 mount nftables python3 util-linux
 	@chaos-tests/run $(QUICK_ORCA) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) $(CHAOS_ARGS)
 

@@ -15,7 +15,8 @@ from pathlib import Path
 from orca_bench.measure import Failed
 from orca_bench.sandbox import Sandbox, enter_mount_namespace
 
-from . import faults, report, sabotage, volume_faults, waiting
+from . import faults, release_faults, report, sabotage, volume_faults, waiting
+from .application import Application
 from .client import Client
 from .cluster import IMAGES, Cluster
 from .databases import DATABASES
@@ -23,14 +24,14 @@ from .trial import Trial
 
 ROOT = Path(__file__).resolve().parents[2]
 OUTPUT = ROOT / "target/chaos"
-FAULTS = {fault.__name__: fault for fault in faults.FAULTS + volume_faults.FAULTS}
+FAULTS = {fault.__name__: fault for fault in faults.FAULTS + volume_faults.FAULTS + release_faults.FAULTS}
 SABOTAGE = {fault.__name__: fault for fault in sabotage.FAULTS}
 # Seconds of undisturbed writes before each fault.
 QUIET_SECONDS = 2
 
 
 def parse_arguments():
-    parser = argparse.ArgumentParser(description="Run PostgreSQL and Redis Cluster on five nodes under random faults.")
+    parser = argparse.ArgumentParser(description="Run databases and a web application on five nodes under random faults.")
     parser.add_argument("orca", type=Path, help="the binary to test")
     parser.add_argument("--minutes", type=float, default=10, help="duration; 0 runs each fault once (default: 10)")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="default: random")
@@ -77,14 +78,16 @@ def run_trials(options, cluster, result):
     clients = {database: Client(database, cluster.nodes) for database in DATABASES}
     for client in clients.values():
         waiting.eventually(f"{client.database} to start", client.prepare)
+    application = Application(cluster)
+    application.deploy(cluster.managers[0])
     try:
         for client in clients.values():
             client.start()
-        Trial("start", options.seed, cluster, clients).check()
+        Trial("start", options.seed, cluster, clients, application).check()
         result.clients, result.began = list(clients.values()), time.monotonic()
         for number, fault in enumerate(schedule(options)):
             waiting.sleep(QUIET_SECONDS)
-            trial = Trial(fault.__name__, f"{options.seed}/{number}", cluster, clients)
+            trial = Trial(fault.__name__, f"{options.seed}/{number}", cluster, clients, application)
             result.trials.append(trial)
             trial.run(fault)
     finally:

@@ -14,6 +14,9 @@ NODES, MANAGERS = 5, 3
 IMAGES = ["postgres", "redis"]
 STACK = "chaos"
 SERVICES = [f"{STACK}_{name}" for name in IMAGES]
+APPLICATION = "shop"
+WEB = f"{APPLICATION}_web"
+JOBS = [f"{APPLICATION}_migrate", f"{APPLICATION}_report"]
 # Timeout for each command that collects diagnostics, in seconds.
 DIAGNOSTICS_TIMEOUT = 15
 
@@ -70,12 +73,19 @@ class Cluster:
         """Returns the node that has a database's volume."""
         return eventually("the list of volumes", self.volumes)[database.name]
 
+    def containers(self, *filters):
+        """Returns the node and ID of each running container that matches `filters`, on the nodes that have power."""
+        flags = [f"--filter={text}" for text in filters]
+        return [(node, found) for node in self.nodes if node.init for found in node.orca("ps", "-q", *flags).split()]
+
     def require_converged(self, databases):
         """Raises Failed unless every node is ready, and each database runs once, on the node that has its volume."""
         for manager in self.managers:
             for name, status, role in manager.table("node", "ls", fields="Hostname Status ManagerStatus"):
                 require(status == "Ready" and role in ("", "Leader", "Reachable"), f"{name} is {status} {role}")
         for name, replicas in self.managers[0].table("service", "ls", fields="Name Replicas"):
+            if name in JOBS:
+                continue
             running, desired = replicas.split()[0].split("/")
             require(running == desired, f"{name} has {replicas} replicas")
         volumes = self.volumes()
@@ -112,9 +122,10 @@ class Cluster:
     def write_diagnostics(self, path):
         """Saves the state of the cluster, as far as the daemons still respond."""
         running = [node for node in self.nodes if node.init and node.daemon and node.daemon.poll() is None]
-        queries = ["node ls", "service ls", "volume ls --cluster", f"stack ps --no-trunc {STACK}"]
-        queries += [f"why {name}" for name in [*SERVICES, *self.nodes]]
-        queries += [f"service logs --tail 60 {name}" for name in SERVICES]
+        queries = ["node ls", "service ls", "volume ls --cluster"]
+        queries += [f"stack ps --no-trunc {name}" for name in (STACK, APPLICATION)]
+        queries += [f"why {name}" for name in [*SERVICES, WEB, *JOBS, *self.nodes]]
+        queries += [f"service logs --tail 60 {name}" for name in [*SERVICES, WEB, *JOBS]]
         commands = [(node, query) for node in running[:1] for query in queries]
         commands += [(node, query) for node in running for query in ("ps -a", "volume ls", "network doctor")]
         with path.open("w") as file:

@@ -64,11 +64,12 @@ def full_disk(trial):
         trial.hold()
 
 
-def update(trial):
+def update(trial, manager=None):
     service = trial.random.choice(SERVICES)
     change = trial.random.choice(["--force", f"--env-add=RELEASE={trial.random.randrange(10**6)}"])
-    trial.note(f"{service} {change}")
-    trial.pick_manager().orca("service", "update", "--quiet", change, service)
+    order = trial.random.choice(["start-first", "stop-first"])
+    trial.note(f"{service} {change}, {order}")
+    (manager or trial.pick_manager()).orca("service", "update", "--quiet", "--update-order", order, change, service)
 
 
 FAULTS = [kill_container, kill_daemon, power_loss, blackout, partition, full_disk, update]

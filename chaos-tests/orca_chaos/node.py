@@ -15,13 +15,14 @@ from .waiting import TIMEOUT, eventually, require, sleep
 class Command:
     """An `orca` command that runs in the background. Its result is appended to commands.log."""
 
-    def __init__(self, node, *args):
+    def __init__(self, node, *args, **variables):
         args = list(map(str, args))
         self.title, self.log = f"`orca {' '.join(args)}` on {node}", node.output / "commands.log"
         self.began = time.monotonic()
         self.stdout = self.stderr = ""
         self.files = out, err = [tempfile.TemporaryFile("w+", errors="replace") for _ in range(2)]
         environment = {"ORCA_HOST": f"unix://{node.path('/run/orca/orca.sock')}", "HOME": str(node.disk.parent)}
+        environment |= {name: str(value) for name, value in variables.items()}
         self.process = subprocess.Popen(
             [node.program, *args], env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=err, start_new_session=True
         )

@@ -12,8 +12,9 @@ DURATION = (1, 15)
 
 
 class Trial:
-    def __init__(self, name, seed, cluster, clients):
+    def __init__(self, name, seed, cluster, clients, application):
         self.name, self.cluster, self.clients = name, cluster, clients
+        self.application = application
         # Each trial has its own generator, so that its choices do not depend on the timing of earlier trials.
         self.random = random.Random(seed)
         self.notes = []
@@ -26,7 +27,12 @@ class Trial:
         fault(self)
         self.ended = self.ended or time.monotonic()
         self.check()
-        self.recovered = time.monotonic()
+        recovered = time.monotonic()
+
+        # The wait for the next scheduled run does not count as recovery time.
+        earlier = eventually("the runs of the scheduled job", self.application.reports)
+        eventually("the scheduled job to run", lambda: self.application.require_report(earlier))
+        self.recovered = recovered
 
     def end_fault(self):
         """Marks the start of the recovery and waits for it, for a fault that has further checks."""
@@ -66,6 +72,8 @@ class Trial:
             for client in self.clients.values():
                 client.require_available(since)
             self.cluster.require_converged(DATABASES)
+            for node in self.cluster.nodes:
+                self.application.require_page(node)
 
         eventually("the cluster to recover", require_recovered, self.obstacles.append)
         for client in self.clients.values():
