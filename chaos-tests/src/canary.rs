@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use manager::state::{ApplyStack, Command, IdSource, Recreate};
+use manager::state::{Command, IdSource};
 use manager::worker_input::CanaryLedger;
 use model::proxy::{CanaryStats, RequestCounts};
 use model::{
@@ -13,7 +13,7 @@ use model::{
 
 use crate::event::Author;
 use crate::random::Random;
-use crate::stacks::Behaviour;
+use crate::stacks::{Behaviour, deployment};
 use crate::world::World;
 use crate::{CHAOS_DURATION, Failure, RunConfig, Summary, converge, run_phases, simulate_with};
 
@@ -52,19 +52,8 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
 fn create(world: &mut World) {
     let networks = vec![NetworkSpec { name: NETWORK.into(), stack: Some(STACK.into()), ..NetworkSpec::default() }];
     let services = vec![version(GOOD, Behaviour::Serves, &mut world.random)];
-    let apply = ApplyStack {
-        stack: Stack { name: STACK.into(), services, networks, ..Stack::default() },
-        recreate: Recreate::Changed,
-        remove_orphans: true,
-        start_stopped: true,
-        no_start: false,
-        force: Vec::new(),
-        stale_tasks: Vec::new(),
-        renew_volumes: false,
-        keep_replicas: Vec::new(),
-        expected_version: None,
-        ids: IdSource::new(world.random.next_u128()),
-    };
+    let stack = Stack { name: STACK.into(), services, networks, ..Stack::default() };
+    let apply = deployment(stack, IdSource::new(world.random.next_u128()));
     world.commit(Author::User, vec![Command::ApplyStack(Box::new(apply))]);
 }
 

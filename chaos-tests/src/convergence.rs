@@ -64,10 +64,10 @@ impl World {
         // If a new task is unschedulable, the rolling update is expected to stay unfinished.
         let waits = |task: &Task| task.is_live() && task.node.is_none() && !self.is_schedulable(task);
         if service.spec.uses_rolling_updates() && self.state().tasks_of(service.id).any(waits) {
-            return None;
+            return self.serving_divergence(service);
         }
         // An update whose dependency is never met stays in progress forever.
-        let readiness = dependencies::evaluate(self.state(), service);
+        let readiness = dependencies::check_start(self.state(), service);
         if readiness.is_met() && service.update.as_ref().is_some_and(|update| update.state.is_in_progress()) {
             return Some(format!("service {name} is still being updated: {}", self.describe_tasks(service)));
         }
@@ -92,11 +92,9 @@ impl World {
                 .map(|node| SlotKey::Node(node.id))
                 .collect(),
         };
-        // An old task stays while its replacement waits for dependencies, and a job that a user has stopped never
-        // completes.
-        let stopped = self.state().tasks_of(service.id).any(|task| task.is_live() && task.intent.stopped);
-        if service.spec.uses_rolling_updates() && (!readiness.is_met() || service.spec.mode.is_job() && stopped) {
-            return None;
+        // An old task stays while its replacement waits for dependencies.
+        if service.spec.uses_rolling_updates() && !readiness.is_met() {
+            return self.serving_divergence(service);
         }
         if actual != desired {
             let tasks = self.describe_tasks(service);
@@ -107,6 +105,21 @@ impl World {
             let (id, others) = (short_id(&task.id), self.describe_tasks(service));
             Some(format!("task {id} ({}, {}): {what}; {others}", task.name, task.status.state))
         })
+    }
+
+    /// Checks a service whose new tasks cannot run. Its serving revision must still fill every slot that has no volume.
+    fn serving_divergence(&self, service: &Service) -> Option<String> {
+        let serving = service.without_candidate().filter(|it| it.spec.container.mounts.is_empty())?;
+        let fills_slot = |task: &Task| {
+            if task.spec_version == serving.spec_version {
+                return self.task_divergence(&serving, task).is_none();
+            }
+            task.desired == TaskState::Running && task.node.is_some()
+        };
+
+        let mut slots = service.slots.numbers(service.spec.mode.slots()?).map(SlotKey::Slot);
+        let empty = slots.find(|slot| !self.state().tasks_in_slot(service.id, *slot).any(fills_slot))?;
+        Some(format!("service {} has not healed {empty:?}: {}", service.spec.name, self.describe_tasks(service)))
     }
 
     pub(crate) fn describe_tasks(&self, service: &Service) -> String {
@@ -134,6 +147,9 @@ impl World {
         if node.membership != Membership::Member {
             return (!task.status.state.is_terminal()).then(|| "is still assigned to a removed node".into());
         }
+        if task.status.state == TaskState::Shutdown && service.spec.uses_rolling_updates() {
+            return must_be_replaced(service, task).then(|| "was ended from outside and has not been replaced".into());
+        }
         let Some(reported) = node.statuses().find(|(id, _)| *id == task.id).map(|(_, status)| status) else {
             return Some("is unknown to its node".into());
         };
@@ -144,7 +160,7 @@ impl World {
         let Some((id, record)) = found else { return Some("has no container".into()) };
         let runs = node.shims.get(id).is_some_and(Shim::is_running);
         if task.desired == TaskState::Ready {
-            let met = dependencies::evaluate(self.state(), service).is_met();
+            let met = dependencies::check_start(self.state(), service).is_met();
             return (met || runs).then(|| "is held back although it is running or its dependencies are met".into());
         }
         state_mismatch(task, record, runs)
@@ -175,6 +191,19 @@ impl World {
     }
 }
 
+/// Returns whether the restart policy asks for another task after somebody has stopped or removed the container.
+fn must_be_replaced(service: &Service, task: &Task) -> bool {
+    let policy = &task.spec.container.restart;
+    let has_succeeded = task.status.container.as_ref().is_some_and(|container| container.exit_code == Some(0));
+    let is_wanted = match policy.condition {
+        RestartCondition::No => false,
+        RestartCondition::OnFailure => !has_succeeded || service.spec.mode.is_job(),
+        RestartCondition::Always | RestartCondition::UnlessStopped => true,
+    };
+    task.desired == TaskState::Ready
+        || is_wanted && policy.max_attempts.is_none_or(|it| it > task.failed_attempts.into())
+}
+
 /// Checks that a task's reported state is consistent with its process and restart policy. `runs` is whether the process
 /// is running. Returns a description of the mismatch, if any.
 fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<String> {
@@ -185,7 +214,7 @@ fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<S
         RestartCondition::OnFailure => policy.max_attempts.is_some(),
         RestartCondition::Always | RestartCondition::UnlessStopped => false,
     };
-    if task.intent.stopped {
+    if task.intent.stopped && (record.is_compose || state.is_terminal()) {
         return runs.then(|| "is running although a user stopped it".into());
     }
     let behaviour = Behaviour::from_spec(&record.spec);

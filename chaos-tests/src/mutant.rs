@@ -3,6 +3,7 @@
 pub mod canary;
 mod hosts;
 pub mod placement;
+pub mod recovery;
 pub mod schedules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,6 +92,8 @@ pub enum Mutant {
     Breaks(placement::Rule),
     /// A bug in canary releases.
     Canary(canary::Bug),
+    /// A bug in the recovery from failures.
+    Recovery(recovery::Bug),
     /// A bug in scheduled jobs.
     Schedule(schedules::Bug),
     /// The agent treats a successful exit as a failure.
@@ -237,6 +240,7 @@ impl Mutant {
             Self::NeverRetriesStarts => drop_retries(state, commands),
             Self::MovesStartFirst => start_moved_tasks(state, commands),
             Self::Canary(bug) => bug.break_plan(state, commands),
+            Self::Recovery(bug) => bug.break_plan(state, commands),
             Self::Schedule(bug) => bug.break_plan(state, commands),
             Self::Breaks(rule) => rule.break_plan(state, commands),
             Self::NeverFinishes => commands.retain(|c| !matches!(c, Command::SetUpdate { .. })),
@@ -390,7 +394,11 @@ impl Mutant {
 
     /// Mutates a container's desired state.
     pub fn mutate_goal(self, goal: task::DesiredState) -> task::DesiredState {
-        if self == Self::StartsEarly && goal == task::DesiredState::Ready { task::DesiredState::Run } else { goal }
+        match self {
+            Self::StartsEarly if goal == task::DesiredState::Ready => task::DesiredState::Run,
+            Self::Recovery(bug) => bug.break_goal(goal),
+            _ => goal,
+        }
     }
 
     /// Returns whether `action` should be executed.

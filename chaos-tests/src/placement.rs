@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use manager::state::{Command, IdSource};
-use model::{Availability, Mount, MountSource, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
+use model::{Availability, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
 
 use crate::RunConfig;
 use crate::event::Author;
 use crate::mutant::Mutant;
 use crate::mutant::placement::Rule;
 use crate::rollout::{converge, healthcheck};
-use crate::stacks::Behaviour;
+use crate::stacks::{Behaviour, volume_mount};
 use crate::world::{KillPoint, World};
 
 /// Runs the scenario for `rule` on two nodes, and returns the number of plans that the leaders committed.
@@ -46,15 +46,7 @@ fn initial_spec(rule: Rule) -> ServiceSpec {
             (spec.mode, spec.placement.max_replicas) = (ServiceMode::Replicated { replicas: 2 }, 1)
         }
         Rule::ScaleDownSpread => spec.mode = ServiceMode::Replicated { replicas: 2 },
-        Rule::ShortOutage | Rule::SharedVolume => {
-            let source = MountSource::Volume {
-                name: Some("data".into()),
-                no_copy: false,
-                subpath: None,
-                spec: Default::default(),
-            };
-            container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
-        }
+        Rule::ShortOutage | Rule::SharedVolume => container.mounts = vec![volume_mount("data")],
         Rule::UnhealthyNotCounted => {
             (container.command, container.healthcheck) = (Some(Behaviour::Unhealthy.command()), Some(healthcheck()))
         }

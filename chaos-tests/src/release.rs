@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager::state::{ApplyStack, Command, IdSource, Recreate};
+use manager::state::{ApplyStack, Command, IdSource};
 use model::{
     ContainerSpec, Dependency, DependencyCondition, ServiceMode, ServiceSpec, Stack, StackMember, Task, UpdateConfig,
     UpdateState,
@@ -14,7 +14,7 @@ use model::{
 use crate::RunConfig;
 use crate::event::Author;
 use crate::rollout::{converge, healthcheck, stray_process};
-use crate::stacks::Behaviour;
+use crate::stacks::{Behaviour, deployment};
 use crate::world::invariants::{Invariant, Observation};
 use crate::world::{KillPoint, World};
 
@@ -133,17 +133,8 @@ impl Release {
 
     fn command(self, release: &str, expected_version: Option<u64>) -> Command {
         Command::ApplyStack(Box::new(ApplyStack {
-            stack: self.stack(release),
-            recreate: Recreate::Changed,
-            remove_orphans: false,
-            start_stopped: true,
-            no_start: false,
-            force: Vec::new(),
-            stale_tasks: Vec::new(),
-            renew_volumes: false,
-            keep_replicas: Vec::new(),
             expected_version,
-            ids: IdSource::new(1),
+            ..deployment(self.stack(release), IdSource::new(1))
         }))
     }
 

@@ -132,10 +132,9 @@ impl Rollout {
         let is_of = |task: &&&Task, image: &str| task.spec.container.image == image;
         let old = tasks.iter().filter(|task| is_of(task, OLD) && task.status.is_serving()).count();
         let new = tasks.iter().filter(|task| is_of(task, NEW)).count();
-        let is_as_documented = match (expected, self.order) {
-            (UpdateState::Paused, UpdateOrder::StartFirst) => (old, new) == (REPLICAS as usize, 1),
-            (UpdateState::Paused, UpdateOrder::StopFirst) => (old, new) == (REPLICAS as usize - 1, 1),
-            (UpdateState::Completed, _) if !self.succeeds() => (old, new) == (0, REPLICAS as usize),
+        let is_as_documented = match expected {
+            UpdateState::Paused => (old, new) == (REPLICAS as usize, 0),
+            UpdateState::Completed if !self.succeeds() => (old, new) == (0, REPLICAS as usize),
             _ => all_serve(tasks, service.spec_version),
         };
         (!is_as_documented)

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use manager::state::{ApplyStack, IdSource, Recreate};
 use model::{
     AttachmentSpec, Attribute, Constraint, ContainerSpec, Dependency, DependencyCondition, FailureAction, FileTarget,
     HealthTest, Healthcheck, Hook, Mount, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode,
@@ -185,9 +186,7 @@ fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) 
             (1, _) => format!("{}_{{{{.Task.Slot}}}}", service.name),
             _ => format!("{}_data", service.name),
         };
-        let source =
-            MountSource::Volume { name: Some(name), no_copy: false, subpath: None, spec: VolumeSpec::default() };
-        service.container.mounts = vec![Mount { target: "/data".into(), read_only: false, source }];
+        service.container.mounts = vec![volume_mount(&name)];
     }
     if random.chance(10) && !service.mode.is_job() {
         // Derive the port from the name, so that a redeployed service gets the same one.
@@ -282,6 +281,30 @@ pub fn change(stack: &mut Stack, random: &mut Random) {
     } else {
         service.container.image = format!("image:{}", random.below(5));
     }
+}
+
+/// Returns the request that deploys `stack` without any flags.
+pub fn deployment(stack: Stack, ids: IdSource) -> ApplyStack {
+    ApplyStack {
+        stack,
+        recreate: Recreate::Changed,
+        remove_orphans: false,
+        start_stopped: true,
+        no_start: false,
+        force: Vec::new(),
+        stale_tasks: Vec::new(),
+        renew_volumes: false,
+        keep_replicas: Vec::new(),
+        expected_version: None,
+        ids,
+    }
+}
+
+/// Returns a writable mount of the local volume `name`.
+pub fn volume_mount(name: &str) -> Mount {
+    let source =
+        MountSource::Volume { name: Some(name.into()), no_copy: false, subpath: None, spec: VolumeSpec::default() };
+    Mount { target: "/data".into(), read_only: false, source }
 }
 
 /// Returns the names of the named volumes of a container in `slot`.

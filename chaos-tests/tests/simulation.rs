@@ -144,6 +144,24 @@ fn canaries_replace_no_task_before_their_promotion() {
 }
 
 #[test]
+fn last_good_release_comes_back_without_an_operator() {
+    use chaos_tests::mutant::recovery::Bug;
+
+    let run = |seed, mutant| chaos_tests::recovery::simulate(RunConfig { seed, nodes: None, mutant }).err();
+    assert_no_failures(parallel_filter_map(40, |seed| run(seed, None)));
+
+    for (bug, reason) in [
+        (Bug::PausesHealing, "has not healed"),
+        (Bug::OverlapsWriters, "has two writers"),
+        (Bug::DrainsAtOnce, "exceeds the availability budget"),
+        (Bug::CompletesFailedUpdate, "succeeded without"),
+    ] {
+        let mut failures = (0..SEEDS_PER_MUTANT).filter_map(|seed| run(seed, Some(Mutant::Recovery(bug))));
+        assert!(failures.any(|failure| failure.reason.contains(reason)), "{bug:?} was not detected");
+    }
+}
+
+#[test]
 fn revoked_and_expired_certificates_are_never_accepted() {
     let run = |seed, mutant| chaos_tests::access::run(RunConfig { seed, nodes: None, mutant }).err();
     assert_eq!(parallel_filter_map(10, |seed| run(seed, None)).first(), None);

@@ -7,7 +7,7 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use chaos_tests::{Failure, RunConfig, Summary, canary, scale, schedules, simulate, simulate_removal};
+use chaos_tests::{Failure, RunConfig, Summary, canary, recovery, scale, schedules, simulate, simulate_removal};
 
 const USAGE: &str = "usage: sim [--seed N] [--seeds N] [--nodes N] [--scenario NAME] | sim --scale TASKS";
 /// The default number of seeds to run.
@@ -80,9 +80,10 @@ fn peak_memory() -> Result<u64, String> {
 fn scenario_named(name: &str) -> Result<Scenario, String> {
     match name {
         "canary" => Ok(canary::simulate),
+        "recovery" => Ok(recovery::simulate),
         "removal" => Ok(simulate_removal),
         "schedules" => Ok(schedules::simulate),
-        _ => Err(format!("unknown scenario {name}; use canary, removal or schedules")),
+        _ => Err(format!("unknown scenario {name}; use canary, recovery, removal or schedules")),
     }
 }
 

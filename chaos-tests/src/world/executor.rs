@@ -157,7 +157,9 @@ impl World {
 
     fn signal(&mut self, node: usize, id: ContainerId) {
         if self.behaviour(node, id) != Behaviour::IgnoresStopSignal {
-            self.schedule_exit(node, id, 5, 300, 143);
+            // Some processes take longer to stop than their successors take to start.
+            let max_ms = if self.random.chance(30) { 5000 } else { 300 };
+            self.schedule_exit(node, id, 5, max_ms, 143);
         }
     }
 
@@ -191,7 +193,8 @@ impl World {
     fn probe(&mut self, node: usize, id: ContainerId) {
         let start = self.node_wall_time(node);
         let runs = self.nodes[node].shims.get(&id).is_some_and(Shim::is_running);
-        let passes = runs && self.behaviour(node, id) != Behaviour::Unhealthy && !self.inject_failure(10);
+        let is_healthy = self.behaviour(node, id) != Behaviour::Unhealthy && !self.fails_health_checks;
+        let passes = runs && is_healthy && !self.inject_failure(10);
         if passes {
             self.check_invariants(&Observation::HealthCheckPassed { node, container: id });
         }

@@ -1,5 +1,8 @@
 //! Injects faults into daemons, leaders, streams, network links and processes, and heals them.
 
+use std::time::Duration;
+
+use agent::task::{DesiredState, Event as TaskEvent};
 use model::{Availability, ContainerId, NodeId};
 
 use super::World;
@@ -20,6 +23,12 @@ impl World {
     /// Disables random faults and random user actions.
     pub(crate) fn disable_chaos(&mut self) {
         self.chaos = false;
+    }
+
+    /// Enables random faults again. Random user actions stay disabled.
+    pub(crate) fn enable_faults(&mut self) {
+        self.chaos = true;
+        self.inject_fault();
     }
 
     /// Resets the plan counter and sets the point at which the leader is killed.
@@ -53,7 +62,7 @@ impl World {
         // In a large cluster, faults must rarely hit the leader, or no leader would last long enough to make progress.
         let scale = self.scale_factor();
         let may_hit_leader = scale == 1 || self.random.below(scale.into()) == 0;
-        match self.random.below(11) {
+        match self.random.below(12) {
             0..3 => {
                 self.trace.record(self.queue.now(), format!("kill daemon of node {node}"));
                 self.kill_daemon(node);
@@ -76,6 +85,7 @@ impl World {
                 }
             }
             8 if self.random.chance(30) => self.wipe_volume(node),
+            9 => self.end_from_outside(node),
             _ => self.crash(node),
         }
     }
@@ -100,17 +110,46 @@ impl World {
         }
     }
 
-    /// Disables faults and user actions, heals all partitions and makes all nodes active. Also forces a leader change,
-    /// so that the new leader starts from the replicated state alone.
-    ///
-    /// Node conditions remain, because they must not keep any task from running.
-    pub fn heal(&mut self) {
+    /// Runs `orca stop` or `orca rm --force` on the container of a random task of a Swarm-style service on `node`.
+    pub(crate) fn end_from_outside(&mut self, node: usize) {
+        let agent = &self.nodes[node];
+        let running = agent.running().filter(|(_, record)| agent.alive && !record.is_compose);
+        let running = Vec::from_iter(running.map(|(id, _)| id));
+        let Some(container) = self.random.pick(&running) else { return };
+
+        let event = if self.random.chance(50) {
+            TaskEvent::SetDesiredState(DesiredState::Remove { volumes: false, force: true })
+        } else {
+            TaskEvent::Stop(Default::default())
+        };
+        self.trace.record(self.queue.now(), format!("from outside: node {node} {} {event:?}", container.short()));
+        self.on_container_event(node, container, event);
+    }
+
+    /// Lets `duration` pass, during which every health check fails.
+    pub(crate) fn fail_health_checks(&mut self, duration: Duration) {
+        self.trace.record(self.queue.now(), "all health checks fail");
+        self.fails_health_checks = true;
+        self.run_until(self.now() + duration);
+        self.fails_health_checks = false;
+    }
+
+    /// Disables faults and user actions, and heals all partitions. Takes no action that would need an operator.
+    pub(crate) fn end_faults(&mut self) {
         self.trace.record(self.queue.now(), "healed");
         self.chaos = false;
         for node in 0..self.nodes.len() {
             self.nodes[node].partitioned = false;
             self.update_reachability(node);
         }
+    }
+
+    /// Ends all faults and makes all nodes active. Also forces a leader change, so that the new leader starts from the
+    /// replicated state alone.
+    ///
+    /// Node conditions remain, because they must not keep any task from running.
+    pub fn heal(&mut self) {
+        self.end_faults();
         let known: Vec<NodeId> = self.manager.state.nodes.keys().copied().collect();
         known.into_iter().for_each(|node| self.set_availability(node, Availability::Active));
         self.depose_leader();

@@ -51,7 +51,7 @@ pub struct Manager {
     /// The arrival time of the leader's last proposal. Later proposals cannot overtake it.
     last_arrival: Duration,
     /// Whether an entry of the current term is in the log. Once it is, proposals from earlier terms are discarded.
-    confirmed: bool,
+    pub(super) confirmed: bool,
     /// Whether any node is down.
     any_down: bool,
     /// The time of the next check for tasks to orphan on nodes that are down.

@@ -7,6 +7,7 @@
 //! - `executor`: processes, shims and exit records
 //! - `readiness`: processes that need time to listen
 //! - `removal`: nodes that are removed from the cluster
+//! - `restore`: restores of old backups
 //! - `volumes`, `moves`: the contents of volumes, and their moves between nodes
 //! - `clock`: per-node clock drift and skew
 //! - `users`: users who deploy, update, stop and remove stacks
@@ -23,6 +24,7 @@ mod moves;
 mod node;
 mod readiness;
 mod removal;
+mod restore;
 mod session;
 mod users;
 mod volumes;
@@ -67,6 +69,10 @@ pub struct World {
     pub(crate) invariants: Vec<Box<dyn Invariant>>,
     /// Whether random user actions and faults are enabled.
     pub(crate) chaos: bool,
+    /// Whether every health check fails, as when a database is unreachable.
+    fails_health_checks: bool,
+    /// The image of the process that last wrote to a volume of each name.
+    last_writers: BTreeMap<String, String>,
     pub(crate) session_count: u64,
     pub(crate) entries: u64,
     /// The number of leader plans that have reached the log.
@@ -93,6 +99,8 @@ impl World {
             stacks: BTreeMap::new(),
             invariants: invariants::all(),
             chaos: true,
+            fails_health_checks: false,
+            last_writers: BTreeMap::new(),
             session_count: 0,
             entries: 0,
             steps: 0,

@@ -6,7 +6,7 @@ use manager::scheduler::volume_move::prepare;
 use manager::state::Command;
 use model::{MoveId, MoveOutcome, MovePhase, MoveReport, VolumeMove};
 
-use super::{Node, Shim, World};
+use super::{Node, World};
 use crate::event::{Author, Event};
 use crate::mutant::Mutant;
 use crate::stacks::named_volumes;
@@ -29,14 +29,13 @@ impl Node {
     }
 
     fn has_writer(&self, name: &str) -> bool {
-        let mut running = self.containers.iter().filter(|(id, _)| self.shims.get(id).is_some_and(Shim::is_running));
-        running.any(|(_, record)| named_volumes(&record.spec, record.slot).any(|mounted| mounted == name))
+        self.running().any(|(_, record)| named_volumes(&record.spec, record.slot).any(|mounted| mounted == name))
     }
 }
 
 impl World {
     /// Starts or cancels the move of a random volume.
-    pub(super) fn move_random_volume(&mut self) {
+    pub(crate) fn move_random_volume(&mut self) {
         let state = &self.manager.state;
         let Some(volume) = self.random.pick(&Vec::from_iter(state.volumes.values())) else { return };
         let next = match state.move_of(&volume.name, volume.node) {

@@ -16,7 +16,7 @@ use model::{
 use super::World;
 use super::clock::Clock;
 use super::executor::Shim;
-use super::invariants::ports;
+use super::invariants::{Observation, ports};
 use super::removal::Membership;
 use crate::event::{Event, short_id};
 use crate::mutant::Mutant;
@@ -147,6 +147,12 @@ impl Node {
             reports: self.daemon.reports.iter().map(|(task, status)| (*task, status.state)).collect(),
             leased: now < self.lease,
         }
+    }
+
+    /// Returns the containers whose process is running.
+    pub fn running(&self) -> impl Iterator<Item = (ContainerId, &ContainerRecord)> {
+        let running = self.shims.iter().filter(|(_, shim)| shim.is_running());
+        running.filter_map(|(id, _)| Some((*id, self.containers.get(id)?)))
     }
 
     /// Returns the latest status of every task.
@@ -483,7 +489,7 @@ impl World {
             status: TaskStatus { revision: first_revision(task, self.node_wall_time(node)), ..TaskStatus::default() },
             networks: task.spec.network.attachments().to_vec(),
             addresses: Vec::new(),
-            ports: service.map(ports::host_ports).unwrap_or_default(),
+            ports: service.map(|service| ports::host_ports(service, task)).unwrap_or_default(),
             is_compose: task.is_compose_container(),
             is_job: service.is_some_and(|service| service.spec.mode.is_job()),
             runs: 0,
@@ -499,6 +505,7 @@ impl World {
         agent.containers.insert(id, record);
         agent.daemon.machines.insert(id, machine);
         agent.volumes.extend(volumes);
+        self.check_invariants(&Observation::Created { node, container: id });
         self.schedule_description(node);
         self.on_container_event(node, id, TaskEvent::Tick);
     }

@@ -45,7 +45,9 @@ impl World {
     /// Lets a container's process write to each of its volumes.
     pub(super) fn write_volumes(&mut self, node: usize, id: ContainerId) {
         let agent = &mut self.nodes[node];
-        for name in agent.containers.get(&id).into_iter().flat_map(|record| named_volumes(&record.spec, record.slot)) {
+        let Some(record) = agent.containers.get(&id) else { return };
+        for name in named_volumes(&record.spec, record.slot) {
+            self.last_writers.insert(name.clone(), record.spec.image.clone());
             *agent.volume_writes.entry(name).or_default() += 1;
         }
     }

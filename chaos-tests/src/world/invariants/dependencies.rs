@@ -1,7 +1,7 @@
 //! Dependency order: the leader starts a task only after its service's dependencies have actually met their conditions.
 //! When a service and its dependency are removed together, the dependency stops last.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use manager::state::{Event, State};
 use model::{ContainerId, DependencyCondition, Service, ServiceId, Task, TaskState};
@@ -10,9 +10,13 @@ use super::{Invariant, Observation};
 use crate::event::Author;
 use crate::world::World;
 
-/// For each service, the conditions that any of its containers has ever met.
 #[derive(Debug, Default)]
-pub struct Dependencies(BTreeMap<ServiceId, History>);
+pub struct Dependencies {
+    /// For each service, the conditions that any of its containers has ever met.
+    met: BTreeMap<ServiceId, History>,
+    /// The spec versions of which a container has started.
+    started: BTreeSet<(ServiceId, u64)>,
+}
 
 #[derive(Debug, Clone, Copy, Default)]
 struct History {
@@ -35,6 +39,9 @@ impl Invariant for Dependencies {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Started { node, container } => {
+                let task =
+                    world.nodes[*node].containers.get(container).and_then(|it| world.state().tasks.get(&it.task));
+                self.started.extend(task.map(|task| (task.service, task.spec_version)));
                 self.record(world, *node, container, |history| history.started = true)
             }
             Observation::Exited { node, container, code: 0 } => {
@@ -65,7 +72,7 @@ impl Invariant for Dependencies {
 impl Dependencies {
     fn record(&mut self, world: &World, node: usize, container: &ContainerId, update: impl FnOnce(&mut History)) {
         if let Some(record) = world.nodes[node].containers.get(container) {
-            update(self.0.entry(record.service).or_default());
+            update(self.met.entry(record.service).or_default());
         }
     }
 
@@ -76,7 +83,8 @@ impl Dependencies {
         // Each spec version waits for its dependencies only once. If one of its tasks may run, so may that task's
         // replacements and successors.
         let has_started = |other: &Task| other.spec_version == task.spec_version && other.desired == TaskState::Running;
-        if service.spec.uses_rolling_updates() && before.tasks_of(service.id).any(has_started) {
+        let has_run = self.started.contains(&(service.id, task.spec_version));
+        if service.spec.uses_rolling_updates() && (has_run || before.tasks_of(service.id).any(has_started)) {
             return Ok(());
         }
         // The leader completes a user's restart that raced with the container's exit. As with `docker restart`, such a
@@ -90,7 +98,7 @@ impl Dependencies {
             let Some(other) = state.service_of_stack(&member.stack, key).filter(|other| !other.removing) else {
                 continue;
             };
-            let history = self.0.get(&other.id).copied().unwrap_or_default();
+            let history = self.met.get(&other.id).copied().unwrap_or_default();
             if other.spec.mode.slots() != Some(0) && !history.satisfies(dependency.condition) {
                 return Err(format!(
                     "{} was allowed to start, but its dependency {key} has never met {:?}",

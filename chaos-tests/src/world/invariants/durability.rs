@@ -1,10 +1,10 @@
 //! Durability: an acknowledged change persists until a user makes another one. No leader loses or modifies a declared
-//! spec, except by rolling back a canary.
+//! spec, except by rolling back a canary, or an update whose `failure_action` asks for it.
 
 use std::collections::BTreeMap;
 
 use manager::state::{Command, State};
-use model::ServiceSpec;
+use model::{FailureAction, ServiceSpec};
 
 use super::{Invariant, Observation};
 use crate::event::Author;
@@ -20,6 +20,10 @@ impl Invariant for Durability {
         let is_due = match observation {
             Observation::Entry { .. } => world.is_full_check_due(),
             Observation::Converged => true,
+            Observation::Restored => {
+                self.0.iter_mut().for_each(|(name, specs)| *specs = declared(state, name).cloned().collect());
+                false
+            }
             _ => return Ok(()),
         };
         if let Observation::Entry { entry, author: Author::User, .. } = observation {
@@ -60,9 +64,10 @@ fn updated_stack<'a>(before: &'a State, author: Author, command: &Command) -> Op
         return None;
     };
     let service = before.services.get(service)?;
-    let rejects_canary = service.stable().is_some() && matches!(command, Command::RollbackService { .. });
+    let is_requested = service.spec.update.is_some_and(|update| update.failure_action == FailureAction::Rollback);
+    let rolls_back = (is_requested || service.stable().is_some()) && matches!(command, Command::RollbackService { .. });
     let member = service.spec.stack.as_ref()?;
-    (author == Author::User || rejects_canary).then_some(&member.stack)
+    (author == Author::User || rolls_back).then_some(&member.stack)
 }
 
 fn declared<'a>(state: &'a State, stack: &str) -> impl Iterator<Item = &'a ServiceSpec> {

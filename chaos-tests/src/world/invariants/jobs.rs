@@ -52,6 +52,7 @@ impl Invariant for Jobs {
                     return Err(format!("{} was started in a slot that another container has completed", record.name));
                 }
             }
+            Observation::Restored => self.done.clear(),
             _ => {}
         }
         Ok(())

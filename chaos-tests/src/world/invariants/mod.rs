@@ -4,9 +4,11 @@
 
 mod access;
 mod addresses;
+mod budget;
 mod canary;
 mod conditions;
 mod dependencies;
+mod deployed;
 mod drained_before_stop;
 mod durability;
 mod hosts;
@@ -15,6 +17,7 @@ mod jobs;
 mod monotonic;
 mod moves;
 mod no_spurious_restart;
+mod one_writer;
 mod paused_drain;
 pub mod placement;
 pub mod ports;
@@ -28,6 +31,7 @@ mod run_once;
 mod running_counts;
 mod scale_down;
 mod schedules;
+pub mod self_healing;
 mod shared_volumes;
 mod short_outage;
 mod singletons;
@@ -51,6 +55,9 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(durability::Durability::default()),
         Box::new(access::Access::default()),
         Box::new(addresses::Addresses::default()),
+        Box::new(budget::Budget::default()),
+        Box::new(deployed::Deployed::default()),
+        Box::new(one_writer::OneWriter::default()),
         Box::new(canary::Canary),
         Box::new(conditions::Conditions),
         Box::new(dependencies::Dependencies::default()),
@@ -116,6 +123,10 @@ pub enum Observation<'a> {
     RemovalReported(usize),
     /// A node has learned that this task must stop.
     StopRequested(TaskId),
+    /// The state has been replaced with a backup.
+    Restored,
+    /// A container has been created.
+    Created { node: usize, container: ContainerId },
     /// A container's process has started.
     Started { node: usize, container: ContainerId },
     /// An agent has noticed a new process of a service that publishes a port.

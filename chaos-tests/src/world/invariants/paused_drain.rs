@@ -16,10 +16,9 @@ impl Invariant for PausedDrain {
             let Some(service) = state.services.get(&task.service).filter(|it| !it.removing) else { continue };
             let is_paused = service.update.as_ref().is_some_and(|update| update.state.is_paused());
             let stays = task.is_live() && task.status.state == TaskState::Running;
-            // During a canary release, a stable task stays until its replacement is serving.
+            // A task may stay while it waits for its replacement or for the availability budget.
             let is_replacement = |other: &Task| other.id != task.id && other.is_live();
-            let is_moving =
-                service.stable().is_some() && state.tasks_in_slot(service.id, task.slot_key()).any(is_replacement);
+            let is_moving = state.tasks_in_slot(service.id, task.slot_key()).any(is_replacement);
             if is_paused && !is_moving && stays && task.spec_version != service.spec_version {
                 return Err(format!("a paused update keeps {} on a drained node", task.name));
             }

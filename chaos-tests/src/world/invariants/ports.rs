@@ -21,15 +21,16 @@ impl Invariant for Ports {
     }
 }
 
-/// Returns the host-mode ports that a container of `service` publishes on its node.
-pub fn host_ports(service: &Service) -> Vec<u16> {
-    let ports = service.spec.ports.iter().filter(|port: &&PortSpec| port.mode == PublishMode::Host);
+/// Returns the host-mode ports that a container of `task` publishes on its node.
+pub fn host_ports(service: &Service, task: &Task) -> Vec<u16> {
+    let ports =
+        service.spec_for(task.spec_version).ports.iter().filter(|port: &&PortSpec| port.mode == PublishMode::Host);
     ports.filter_map(|port| port.published).collect()
 }
 
 /// Returns whether a task on `node` already uses a host port that `task` needs.
 pub fn has_conflict(state: &State, node: &Node, task: &Task) -> bool {
-    let ports = |task: &Task| state.services.get(&task.service).map(host_ports).unwrap_or_default();
+    let ports = |task: &Task| state.services.get(&task.service).map(|it| host_ports(it, task)).unwrap_or_default();
     let needed = ports(task);
     let others = state.tasks_on(node.id).filter(|other| !other.status.state.is_terminal());
     others.flat_map(|other| ports(other)).any(|port| needed.contains(&port))

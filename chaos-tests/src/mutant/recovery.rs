@@ -1,0 +1,53 @@
+//! Bugs in the recovery from failures, one for each invariant that [`crate::recovery`] exists for.
+
+use agent::task::DesiredState;
+use manager::state::{Command, State};
+use model::{Availability, TaskState, UpdateState};
+
+/// A bug that [`super::Mutant::Recovery`] injects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bug {
+    /// While an update is paused, no task of the service is created.
+    PausesHealing,
+    /// A node starts a task without waiting for the previous writer of its volume.
+    OverlapsWriters,
+    /// A drain stops all tasks of its node at once.
+    DrainsAtOnce,
+    /// An update that has failed is reported as completed.
+    CompletesFailedUpdate,
+}
+
+impl Bug {
+    pub(super) fn break_plan(self, state: &State, commands: &mut Vec<Command>) {
+        match self {
+            Self::PausesHealing => {
+                let is_paused = |id| state.services.get(&id).is_some_and(|service| service.is_paused());
+                if commands.iter().any(|it| matches!(it, Command::CreateTask { task, .. } if is_paused(task.service))) {
+                    commands.clear();
+                }
+            }
+            Self::OverlapsWriters => {}
+            Self::DrainsAtOnce => {
+                let drained = state.nodes.values().filter(|node| node.spec.availability == Availability::Drain);
+                let tasks = drained.flat_map(|node| state.tasks_on(node.id)).map(AsRef::as_ref);
+                super::stop_first(tasks, TaskState::Shutdown, commands);
+            }
+            Self::CompletesFailedUpdate => {
+                for command in commands {
+                    if let Command::SetUpdate { status, .. } = command
+                        && status.state == UpdateState::Paused
+                    {
+                        status.state = UpdateState::Completed;
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn break_goal(self, goal: DesiredState) -> DesiredState {
+        match (self, goal) {
+            (Self::OverlapsWriters, DesiredState::AwaitVolumes { .. }) => DesiredState::Run,
+            _ => goal,
+        }
+    }
+}
