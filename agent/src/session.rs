@@ -198,6 +198,12 @@ impl Session {
         self.assigned.send_replace(Some(ManagerUpdates::restored(node, kept.unwrap_or_default())));
     }
 
+    fn held_tasks(&self) -> Vec<api::held_task::HeldTask> {
+        let last = self.assigned.borrow().as_ref().map(|last| last.assignments.clone()).unwrap_or_default();
+        let reports = self.containers.reports();
+        api::held_task::report(&last, |id| reports.get(&id).is_some_and(|it| it.state == model::TaskState::Complete))
+    }
+
     async fn connect_and_serve(
         &self,
         session: u64,
@@ -213,8 +219,9 @@ impl Session {
         let claims = self.containers.claims().await;
         let last_sent = NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
         let node = managers.node.unwrap_or(self.local_id);
-        send(&outgoing, protocol::hello(node, last_sent.clone(), receiver.start_session(), self.is_clone_of(node)))
-            .await?;
+        let digests = receiver.start_session();
+        let hello = protocol::hello(node, last_sent.clone(), digests, self.is_clone_of(node), self.held_tasks());
+        send(&outgoing, hello).await?;
         let mut incoming = match protocol::open(channel, messages, attempts).await {
             Ok(incoming) => incoming,
             Err(status) => return Err(self.handle_rejection(node, status).await),

@@ -6,6 +6,7 @@
 //! - [`exec_fastpath`]: pipes that let exec I/O skip the daemon, written with [`blocking_io`]
 //! - [`remote`], [`tls`]: connections to a remote daemon over mutual TLS
 //! - [`tables`]: the parts of the assignments that many nodes share, and their transfer as deltas
+//! - [`held_task`]: the tasks that a node reports when it connects
 //! - [`tunnel`]: reverse tunnels to nodes that accept no inbound connections
 //! - [`feature_level`]: feature levels, which record the log fields that each release supports
 //! - [`version`]: protocol version negotiation
@@ -23,6 +24,7 @@ pub mod convert;
 mod error;
 pub mod exec_fastpath;
 pub mod feature_level;
+pub mod held_task;
 pub mod identity;
 pub mod listener;
 mod network_requests;

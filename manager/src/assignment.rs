@@ -39,7 +39,7 @@ pub fn assignments(state: &State, node: NodeId) -> Assignments {
 
 /// Computes the assignments of `node` without the content of the [`SharedTables`].
 fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> Assignments {
-    let tasks = state.tasks_on(node).filter(|task| is_assigned_to(task, node));
+    let tasks = state.tasks_on(node).filter(|task| is_assigned_to(state, task, node));
     let tasks: BTreeMap<TaskId, Arc<Task>> = tasks.map(|task| (task.id, task.clone())).collect();
     let (secrets, configs) = secrets_and_configs(state, &tasks);
     Assignments {
@@ -61,9 +61,11 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
 
 /// Returns whether `task` is assigned to `node`. An orphaned task counts as unassigned, so that its node removes the
 /// container after reconnecting. Once the task is part of the task history, the node only stops it and keeps its logs.
-fn is_assigned_to(task: &Task, node: NodeId) -> bool {
+fn is_assigned_to(state: &State, task: &Task, node: NodeId) -> bool {
     let is_history = || task.desired == TaskState::Shutdown && !task.is_compose_container();
-    task.node == Some(node) && (task.status.state != TaskState::Orphaned || is_history())
+    task.node == Some(node)
+        && (task.status.state != TaskState::Orphaned || is_history())
+        && !state.restore.withheld.contains(&task.id)
 }
 
 fn network_assignments<'a>(

@@ -67,6 +67,13 @@ pub fn fencing_delay(lease: Duration, grace: Duration) -> Duration {
     run.saturating_add(run / CLOCK_DRIFT_DIVISOR).saturating_add(SAFETY_MARGIN)
 }
 
+/// Returns the time until which a singleton may still run on a lease from before a restore, if that is after `now`.
+pub fn fenced_by_restore(state: &State, service: &model::Service, now: Timestamp) -> Option<Timestamp> {
+    let at = Some(state.restore.at).filter(|at| at.is_set() && service.spec.needs_lease())?;
+    let until = at.plus(fencing_delay(longest_lease(state, at), service.spec.container.stop_grace()));
+    (at..until).contains(&now).then_some(until)
+}
+
 /// The time of each node's last heartbeat. A new leader starts with no entries, so all deadlines restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Liveness {

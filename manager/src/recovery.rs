@@ -7,6 +7,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use model::{ClusterId, NodeId, NodeRole, RaftMember, UnlockKey};
 
@@ -15,11 +16,13 @@ use crate::ca;
 use crate::ca::external::OptionalSigner;
 use crate::error::Error;
 use crate::raft::{RaftKey, force_new_cluster};
-use crate::state::{Command, Entry, ForceNewCluster, State, apply, codec};
-use crate::store::{RAFT_DIR, now};
+use crate::state::{Command, Entry, ForceNewCluster, State, codec, restore};
+use crate::store::{RAFT_DIR, Store, now};
 
 const NEXT: &str = "raft.next";
 const PARTIAL: &str = "raft.partial";
+/// How long a restore waits for the nodes before it lists the differences.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The manager that a recovered cluster starts with.
 #[derive(Debug, Clone)]
@@ -34,15 +37,14 @@ pub struct SeedManager {
 }
 
 impl SeedManager {
-    fn entry(&self, raft: u64) -> Result<Entry, Error> {
+    fn command(&self, raft: u64) -> Result<ForceNewCluster, Error> {
         let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
-        let force_new = ForceNewCluster {
+        Ok(ForceNewCluster {
             node: self.node,
             key: ca::public_key_info(&self.public_key)?,
             manager: RaftMember { raft, address: self.address.clone() },
             address: host.trim_matches(['[', ']']).to_owned(),
-        };
-        Ok(Entry::new(now(), vec![Command::ForceNewCluster(Box::new(force_new))]))
+        })
     }
 }
 
@@ -75,11 +77,7 @@ pub async fn stage_restore(data_dir: &Path, backup: &Backup, seed: &SeedManager)
     let (partial, next) = (data_dir.join(PARTIAL), data_dir.join(NEXT));
     remove(&partial)?;
     remove(&next)?;
-    let state = |raft: u64| {
-        let mut state = backup.state.clone();
-        apply(&mut state, &seed.entry(raft)?)?;
-        Ok(codec::encode_state(&state))
-    };
+    let state = |raft: u64| Ok(codec::encode_state(&restore(&backup.state, seed.command(raft)?, now())?));
     force_new_cluster::create_from_state(&partial, backup.metadata.cluster, seed.node, state).await?;
     rename(&partial, &next)
 }
@@ -99,6 +97,16 @@ pub fn finish_restore(data_dir: &Path, cluster: Option<ClusterId>) -> Result<(),
     rename(&next, &data_dir.join(RAFT_DIR))
 }
 
+/// Waits for the nodes to report their tasks after a restore, and returns how the cluster differs from the backup.
+pub async fn await_differences(store: &Store) -> Vec<String> {
+    let deadline = tokio::time::Instant::now() + REPORT_TIMEOUT;
+    while store.snapshot().awaits_task_reports() && tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+
+    store.snapshot().restore_differences()
+}
+
 /// Deletes the Raft directory. It is renamed first, because a partly deleted one would count as damaged.
 pub(crate) fn remove_raft_dir(data_dir: &Path) -> Result<(), Error> {
     let (raft, partial) = (data_dir.join(RAFT_DIR), data_dir.join(PARTIAL));
@@ -112,7 +120,10 @@ pub(crate) fn remove_raft_dir(data_dir: &Path) -> Result<(), Error> {
 /// # Errors
 /// Fails if the Raft files cannot be read or written.
 pub async fn force_new_cluster(data_dir: &Path, seed: &SeedManager, unlock: Option<&UnlockKey>) -> Result<(), Error> {
-    let entry = |raft: u64| Ok(codec::encode_entry(&seed.entry(raft)?));
+    let entry = |raft: u64| {
+        let command = Command::ForceNewCluster(Box::new(seed.command(raft)?));
+        Ok(codec::encode_entry(&Entry::new(now(), vec![command])))
+    };
     force_new_cluster::force_single_member(&data_dir.join(RAFT_DIR), seed.node, &seed.address, unlock, entry).await
 }
 

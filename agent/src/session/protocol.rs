@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{AgentMessage, Heartbeat, Hello, ManagerMessage, SessionAccepted};
+use api::held_task::HeldTask;
 use api::version::{SESSION, Versions};
 use model::{NodeDescription, NodeId};
 use tokio::sync::mpsc;
@@ -20,7 +21,13 @@ pub const QUEUE_CAPACITY: usize = 16;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the first message of a session. `table_digests` lists the tables that the manager need not send again.
-pub fn hello(node: NodeId, description: NodeDescription, table_digests: Vec<u8>, is_clone: bool) -> ToManager {
+pub fn hello(
+    node: NodeId,
+    description: NodeDescription,
+    table_digests: Vec<u8>,
+    is_clone: bool,
+    tasks: Vec<HeldTask>,
+) -> ToManager {
     ToManager::Hello(Hello {
         protocol: SESSION.lowest,
         highest_protocol: SESSION.highest,
@@ -28,6 +35,7 @@ pub fn hello(node: NodeId, description: NodeDescription, table_digests: Vec<u8>,
         description: Some(super::outgoing::description(description)),
         is_clone,
         table_digests,
+        tasks: tasks.into_iter().map(Into::into).collect(),
     })
 }
 

@@ -77,7 +77,7 @@ fn or_default<W, M: TryFrom<W, Error = Error> + Default>(part: Option<W>) -> Res
 }
 
 /// Parses a field that is encoded as a string, such as an id, an address or a subnet.
-fn parse_field<T: FromStr>(field: &'static str, text: String) -> Result<T, Error> {
+pub(crate) fn parse_field<T: FromStr>(field: &'static str, text: String) -> Result<T, Error> {
     text.parse().map_err(|_| Error::invalid(field, text))
 }
 

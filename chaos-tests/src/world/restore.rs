@@ -1,6 +1,6 @@
 //! Simulates `orca swarm restore`. The nodes keep running, and know a newer state than the managers.
 
-use manager::state::{Command, Entry, ForceNewCluster, State, apply};
+use manager::state::{ForceNewCluster, State, restore};
 use model::RaftMember;
 
 use super::World;
@@ -17,10 +17,9 @@ impl World {
             manager: RaftMember { raft: 1, address: "192.0.2.1:2377".into() },
             address: "192.0.2.1".into(),
         };
-        let entry = Entry::new(self.leader_wall_time(), vec![Command::ForceNewCluster(Box::new(seed))]);
-        self.manager.state = backup.clone();
-        if let Err(error) = apply(&mut self.manager.state, &entry) {
-            return self.record_violation(format!("the restore was rejected: {error}"));
+        match restore(backup, seed, self.leader_wall_time()) {
+            Ok(state) => self.manager.state = state,
+            Err(error) => return self.record_violation(format!("the restore was rejected: {error}")),
         }
 
         self.depose_leader();

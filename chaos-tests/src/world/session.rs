@@ -60,7 +60,12 @@ impl World {
         }
         let id = self.nodes[node].id;
         let description = self.node_description(node);
-        self.commit(Author::Nodes, vec![Command::RegisterNode { node: id, description }]);
+        let mut commands = vec![Command::RegisterNode { node: id, description }];
+        if self.manager.state.restore.unreported.contains(&id) {
+            let last = self.nodes[node].daemon.assignments.clone().unwrap_or_default();
+            commands.push(Command::RebuildTasks { node: id, tasks: manager::held_task::report(&last, |_| false) });
+        }
+        self.commit(Author::Nodes, commands);
         self.session_count += 1;
         let (number, now) = (self.session_count, self.queue.now());
         self.manager.balancers.step(id, number, Progress::Started);

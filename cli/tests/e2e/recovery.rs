@@ -255,3 +255,44 @@ fn removed_managers_stop_serving_although_they_have_a_quorum() {
     cluster.wait_for("host2 reports its removal", || is_retired(&cluster, 2));
     cluster.plug(1);
 }
+
+#[test]
+fn old_backup_brings_services_back_and_does_not_repeat_a_job() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().display();
+    let orca = |cluster: &Cluster, line: &str| cluster.host(1).ok(&Vec::from_iter(line.split(' ')));
+    let create = "service create -q --init --restart-condition none --update-monitor 100ms --constraint node.hostname";
+    let kept = |cluster: &Cluster| cluster.host(2).ok(&["ps", "-q", "--filter", "name=kept"]);
+
+    orca(&cluster, "swarm update --dispatcher-heartbeat 60s");
+    for (name, host) in [("kept", 2), ("changed", 2), ("local", 1)] {
+        orca(&cluster, &format!("{create}==host{host} --name {name} busybox sleep 600"));
+    }
+    let job = format!("--name job --mode replicated-job --mount type=bind,src={path},dst=/out busybox touch /out/ran");
+    orca(&cluster, &format!("service create -q --constraint node.hostname==host1 {job}"));
+    std::fs::remove_file(dir.path().join("ran")).unwrap();
+    std::fs::write(dir.path().join("key"), orca(&cluster, &format!("swarm backup -q {path}/backup"))).unwrap();
+
+    orca(&cluster, "service update -q --env-add A=1 changed");
+    orca(&cluster, "service update -q --force kept");
+    let before = kept(&cluster);
+
+    cluster.kill_daemon(1);
+    for name in ["raft", "swarm"] {
+        std::fs::remove_dir_all(cluster.host(1).data_dir().join(name)).unwrap();
+    }
+    cluster.start_daemon(1);
+    let output =
+        orca(&cluster, &format!("swarm restore --key-file {path}/key --advertise-addr 10.77.0.1 {path}/backup"));
+
+    assert!(output.contains("service changed: host2 runs another version"), "{output}");
+    assert!(!output.contains("service kept"), "{output}");
+    cluster.wait_for("all services run", || {
+        orca(&cluster, "service ls --format {{.Replicas}}").lines().filter(|line| *line == "1/1").count() == 3
+    });
+    assert_eq!(kept(&cluster), before);
+    assert!(!dir.path().join("ran").exists());
+}

@@ -123,8 +123,10 @@ impl ClusterNode {
         self.activate(&membership).map_err(internal)?;
         drop(listener);
         self.ensure_manager(&mut running, &membership).await?;
+        let manager = running.manager.clone().ok_or_else(|| internal("this node has no manager"))?;
         drop(running);
         self.wait_for_session(NodeRole::Manager).await?;
+        let differences = recovery::await_differences(manager.store()).await;
         let own = advertised.to_string();
         let removed = managers(&backup.state).into_iter().filter(|address| *address != own).collect();
         let users = backup.state.users.by_name.values().filter(|user| !user.is_expired(agent::clock::wall()));
@@ -135,6 +137,7 @@ impl ClusterNode {
             address: own,
             removed,
             users,
+            differences,
         })
     }
 

@@ -36,6 +36,8 @@ impl Explainer<'_> {
             _ if self.state.service(task.service).is_some_and(is_unmet) => {
                 "that node no longer meets the placement constraints"
             }
+            // Rebalancing moves no volumes, and leaves no task without a node.
+            _ if task.node.is_none() || !task.volumes.is_empty() => return None,
             _ => "this spreads the tasks more evenly",
         };
         Some(format!("moved from node {} because {reason}", node.description.hostname))

@@ -10,6 +10,7 @@ use api::dispatcher::manager_message::Message as ToAgent;
 use api::dispatcher::{
     AgentMessage, Assignments as WireAssignments, ClusterView, Hello, Lease, ManagerMessage, SessionAccepted,
 };
+use api::held_task::{self, HeldTask};
 use api::tables::TableSender;
 use api::version::{SESSION, Versions};
 use futures::Stream;
@@ -29,8 +30,8 @@ use crate::authz::Caller;
 use crate::grpc_status::to_status;
 use crate::liveness::{self, Timing};
 use crate::raft::Leadership;
-use crate::state::State;
-use crate::worker_input::{Sender, validate_description};
+use crate::state::{Command, State};
+use crate::worker_input::{Sender, sanitize_line, validate_description};
 
 /// The stream of messages sent to an agent.
 pub type ManagerStream = Pin<Box<dyn Stream<Item = Result<ManagerMessage, Status>> + Send>>;
@@ -58,7 +59,9 @@ pub async fn open(
     let hello =
         hello.map_err(|_| Status::deadline_exceeded("the agent did not send a hello message within 10 s"))??;
     let bytes = hello.as_ref().map_or(0, Message::encoded_len);
-    let ParsedHello { node, description, is_clone, agent } = parse_hello(hello)?;
+    let ParsedHello { node, description, is_clone, agent, tasks } = parse_hello(hello)?;
+    // The tasks enter the log only once after a restore, so they do not count towards the rate limit.
+    let bytes = bytes.saturating_sub(tasks.iter().map(Message::encoded_len).sum());
     if !matches!(caller, Caller::Local) && !matches!(caller, Caller::Node { node: own, .. } if own == node) {
         return Err(Status::permission_denied(format!("the certificate does not belong to node {node}")));
     }
@@ -81,6 +84,7 @@ pub async fn open(
     shared.sessions.release(&shared.sessions.register(node));
     // The current feature level determines which fields of the node description are stored.
     let level = feature_level_in(&shared.store.snapshot());
+    rebuild_tasks(&shared, node, &description, tasks).await?;
     // The write may be slow. A node that is not ready must wait for it, because its stored description is out of date.
     if shared.store.snapshot().nodes.get(&node).is_some_and(|known| known.state == NodeState::Ready) {
         shared.nodes.record_heartbeat(node);
@@ -117,6 +121,34 @@ async fn admit_machine(shared: &DispatcherState, term: u64, applicant: &Applican
     }
 }
 
+/// Records the tasks and volumes that a node has, if this is its first session since a restore.
+async fn rebuild_tasks(
+    shared: &DispatcherState,
+    node: NodeId,
+    description: &NodeDescription,
+    reported: Vec<api::types::HeldTask>,
+) -> Result<(), Status> {
+    if !shared.store.snapshot().restore.unreported.contains(&node) {
+        return Ok(());
+    }
+
+    let mut tasks = Vec::new();
+    for task in reported.into_iter().take(held_task::TASKS_MAX) {
+        let task = HeldTask::try_from(task)?;
+        tasks.push(HeldTask { name: sanitize_line(&task.name, held_task::NAME_MAX), ..task });
+    }
+
+    let register = Command::RegisterNode { node, description: description.clone() };
+    let applied = shared.store.propose(vec![register, Command::RebuildTasks { node, tasks }]).await;
+    let applied = applied.map_err(|error| to_status(&error))?;
+
+    let known = &applied.before.restore.differences;
+    for difference in applied.after.restore.differences.iter().filter(|line| !known.contains(*line)) {
+        tracing::warn!(%difference, "the cluster differs from the restored backup");
+    }
+    Ok(())
+}
+
 /// The agent's capabilities, from the session handshake.
 #[derive(Debug)]
 struct AgentCapabilities {
@@ -133,13 +165,14 @@ struct ParsedHello {
     description: NodeDescription,
     is_clone: bool,
     agent: AgentCapabilities,
+    tasks: Vec<api::types::HeldTask>,
 }
 
 fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
     let Some(AgentMessage { message: Some(FromAgent::Hello(hello)) }) = message else {
         return Err(Status::invalid_argument("protocol error: the first message of a session must be a hello message"));
     };
-    let Hello { protocol, highest_protocol, node, description, is_clone, table_digests } = hello;
+    let Hello { protocol, highest_protocol, node, description, is_clone, table_digests, tasks } = hello;
     let supported = Versions::advertised(protocol, highest_protocol);
     let protocol = SESSION
         .negotiate("this manager", ("the agent", supported))
@@ -153,6 +186,7 @@ fn parse_hello(message: Option<AgentMessage>) -> Result<ParsedHello, Status> {
         is_clone,
         description: description.try_into()?,
         agent: AgentCapabilities { protocol, boot_id, tables: TableSender::new(&table_digests) },
+        tasks,
     })
 }
 

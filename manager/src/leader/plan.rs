@@ -111,6 +111,9 @@ impl WorkQueue {
 
     /// Computes a plan for the dirty objects. They stay dirty until [`mark_committed`](Self::mark_committed) is called.
     pub fn plan(&mut self, state: &State, now: Timestamp, ids: &mut IdSource) -> PlanOutcome {
+        if self.last_state.awaits_task_reports() {
+            self.mark_all_dirty();
+        }
         self.dirty.mark_changes(&self.last_state, state);
         let before = std::mem::replace(&mut self.last_state, state.clone());
         let woken = self.wakes.iter().filter(|(_, at)| **at <= now);
@@ -179,6 +182,10 @@ fn run_reconcilers(
     now: Timestamp,
     ids: &mut IdSource,
 ) -> PlanOutcome {
+    if state.awaits_task_reports() {
+        return PlanOutcome::default();
+    }
+
     let mut draft = state.clone();
     let mut outcome = PlanOutcome::default();
     let mut scope = scope.clone();

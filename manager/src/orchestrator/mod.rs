@@ -146,6 +146,10 @@ pub fn reconcile_some(
 }
 
 fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
+    if let Some(at) = crate::liveness::fenced_by_restore(state, service, now) {
+        return plan.wake(at);
+    }
+
     match (service.spec.uses_rolling_updates(), service.spec.mode.is_job()) {
         _ if service.is_scheduled() => scheduled::reconcile(state, service, now, ids, plan),
         (false, _) => recreate::reconcile(state, service, now, ids, plan),

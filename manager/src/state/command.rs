@@ -230,6 +230,8 @@ pub enum Command {
     SetRebalance { service: ServiceId, on: bool, expected_version: u64 },
     /// Records that a node has left the cluster.
     NodeLeft { node: NodeId },
+    /// Rebuilds the tasks on a node from its first report after a restore.
+    RebuildTasks { node: NodeId, tasks: Vec<api::held_task::HeldTask> },
     /// Records that a node which was down has applied current assignments.
     NodeCaughtUp { node: NodeId },
     /// Makes one node the only manager, using its current state. The other managers are removed from the cluster.

@@ -14,6 +14,7 @@ mod ids;
 mod index;
 pub mod invariants;
 mod nodes;
+mod restore;
 mod ring;
 mod routes;
 mod tasks;
@@ -29,7 +30,7 @@ use model::{
     Task, TaskId, VolumeMove,
 };
 
-pub use apply::{ApplyError, BRIDGE, StackChanges, apply, changed_services, next_state};
+pub use apply::{ApplyError, BRIDGE, StackChanges, apply, changed_services, next_state, restore};
 pub use approval::ImportApproval;
 pub use audit::AuditLog;
 pub use command::{
@@ -40,6 +41,7 @@ pub use ids::IdSource;
 use index::{Index, NameKey};
 pub use index::{Load, uses_routing_mesh};
 pub use nodes::Nodes;
+pub use restore::Restore;
 pub use tasks::Tasks;
 pub use users::{UserCa, UserRejection, Users};
 pub use volumes::Volumes;
@@ -69,6 +71,7 @@ pub struct State {
     pub requests: AppliedRequests,
     /// Approvals of `swarm join --import`, by import id.
     pub import_approvals: OrdMap<String, ImportApproval>,
+    pub restore: Restore,
     pub users: Users,
     pub certificates: certificates::Certificates,
     index: Index,

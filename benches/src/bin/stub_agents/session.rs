@@ -71,7 +71,13 @@ impl Stub {
         let (queue, messages) = mpsc::channel(protocol::QUEUE_CAPACITY);
         send(
             &queue,
-            protocol::hello(self.member.node, self.member.description.clone(), self.tables.start_session(), false),
+            protocol::hello(
+                self.member.node,
+                self.member.description.clone(),
+                self.tables.start_session(),
+                false,
+                Vec::new(),
+            ),
         )
         .await?;
         let mut incoming = protocol::open(channel, messages, &mut self.backoff).await?;

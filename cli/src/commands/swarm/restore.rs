@@ -79,8 +79,13 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
             removed.join(", ")
         ),
     };
+    let differences = match reply.differences.as_slice() {
+        [] => "The nodes' tasks match the backup.".to_owned(),
+        lines => format!("The cluster differed from the backup:\n  {}", lines.join("\n  ")),
+    };
+
     format::write(&format!(
-        "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{removed_notice}",
+        "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{removed_notice}{differences}\n",
         reply.node, reply.cluster, reply.address
     ))
 }

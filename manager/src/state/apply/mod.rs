@@ -13,6 +13,7 @@ mod networks;
 mod objects;
 mod releases;
 mod replicas;
+mod restore;
 mod revisions;
 mod routes;
 mod scale_down;
@@ -35,6 +36,7 @@ use model::{Meta, ServiceId, Timestamp};
 use super::{Command, Entry, Event, State, audit};
 pub use error::ApplyError;
 pub use objects::BRIDGE;
+pub use restore::restore;
 pub use stack::{StackChanges, changed_services};
 
 /// The next version of the state while an entry is being applied.
@@ -179,6 +181,7 @@ impl Draft<'_> {
                 self.set_rebalance(*service, *on, *expected_version)
             }
             Command::NodeCaughtUp { node } => self.node_caught_up(*node),
+            Command::RebuildTasks { node, tasks } => self.rebuild_tasks(*node, tasks),
             Command::NodeLeft { node } => self.node_left(*node),
             Command::ForceNewCluster(refound) => self.force_new_cluster(refound),
             Command::RotateCa(next) => self.rotate_ca(next),

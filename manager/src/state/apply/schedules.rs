@@ -251,7 +251,7 @@ fn add(total: &mut OccurrenceCount, more: OccurrenceCount) {
 }
 
 /// Records `time` as handled, by extending the period before it or by starting a new period.
-fn mark_handled(runs: &mut JobRuns, time: Timestamp, extends: bool) {
+pub(super) fn mark_handled(runs: &mut JobRuns, time: Timestamp, extends: bool) {
     if runs.handled_at(time).is_some() {
         return;
     }

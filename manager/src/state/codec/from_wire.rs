@@ -274,6 +274,10 @@ impl TryFrom<wire::Command> for Command {
                 Self::SetRebalance { service, on, expected_version }
             }
             Wire::NodeCaughtUp(node) => Self::NodeCaughtUp { node: parse(node)? },
+            Wire::RebuildTasks(wire::RebuildTasks { node, tasks }) => Self::RebuildTasks {
+                node: parse(node)?,
+                tasks: tasks.into_iter().map(TryInto::try_into).collect::<Result<_, api::Error>>()?,
+            },
             Wire::NodeLeft(node) => Self::NodeLeft { node: parse(node)? },
             Wire::SetFirewallRule(wire::SetFirewallRule { rule, remove }) => {
                 let FirewallRule { clients, access } = required(rule, "rule")?;
@@ -378,6 +382,7 @@ impl TryFrom<wire::State> for State {
             releases,
             requests,
             import_approvals,
+            restore,
             volumes,
             abandoned_volumes,
             moves,
@@ -427,6 +432,14 @@ impl TryFrom<wire::State> for State {
         for release in releases {
             let release = model::Release::try_from(release)?;
             state.releases.entry(release.stack.clone()).or_default().push_back(Arc::new(release));
+        }
+        if let Some(wire::Restore { at, unreported, withheld, differences }) = restore {
+            state.restore = crate::state::Restore {
+                at: model::Timestamp(at),
+                unreported: parse_all::<model::NodeId>(unreported)?.into_iter().collect(),
+                withheld: parse_all::<model::TaskId>(withheld)?.into_iter().collect(),
+                differences: differences.into_iter().collect(),
+            };
         }
         for wire::ImportApproval { id, expires_at, unused, imported_by } in import_approvals {
             let imported_by = if imported_by.is_empty() { None } else { Some(parse(imported_by)?) };

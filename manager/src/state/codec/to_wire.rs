@@ -192,6 +192,10 @@ impl From<Command> for wire::Command {
                 Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }
             Command::NodeCaughtUp { node } => Wire::NodeCaughtUp(node.to_string()),
+            Command::RebuildTasks { node, tasks } => Wire::RebuildTasks(wire::RebuildTasks {
+                node: node.to_string(),
+                tasks: tasks.into_iter().map(Into::into).collect(),
+            }),
             Command::NodeLeft { node } => Wire::NodeLeft(node.to_string()),
             Command::ForceNewCluster(refound) => Wire::ForceNewCluster((*refound).into()),
             Command::SetFirewallRule { clients, access } => {
@@ -313,6 +317,7 @@ impl From<State> for wire::State {
             releases,
             requests,
             import_approvals,
+            restore,
             volumes,
             moves,
             users,
@@ -346,6 +351,12 @@ impl From<State> for wire::State {
             certificates: Some(certificates.into()),
             requests: requests.ids().collect(),
             import_approvals: import_approvals.into_iter().map(approval).collect(),
+            restore: (restore != Default::default()).then(|| wire::Restore {
+                at: restore.at.0,
+                unreported: restore.unreported.iter().map(ToString::to_string).collect(),
+                withheld: restore.withheld.iter().map(ToString::to_string).collect(),
+                differences: restore.differences.iter().cloned().collect(),
+            }),
         }
     }
 }

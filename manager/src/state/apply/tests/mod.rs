@@ -7,6 +7,7 @@ mod networks;
 mod objects;
 mod random;
 mod releases;
+mod restore;
 mod routes;
 mod secrets;
 mod stack;

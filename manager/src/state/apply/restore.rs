@@ -1,0 +1,160 @@
+//! Restores a backup, and rebuilds its tasks from what the nodes report (ADR 79).
+
+use std::collections::BTreeMap;
+
+use api::held_task::{HeldTask, spec_digest};
+use model::{Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp};
+
+use super::{ApplyError, Draft, apply, schedules};
+use crate::state::{Command, Entry, Event, ForceNewCluster, Restore, State};
+
+/// Returns the state that a cluster starts with when `backup` is restored at `now`, with `seed` as its only manager.
+/// Each node must then send [`Command::RebuildTasks`] before it receives assignments.
+///
+/// # Errors
+/// Fails if the backup is not that of a swarm.
+pub fn restore(backup: &State, seed: ForceNewCluster, now: Timestamp) -> Result<State, ApplyError> {
+    let mut state = backup.clone();
+    // Fencing tokens are versions, and must also exceed those issued after an earlier restore of the same backup.
+    state.version = state.version.max(u64::try_from(now.0 / 1000).unwrap_or(0));
+    apply(&mut state, &Entry::new(now, vec![Command::ForceNewCluster(Box::new(seed))]))?;
+    state.restore = Restore { at: now, unreported: state.nodes.keys().copied().collect(), ..Restore::default() };
+
+    let version = state.version;
+    let mut draft = Draft { state, now, actor: "", events: Default::default(), version, newest_task: None };
+    for service in backup.services.values() {
+        draft.resume_from_backup(backup, service);
+    }
+
+    Ok(draft.state)
+}
+
+/// Returns whether the service's tasks run to completion, as those of a migration do.
+fn is_one_off(state: &State, service: &Service) -> bool {
+    service.spec.mode.is_job() || service.is_scheduled() || state.has_completion_dependents(service)
+}
+
+impl Draft<'_> {
+    fn resume_from_backup(&mut self, backup: &State, service: &Service) {
+        if service.is_scheduled() {
+            // The former managers may have run every occurrence since the backup.
+            let mut service = service.clone();
+            schedules::mark_handled(&mut service.runs, self.now, true);
+            self.put_service(service);
+        }
+
+        for task in backup.tasks_of(service.id).filter(|task| task.is_live() && !task.status.state.is_terminal()) {
+            if is_one_off(backup, service) {
+                self.note(service, "had not finished in the backup; work without a known result may be repeated");
+            } else if service.spec.needs_lease() {
+                // Storage may have seen a higher fencing token than this task has.
+                self.vacate_slot(service, task.id);
+                self.note(service, "is a singleton, and restarts when all earlier leases have expired");
+            }
+        }
+    }
+
+    /// Replaces what the backup says about the tasks on `node` with what the node has. Only its first report counts.
+    pub(super) fn rebuild_tasks(&mut self, node: NodeId, held: &[HeldTask]) -> Result<(), ApplyError> {
+        let host = self.state.nodes.get(&node).map(Node::name);
+        let host = host.ok_or_else(|| ApplyError::NotFound { kind: "node", name: node.to_string() })?;
+        if self.state.restore.unreported.remove(&node).is_none() {
+            return Ok(());
+        }
+        self.events.insert(Event::Node(node));
+
+        let before = self.state.clone();
+        let by_id: BTreeMap<TaskId, &HeldTask> = held.iter().map(|task| (task.id, task)).collect();
+        let mut unknown = by_id.clone();
+        unknown.retain(|id, task| task.desired <= TaskState::Running && !before.tasks.contains_key(id));
+
+        for task in before.tasks_on(node).filter(|task| task.is_live()) {
+            let Some(service) = before.services.get(&task.service) else { continue };
+            let same =
+                by_id.get(&task.id).filter(|it| it.desired <= TaskState::Running || is_one_off(&before, service));
+
+            match same.copied().or_else(|| take_successor(task, &mut unknown)) {
+                Some(held) => self.adopt_held_task(task, held),
+                None => self.settle_missing_task(service, task, &host),
+            }
+        }
+
+        for held in unknown.values() {
+            let Some(service) = before.services.get(&held.service) else {
+                let name = &held.name;
+                self.state.restore.note(format!("task {name}: its service is not in the backup, so {host} removes it"));
+                continue;
+            };
+
+            let recorded = before.tasks_of(service.id).find(|task| task.is_live());
+            let is_changed = recorded.is_some_and(|task| spec_digest(&task.spec) != held.spec_digest);
+            let what = if is_changed { "another version" } else { "a task that is not in the backup" };
+            self.note(service, &format!("{host} runs {what}, which is removed"));
+        }
+
+        Ok(())
+    }
+
+    /// Makes `held` the record of `task`, so that its container keeps running.
+    fn adopt_held_task(&mut self, task: &Task, held: &HeldTask) {
+        let mut next = Task { id: held.id, ..task.clone() };
+        next.intent.restarts = held.restarts.into();
+        if held.desired >= TaskState::Running {
+            next.desired = TaskState::Running;
+        }
+
+        if held.id != task.id {
+            next.name = task.name.replace(&task.id.to_string(), &held.id.to_string());
+            next.predecessor = None;
+            next.status = TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() };
+            self.events.insert(Event::Task(task.id));
+            self.state.drop_task(task.id);
+        }
+
+        if next != *task {
+            self.put_task(next);
+        }
+    }
+
+    /// Handles a task that was live in the backup, and that its node has given up since.
+    fn settle_missing_task(&mut self, service: &Service, task: &Task, host: &str) {
+        if task.status.state.is_terminal() {
+            self.state.restore.withheld.insert(task.id);
+        } else if task.intent.stopped {
+            // The node creates the container again, and does not start it.
+        } else if is_one_off(&self.state, service) {
+            let error = Some("its result is unknown, because the cluster was restored from a backup".to_owned());
+            let status = TaskStatus { state: TaskState::Failed, at: self.now, error, ..task.status.clone() };
+            self.put_task(Task { status, ..task.clone() });
+            self.state.restore.withheld.insert(task.id);
+            self.note(service, &format!("the result of its task on {host} is unknown, and counts as a failure"));
+        } else {
+            self.vacate_slot(service, task.id);
+            self.note(service, &format!("a task of the backup no longer runs on {host}, and is replaced"));
+        }
+    }
+
+    /// Empties the task's slot. The orchestrator fills it again, whatever the restart policy is.
+    fn vacate_slot(&mut self, service: &Service, id: TaskId) {
+        let desired = if service.spec.uses_rolling_updates() { TaskState::Shutdown } else { TaskState::Remove };
+        if let Some(task) = self.state.tasks.get(&id).map(|task| Task::clone(task)) {
+            self.put_task(Task { desired, ..task });
+        }
+    }
+
+    fn note(&mut self, service: &Service, finding: &str) {
+        self.state.restore.note(format!("service {}: {finding}", service.spec.name));
+    }
+}
+
+/// Removes and returns the task that replaced `task` on its node with the same spec. Claiming one gives a worker
+/// nothing that the backup does not. Volumes, fencing tokens and runs may have changed, so their tasks have none.
+fn take_successor<'a>(task: &Task, unknown: &mut BTreeMap<TaskId, &'a HeldTask>) -> Option<&'a HeldTask> {
+    if !task.volumes.is_empty() || task.fencing_token.is_some() || task.run.is_some() {
+        return None;
+    }
+
+    let wanted = (task.service, task.slot, spec_digest(&task.spec));
+    let id = unknown.values().find(|it| (it.service, it.slot, it.spec_digest) == wanted)?.id;
+    unknown.remove(&id)
+}

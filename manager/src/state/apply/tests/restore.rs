@@ -1,0 +1,135 @@
+//! Tests for restoring a backup that is older than what the nodes run.
+
+use std::time::Duration;
+
+use api::held_task::{self, HeldTask};
+use model::{RaftMember, RestartCondition, ServiceMode, ServiceSpec, TaskId, TaskState};
+
+use crate::assignment::assignments;
+use crate::state::{Command, Entry, ForceNewCluster, State, codec};
+use crate::test_fixture::{TestCluster, hourly, node, rolling, stack};
+
+/// Returns a cluster that runs `spec` on its first node, without restarts.
+fn running(mut spec: ServiceSpec) -> TestCluster {
+    spec.container.restart.condition = RestartCondition::No;
+    let mut world = TestCluster::joined();
+    world.up(stack([spec])).unwrap();
+    world.converge();
+    world
+}
+
+fn web() -> ServiceSpec {
+    rolling("web", |_| ())
+}
+
+fn job() -> ServiceSpec {
+    ServiceSpec { mode: ServiceMode::GlobalJob, ..rolling("job", |_| ()) }
+}
+
+/// Restores `backup`, and returns the tasks that the first node has.
+fn restore(world: &mut TestCluster, backup: &State) -> Vec<HeldTask> {
+    let held = held_task::report(&assignments(&world.state, node(1)), |_| false);
+    let manager = RaftMember { raft: 1, address: "10.0.0.1:2377".into() };
+    let seed = ForceNewCluster { node: node(1), key: vec![1], manager, address: "10.0.0.1".into() };
+
+    world.now = world.now.plus(Duration::from_secs(24 * 3600));
+    world.state = crate::state::restore(backup, seed, world.now).unwrap();
+    world.elect(0);
+    held
+}
+
+fn report(world: &mut TestCluster, number: u128, tasks: Vec<HeldTask>) {
+    let entry = Entry::new(world.now, vec![Command::RebuildTasks { node: node(number), tasks }]);
+    world.apply(codec::decode_entry(&codec::encode_entry(&entry)).unwrap().commands);
+    assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).unwrap().restore, world.state.restore);
+    world.converge();
+}
+
+#[test]
+fn updated_service_returns_to_the_spec_of_the_backup() {
+    let mut world = running(web());
+    let backup = world.state.clone();
+    let old = world.task("web");
+    world.update("web", |spec| spec.container.image = "newer".into());
+    world.finish();
+
+    let held = restore(&mut world, &backup);
+    report(&mut world, 1, held);
+
+    let new = &world.live("web")[0];
+    assert_ne!(new.id, old.id);
+    assert_eq!(new.spec, old.spec);
+    assert!(new.status.is_serving());
+    assert!(world.state.restore_differences().concat().contains("runs another version"));
+}
+
+#[test]
+fn replacement_is_adopted_only_on_the_node_of_the_backup() {
+    let mut world = running(web());
+    let backup = world.state.clone();
+    let held = restore(&mut world, &backup).remove(0);
+
+    report(&mut world, 9, vec![HeldTask { id: TaskId::from_random(8), ..held.clone() }]);
+    report(&mut world, 1, vec![HeldTask { id: TaskId::from_random(7), ..held }]);
+    report(&mut world, 1, Vec::new());
+
+    assert_eq!(world.task("web").id, TaskId::from_random(7));
+    assert!(assignments(&world.state, node(9)).tasks.is_empty());
+}
+
+#[test]
+fn job_that_its_node_has_forgotten_does_not_run_again() {
+    let mut world = running(job());
+    let unfinished = world.state.clone();
+    world.exit(&world.task("job"), TaskState::Complete, 0);
+
+    for (backup, result) in [(world.state.clone(), TaskState::Complete), (unfinished, TaskState::Failed)] {
+        restore(&mut world, &backup);
+        report(&mut world, 1, Vec::new());
+        world.finish();
+
+        assert_eq!(world.task("job").status.state, result);
+        assert!(assignments(&world.state, node(1)).tasks.is_empty());
+    }
+}
+
+#[test]
+fn schedule_does_not_catch_up() {
+    let mut world = running(hourly(job()));
+    let backup = world.state.clone();
+
+    let held = restore(&mut world, &backup);
+    report(&mut world, 1, held);
+
+    assert!(world.tasks("job").is_empty());
+}
+
+#[test]
+fn nothing_is_planned_until_the_nodes_have_reported() {
+    let mut world = TestCluster::joined();
+    world.up(stack([web()])).unwrap();
+    let backup = world.state.clone();
+
+    restore(&mut world, &backup);
+    world.converge();
+    assert!(world.tasks("web").is_empty());
+
+    report(&mut world, 1, Vec::new());
+    assert!(world.task("web").status.is_serving());
+}
+
+#[test]
+fn singleton_waits_for_old_leases_and_gets_a_higher_token_after_each_restore() {
+    let mut world = running(ServiceSpec { singleton: true, ..web() });
+    let backup = world.state.clone();
+
+    for _ in 0..2 {
+        let token = world.live("web")[0].fencing_token;
+        let held = restore(&mut world, &backup);
+        report(&mut world, 1, held);
+        assert!(world.live("web").is_empty());
+
+        world.finish();
+        assert!(world.live("web")[0].fencing_token > token);
+    }
+}
