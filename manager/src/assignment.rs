@@ -328,11 +328,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
-        routes: routes::served(service)
-            .iter()
-            .filter(|route| !routes::is_held_by_other(state, service, route))
-            .cloned()
-            .collect(),
+        routes: routes::served(service).to_vec(),
         canary: service.traffic_split(),
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,

@@ -253,7 +253,7 @@ impl DirtySet {
                 let needed: Vec<ServiceId> =
                     keys.filter_map(|key| state.service_of_stack(stack, key)).map(|other| other.id).collect();
                 let has_changed_dependency = needed.iter().any(|id| touched.contains(id));
-                self.services.extend(has_changed_dependency.then_some(service.id));
+                self.services.extend((has_changed_dependency || service.retiring).then_some(service.id));
                 if touched.contains(&service.id) || has_changed_dependency {
                     self.services.extend(needed);
                 }

@@ -84,6 +84,8 @@ pub struct Service {
     /// Whether the service is being removed. Orca removes dependent services first, then the service's tasks, and then
     /// the service itself.
     pub removing: bool,
+    /// Whether the service has left its stack, and runs only until the services that take over its routes work.
+    pub retiring: bool,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     #[serde(default)]
     pub create_only: bool,
@@ -123,6 +125,7 @@ impl Service {
             create_only,
             endpoint,
             previous,
+            retiring: false,
             is_candidate: false,
             started_version: 0,
             update,

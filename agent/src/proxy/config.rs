@@ -1,5 +1,6 @@
 //! Derives the proxy's configuration from the node's assignments. Pure.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use model::proxy::{ProxyBackend, ProxyConfig, RoutedService};
@@ -27,7 +28,15 @@ pub fn proxy_config(assigned: &Assignments, node: NodeId, ingress_device: String
             canary: endpoint.canary,
         }
     };
-    let services = assigned.endpoints.values().filter(|endpoint| !endpoint.routes.is_empty()).map(service).collect();
+    let mut services = Vec::from_iter(assigned.endpoints.values().filter(|it| !it.routes.is_empty()).map(service));
+
+    // Two services have a route while one hands it over to the other. It goes to one that can answer.
+    services.sort_by_key(|service| service.backends.is_empty());
+    let mut taken = BTreeSet::new();
+    for service in &mut services {
+        service.routes.retain(|route| taken.insert(route.name()));
+    }
+
     ProxyConfig { ports: assigned.proxy_ports, ingress_device, services, hosts: assigned.hosts.clone() }
 }
 

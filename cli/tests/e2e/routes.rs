@@ -118,3 +118,44 @@ fn service_flags_add_and_remove_routes() {
     wait_for_status(&node, "http://b.localhost/x", "503");
     node.wait_for("why explains the status", || node.ok(&["why", "web"]).contains("responds with 503"));
 }
+
+/// Deploys a release whose service `name` listens on `port`. Its migration succeeds only for port 8000.
+fn deploy_release(node: &Node, name: &str, port: u16) -> Option<i32> {
+    let text = format!(
+        "services:
+  migrate:
+    image: busybox
+    command: test {port} = 8000
+    deploy: {{mode: replicated-job, restart_policy: {{condition: none}}}}
+  {name}:
+    image: busybox
+    command: httpd -f -p {port} -h /etc
+    stop_grace_period: 0s
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+    x-orca-routes: ['shop.localhost:{port}']
+    deploy:
+      x-orca-min-available: 0
+      restart_policy: {{delay: 1s}}
+      update_config: {{monitor: 200ms, x-orca-progress-deadline: 5m}}
+"
+    );
+    node.orca(&["stack", "deploy", "-q", "--prune", "-c", &write(node, "stack.yml", &text), "shop"]).status.code()
+}
+
+#[test]
+fn last_good_release_serves_and_heals_after_failed_releases() {
+    const URL: &str = "https://shop.localhost/hosts";
+    let node = Node::start().with_busybox();
+    assert_eq!(deploy_release(&node, "web", 8000), Some(0));
+
+    for (name, end) in [("web", &["stop"][..]), ("renamed", &["rm", "-f"])] {
+        assert_ne!(deploy_release(&node, name, 3000), Some(0));
+        let container = node.ok(&["ps", "-q", "-f", "name=shop_web"]);
+        node.ok(&[end, &[container.trim()]].concat());
+        wait_for_status(&node, URL, "200");
+    }
+
+    assert_eq!(deploy_release(&node, "renamed", 8000), Some(0));
+    node.wait_for("the old service is removed", || !node.ok(&["service", "ls"]).contains("shop_web"));
+    wait_for_status(&node, URL, "200");
+}

@@ -162,7 +162,7 @@ impl AffectedNodes {
 
     fn add_service(&mut self, before: &State, old: Option<&Service>, after: &State, new: Option<&Service>) {
         self.changes.services.extend(old.or(new).map(|service| service.id));
-        self.add_routes(after, old, new);
+        self.add_routes(old, new);
         let volume_user = |it: &Service| (!it.removing).then(|| it.spec.name.clone());
         if old.and_then(volume_user) != new.and_then(volume_user) {
             for volume in old.into_iter().chain(new).flat_map(|it| after.volumes.of_service(&it.spec.name)) {
@@ -238,14 +238,12 @@ impl AffectedNodes {
     }
 
     /// Marks the hosts of a service whose routes changed.
-    fn add_routes(&mut self, state: &State, old: Option<&Service>, new: Option<&Service>) {
+    fn add_routes(&mut self, old: Option<&Service>, new: Option<&Service>) {
         let [was, is] = [old, new]
             .map(|service| service.map(|it| (routes::served(it), &it.serving_spec().routes, &it.spec.routes)));
         if was != is {
             for route in old.into_iter().chain(new).flat_map(|service| service.claimed_routes()) {
                 self.add_host(&route.host);
-                // Another service may be taking the route over.
-                self.changes.services.extend(state.services_of_host(&route.host).map(|other| other.id));
             }
         }
     }

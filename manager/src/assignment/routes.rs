@@ -12,13 +12,6 @@ pub(super) fn served(service: &Service) -> &[RouteSpec] {
     if service.removing { &[] } else { service.active_routes() }
 }
 
-/// Returns whether `route` is moving to `service` from another service, whose serving revision still has it.
-pub(super) fn is_held_by_other(state: &State, service: &Service, route: &RouteSpec) -> bool {
-    let has_route = |routes: &[RouteSpec]| routes.iter().any(|it| it.host == route.host && it.path == route.path);
-    let holds = |other: &Service| other.has_candidate() && has_route(served(other)) && !has_route(&other.spec.routes);
-    !holds(service) && state.services_of_host(&route.host).any(holds)
-}
-
 /// Returns whether proxies may be sending requests to the service. This still holds while it is being removed.
 pub(super) fn is_routed(service: &Service) -> bool {
     !service.active_routes().is_empty()

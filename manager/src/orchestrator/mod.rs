@@ -18,6 +18,7 @@ mod rebalance;
 mod recreate;
 mod replace;
 mod restart;
+mod retire;
 mod rolling;
 mod scheduled;
 mod slots;
@@ -156,6 +157,7 @@ fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut
         (true, true) => jobs::reconcile(state, service, now, ids, plan),
         (true, false) => canary::reconcile(state, service, now, ids, plan),
     }
+    retire::reconcile(state, service, plan);
     reaper::reap(state, service, plan);
 }
 

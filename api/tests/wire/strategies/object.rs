@@ -84,7 +84,8 @@ prop_compose! {
         spec in service_spec(),
         spec_version in any::<u64>(),
         (volumes_since, runs) in (any::<u64>(), super::schedule::job_runs()),
-        (removing, create_only, rebalances, is_candidate, started_version) in any::<(bool, bool, bool, bool, u64)>(),
+        (removing, create_only, rebalances) in any::<(bool, bool, bool)>(),
+        (retiring, is_candidate, started_version) in any::<(bool, bool, u64)>(),
         (skipped, added) in any::<([u32; 2], [u32; 2])>(),
         vips in few(vip()),
         ports in few(port_spec()),
@@ -93,7 +94,7 @@ prop_compose! {
         let endpoint = Endpoint { vips, ports };
         let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version }));
         Service {
-            runs, is_candidate, started_version,
+            runs, retiring, is_candidate, started_version,
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
             slots: model::SlotHistory { skipped: skipped.into_iter().collect(), added: added.into_iter().collect() },
         }

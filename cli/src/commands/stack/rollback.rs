@@ -26,9 +26,7 @@ pub async fn rollback(host: &DaemonTarget, args: RollbackArgs) -> Result<()> {
     let request = RollbackStackRequest { stack: args.stack.clone(), release: args.release.unwrap_or_default() };
     let reply = client.control.rollback_stack(request).await.map_err(service::change_failed)?.into_inner();
     format::write(&format!("Rolling back {} to release {}\n", args.stack, reply.release))?;
-    let is_present = |service: &Service| !service.removing;
-    // The managers may apply the rollback as an ordinary update. Wait for an update in that case, so that an automatic
-    // rollback of that update counts as a failure.
+    let is_present = |service: &Service| !service.removing && !service.retiring;
     service::wait_for_stack(
         &mut client,
         &args.stack,

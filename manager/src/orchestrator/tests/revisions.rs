@@ -270,7 +270,7 @@ fn routes_and_ports_are_given_up_only_when_the_release_has_succeeded() {
     next.services.push(ServiceSpec { routes, ..rolling("site", |_| ()) });
     deploy(&mut world, next);
 
-    for (code, routes, ports) in [(1, [1, 0], vec![9090, 8080]), (0, [0, 1], vec![9090])] {
+    for (code, routes, ports) in [(1, [1, 1], vec![9090, 8080]), (0, [0, 1], vec![9090])] {
         let mut world = world.clone();
         end_migration(&mut world, code);
         world.finish();
@@ -307,4 +307,22 @@ fn crashing_task_moves_unless_it_is_tied_to_its_node() {
         assert_eq!(world.live("web")[0].node, Some(node(expected)));
         assert_eq!(world.tasks("web").len() as u128, expected);
     }
+}
+
+#[test]
+fn renamed_service_is_removed_only_when_its_successor_serves() {
+    let old = ServiceSpec { ports: Vec::new(), mode: ServiceMode::default(), ..listening_on(80, 0) };
+    let new = ServiceSpec { routes: old.routes.clone(), ..rolling("site", |_| ()) };
+    let mut world = TestCluster::new(3);
+    deploy(&mut world, release("v1", old));
+    end_migration(&mut world, 0);
+
+    world.up_with(release("v2", new.clone()), |apply| apply.remove_orphans = true).unwrap();
+    world.converge();
+    end_migration(&mut world, 1);
+    assert_heals(&world, "v1");
+
+    deploy(&mut world, release("v3", new));
+    end_migration(&mut world, 0);
+    assert_eq!(world.state.service_named("shop-web"), None);
 }

@@ -16,7 +16,7 @@ impl Draft<'_> {
     /// Records the stack's current specs as a new release, unless they equal the last release. Projects created by
     /// `orca up` have no releases, because their Compose files are the source of truth.
     pub(super) fn record_release(&mut self, stack: &str, rollback_of: u64, keep_replicas: &[String]) {
-        let members = self.state.services_of_stack(stack).filter(|service| !service.removing);
+        let members = self.state.services_of_stack(stack).filter(|service| !service.removing && !service.retiring);
         let services: Vec<ServiceSpec> = members.map(|service| service.spec.clone()).collect();
         if !services.iter().any(ServiceSpec::uses_rolling_updates) {
             return;
@@ -70,7 +70,7 @@ impl Draft<'_> {
         let others =
             self.state.services_of_stack(stack).filter(|service| !declared.contains(service.spec.name.as_str()));
         for service in others.filter(|service| !service.removing).cloned().collect::<Vec<_>>() {
-            self.put_service(Service { removing: true, ..service });
+            self.retire(service);
         }
         self.check_size_of_routes()?;
         for spec in &found.services {
@@ -141,11 +141,11 @@ impl Draft<'_> {
         let differs = before.spec.needs_recreate(spec) || changed.affects(spec);
         let (id, recreate) = (before.id, differs && !self.is_completed_one_off(&before));
         let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
-        if recreate || before.removing || before.spec != *spec || is_paused {
+        if recreate || before.removing || before.retiring || before.spec != *spec || is_paused {
             let mut after = self.with_new_spec(before, spec.clone(), recreation(recreate, changed.affects(spec)));
             // A rollback never runs a canary.
             after.update.iter_mut().for_each(|update| update.canary = None);
-            self.put_service(Service { removing: false, ..after });
+            self.put_service(Service { removing: false, retiring: false, ..after });
         }
         Ok(recreate.then_some(id))
     }

@@ -27,13 +27,15 @@ pub(super) fn taken_by(holder: &ServiceSpec, held: &RouteSpec) -> String {
     format!("host {} belongs to {owner}; use another host, or remove its routes there first", held.host)
 }
 
-/// Returns the reason why `spec` cannot have `route` while another service has `held`, whose host overlaps.
-fn conflict(spec: &ServiceSpec, route: &RouteSpec, holder: &ServiceSpec, held: &RouteSpec) -> Option<String> {
+/// Returns the reason why `service` cannot have `route` while `other` has `held`, whose host overlaps.
+fn conflict(service: &Service, route: &RouteSpec, other: &Service, held: &RouteSpec) -> Option<String> {
+    let keeps = |service: &Service, route| !service.retiring && service.spec.routes.contains(route);
+    let holder = &other.spec;
     let name = &holder.name;
-    if spec.owning_stack() != holder.owning_stack() {
+    if service.spec.owning_stack() != holder.owning_stack() {
         Some(taken_by(holder, held))
-    } else if route.host != held.host || !spec.routes.contains(route) || !holder.routes.contains(held) {
-        // Within a stack, a route that only a serving revision has is being handed over.
+    } else if route.host != held.host || !keeps(service, route) || !keeps(other, held) {
+        // Within a stack, two services have a route while one hands it over to the other.
         None
     } else if route.path == held.path {
         Some(format!("service {name} has the same route; use another host or path, or remove it there"))
@@ -76,7 +78,7 @@ impl Draft<'_> {
         }
         for route in service.claimed_routes() {
             let mut others = self.state.routes_overlapping(&route.host).filter(|(other, _)| other.id != service.id);
-            if let Some(reason) = others.find_map(|(other, held)| conflict(spec, route, &other.spec, held)) {
+            if let Some(reason) = others.find_map(|(other, held)| conflict(service, route, other, held)) {
                 return Err(reject(spec, route, reason));
             }
         }

@@ -118,7 +118,7 @@ impl Draft<'_> {
     pub(super) fn withdraw_service(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
         if !service.removing {
-            if let Some(member) = &service.spec.stack {
+            if let Some(member) = service.spec.stack.as_ref().filter(|_| !service.retiring) {
                 self.release_labelled(&member.stack);
             }
             self.put_service(Service { removing: true, ..service });

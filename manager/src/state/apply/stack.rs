@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task, TaskId,
-    TaskState, compose_label,
+    ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Reservations, Service, ServiceId, ServiceSpec, Stack,
+    Task, TaskId, TaskState, compose_label,
 };
 
 use super::{ApplyError, Draft};
@@ -35,7 +35,7 @@ pub fn changed_services(before: &State, after: &State, apply: &ApplyStack) -> St
             _ => changes.updated.push(key),
         }
     }
-    for service in after.services_of_stack(&apply.stack.name).filter(|service| service.removing) {
+    for service in after.services_of_stack(&apply.stack.name).filter(|service| service.removing || service.retiring) {
         if before.services.get(&service.id).is_some_and(|old| !old.removing) {
             changes.removed.push(service.spec.key().to_owned());
         }
@@ -222,7 +222,13 @@ impl Draft<'_> {
         let id = before.id;
         let create_only = apply.no_start || before.create_only && !apply.start_stopped;
         let is_paused = before.is_paused();
-        if recreate || before.removing || before.create_only != create_only || before.spec != spec || is_paused {
+        if recreate
+            || before.removing
+            || before.retiring
+            || before.create_only != create_only
+            || before.spec != spec
+            || is_paused
+        {
             let is_forced = is_forced || apply.recreate == Recreate::Force;
             let after = self.with_new_spec(before, spec, recreation(recreate, is_forced));
             let renews = recreate && apply.renew_volumes;
@@ -230,7 +236,7 @@ impl Draft<'_> {
             for task in kept {
                 self.put_task(Task { spec_version: after.spec_version, ..task });
             }
-            self.put_service(Service { volumes_since, removing: false, create_only, ..after });
+            self.put_service(Service { volumes_since, removing: false, retiring: false, create_only, ..after });
         }
         Ok((recreate && !keeps_all).then_some(id))
     }
@@ -360,8 +366,21 @@ impl Draft<'_> {
         let is_orphan = |service: &&Service| !service.removing && !declared.contains(service.spec.key());
         let orphans = self.state.services_of_stack(&stack.name).filter(is_orphan);
         for service in orphans.cloned().collect::<Vec<_>>() {
-            self.put_service(Service { removing: true, ..service });
+            self.retire(service);
         }
+    }
+
+    /// Removes a service that its stack no longer declares. If another service takes over its routes, as after a
+    /// rename, it stays until that one works, unless it holds something that the other may need in order to start.
+    pub(super) fn retire(&mut self, service: Service) {
+        let spec = &service.spec;
+        let is_in_the_way = spec.has_exclusive_container()
+            || spec.has_exclusive_volume()
+            || !spec.ports.is_empty()
+            || spec.container.resources.reservations != Reservations::default();
+        let retiring =
+            spec.uses_rolling_updates() && !is_in_the_way && self.state.route_successors(&service).next().is_some();
+        self.put_service(Service { retiring, removing: !retiring, ..service });
     }
 
     pub(super) fn remove_stack(&mut self, stack: &str, keys: &[String]) -> Result<(), ApplyError> {

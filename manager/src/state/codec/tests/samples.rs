@@ -221,6 +221,7 @@ pub fn state() -> State {
         removing: true,
         create_only: false,
         runs: Default::default(),
+        retiring: false,
         is_candidate: false,
         started_version: 1,
         rebalances: false,
