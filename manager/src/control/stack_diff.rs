@@ -148,7 +148,10 @@ mod tests {
         world.reconcile();
         assert_eq!(sizes(&mut new, &world), [[1, 4, 0, 0], [0, 2, 1, 0]]);
         assert!(sizes(&mut new, &world).is_empty());
+        // The service records that its first task has started.
         world.run(&world.tasks("web")[0], Health::None);
+        assert_eq!(sizes(&mut new, &world), [[1, 1, 0, 0]]);
+        world.run(&world.tasks("web")[1], Health::None);
         assert_eq!(sizes(&mut new, &world), [[0, 1, 0, 0]]);
         world.update("web", |spec| spec.mode = replicas(5));
         world.reconcile();
