@@ -93,6 +93,7 @@ pub fn dry_run(
 ) -> Result<DryRunResult, ApplyError> {
     let lists_unchanged = matches!(command, Command::ApplyStack(_));
     let is_rollback = matches!(command, Command::RollbackStack { .. });
+    let mut awaits_deadline = matches!(command, Command::UpdateNode { .. });
     let mut touched = match &command {
         Command::UpdateNode { node, .. } => services_affected_by_node(state, *node),
         _ => BTreeSet::new(),
@@ -138,7 +139,10 @@ pub fn dry_run(
             apply(&mut draft, &Entry::new(now, commands))?;
         }
         if draft.version == version && !is_due {
-            break;
+            if !std::mem::take(&mut awaits_deadline) {
+                break;
+            }
+            lift_budgets(&mut draft, &touched);
         }
     }
     if lists_unchanged {
@@ -184,6 +188,13 @@ fn promote_canaries(draft: &mut State, services: impl Iterator<Item = ServiceId>
         if let Some(update) = draft.services.get_mut(&id).and_then(|service| service.update.as_mut()) {
             update.canary = None;
         }
+    }
+}
+
+/// Lets a drain stop the tasks that it would keep only until their progress deadline.
+fn lift_budgets(draft: &mut State, services: &BTreeSet<ServiceId>) {
+    for id in services {
+        draft.services.get_mut(id).into_iter().for_each(|service| service.spec.min_available = Some(0));
     }
 }
 
@@ -492,8 +503,11 @@ mod tests {
         let drain = set_availability(&world, Availability::Drain);
         let changes = task_changes(&world, drain.clone());
         assert_eq!(changes.iter().filter(|it| it.pending_reason.is_some()).count(), 2, "{changes:?}");
+        let preview = dry_run(&world.state, "", drain.clone(), world.now, &mut IdSource::new(99)).unwrap();
+        assert_eq!(preview.interrupted.len(), 1);
+
         world.apply([drain]);
-        world.converge();
+        world.finish();
         let changes = task_changes(&world, set_availability(&world, Availability::Active));
         assert_eq!(Vec::from_iter(changes.iter().map(|it| (it.action, it.to))), [(Action::Started, Some(node(1))); 2]);
     }

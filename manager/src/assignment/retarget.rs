@@ -6,7 +6,7 @@ use model::{PortSpec, RouteSpec, Service, ServiceEndpoint, ServiceSpec};
 
 use crate::state::State;
 
-/// Points the endpoint at one revision, if the two revisions of an unfinished update or rollback have different targets.
+/// Points the endpoint at one revision, if those of an unfinished update or rollback have different targets.
 pub(super) fn apply(state: &State, service: &Service, endpoint: &mut ServiceEndpoint) {
     let is_rolling = service.update.as_ref().is_some_and(|update| !update.state.is_finished());
     // A canary release divides the traffic itself.

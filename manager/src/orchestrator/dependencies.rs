@@ -31,10 +31,12 @@ impl DependencyStatus {
 /// Returns whether the service's tasks may start now.
 ///
 /// For a service with rolling updates, dependencies are checked only once per spec version. After one task has been
-/// allowed to run, the other tasks and their replacements start regardless of the dependencies.
+/// allowed to run, the other tasks and their replacements start regardless of the dependencies. A scheduled job
+/// checks them for each run.
 pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
     let is_released = |task: &Task| task.spec_version == service.spec_version && task.desired == TaskState::Running;
-    let has_started = || service.has_started() || state.tasks_of(service.id).any(is_released);
+    let has_started =
+        || service.has_started() && !service.is_scheduled() || state.tasks_of(service.id).any(is_released);
     if service.spec.depends_on.is_empty() || service.spec.uses_rolling_updates() && has_started() {
         return DependencyStatus::Met;
     }
@@ -62,6 +64,12 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
     if other.is_scheduled() {
         return DependencyStatus::Met;
     }
+    // The serving revision of a scheduled job does not wait for a later release.
+    let is_migration = dependency.condition == DependencyCondition::ServiceCompletedSuccessfully;
+    if service.is_scheduled() && service.has_started() && (is_migration || other.has_candidate() || other.is_paused()) {
+        return DependencyStatus::Met;
+    }
+
     let key = other.spec.key();
     if service.spec.uses_rolling_updates() && !dependency.required && is_started(dependency.condition) {
         return match is_about_to_start(state, other) {

@@ -122,7 +122,8 @@ pub fn is_unfinished(service: &Service, slot: &Slot<'_>) -> bool {
     // A rollback leaves the tasks that it did not create to the restart policy.
     let must_arrive = service.has_candidate() || new_task(service, slot).is_some();
     let is_pending = !slot.old.is_empty() || must_arrive && !has_arrived(task);
-    is_retried_by_update(service, task) || is_pending && !has_failed(service, slot)
+    let must_stop_old = !slot.old.is_empty() && ignores_failures(service);
+    is_retried_by_update(service, task) || must_stop_old || is_pending && !has_failed(service, slot)
 }
 
 /// Returns whether the slot counts against the update's parallelism, which it does until the update's delay is over.

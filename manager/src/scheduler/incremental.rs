@@ -78,6 +78,8 @@ mod tests {
         web.placement.max_replicas = 1;
         world.up(stack([web])).unwrap();
         world.reconcile();
+        // The first start also changes the service.
+        world.run(&world.tasks("web")[1], Health::None);
         assert_eq!(scheduler.assign(&world.state), []);
         let placed = world.tasks("web").remove(0);
         world.run(&placed, Health::None);

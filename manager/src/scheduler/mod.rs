@@ -498,6 +498,12 @@ fn check_prerequisites(state: &State, volumes: &Volumes, task: &Task) -> Result<
         });
     }
     let service = state.services.get(&task.service);
+    // The constraints of such a revision are gone too. Only the run of a scheduled job outlives its revision.
+    let is_dropped =
+        |service: &Service| ![service.spec_version, service.serving_version()].contains(&task.spec_version);
+    if task.run.is_none() && service.is_some_and(is_dropped) {
+        return Err("its revision has been replaced".into());
+    }
     if let Some(network) = service.and_then(|service| network_missing_vip(state, service)) {
         return Err(format!(
             "network {} has no address left for the service: use a larger subnet or set `endpoint_mode: dnsrr` on the service",

@@ -112,3 +112,21 @@ fn minimum_must_permit_an_update_but_does_not_prevent_scaling() {
     world.finish();
     assert_eq!(status(&world, "web").state, UpdateState::Completed);
 }
+
+#[test]
+fn update_that_continues_on_failure_leaves_no_old_task() {
+    let mut spec = web(2, UpdateOrder::StartFirst);
+    spec.update.as_mut().unwrap().failure_action = model::FailureAction::Continue;
+    let mut world = running(2, spec);
+    world.update("web", |spec| spec.force_update += 1);
+
+    for slot in [1, 2] {
+        world.reconcile();
+        let new = world.live("web").into_iter().find(|task| task.slot == slot && task.spec_version == 2).unwrap();
+        world.run(&new, Health::Unhealthy);
+    }
+    world.reconcile();
+
+    assert_eq!(status(&world, "web").state, UpdateState::Completed);
+    assert_eq!(Vec::from_iter(world.live("web").iter().map(|task| task.spec_version)), [2; 2]);
+}

@@ -228,6 +228,10 @@ fn failed_migration_keeps_dependent_service_on_old_version() {
         world.finish();
         let update = world.service("web").update.clone().unwrap();
         assert_eq!((update.state, images(&world)), (expected, vec!["one".to_owned(); 3]), "{}", update.message);
+        if action == FailureAction::Rollback {
+            // The rollback runs the earlier migration, which the next deployment does not interrupt.
+            world.exit(&world.live("migrate")[0], TaskState::Complete, 0);
+        }
         // Deploying the same stack again retries the migration and resumes the update.
         world
             .up_with(release("two", UpdateConfig { failure_action: action, ..UpdateConfig::default() }), |apply| {

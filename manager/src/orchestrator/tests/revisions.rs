@@ -326,3 +326,27 @@ fn renamed_service_is_removed_only_when_its_successor_serves() {
     end_migration(&mut world, 0);
     assert_eq!(world.state.service_named("shop-web"), None);
 }
+
+#[test]
+fn dropped_candidate_is_not_placed_under_the_next_constraints() {
+    for is_corrected in [false, true] {
+        let mut spec = web(1, UpdateOrder::StartFirst);
+        spec.update.as_mut().unwrap().failure_action = FailureAction::Rollback;
+        let mut world = running(1, spec);
+        world.update("web", |spec| {
+            spec.force_update += 1;
+            spec.placement.constraints.push("node.labels.typo==1".parse().unwrap());
+        });
+        world.converge();
+
+        if is_corrected {
+            world.update("web", |spec| {
+                spec.force_update += 1;
+                spec.placement.constraints.clear();
+            });
+        }
+        world.finish();
+
+        assert_eq!(world.tasks("web").iter().find(|task| task.spec_version == 2 && task.node.is_some()), None);
+    }
+}

@@ -59,7 +59,7 @@ pub struct ConvergenceTracker {
     since: u64,
     /// Whether the command requested a rollback.
     is_rollback: bool,
-    /// The progress of each slot and spec version. It outlasts a task, which moves to another node if it keeps crashing.
+    /// The progress of each slot and spec version. It outlasts a task, which is replaced if it keeps crashing.
     task_progress: BTreeMap<(ServiceId, SlotKey, u64), TaskProgress>,
     /// The reason for each rollback that the managers started, by service.
     rollback_reasons: BTreeMap<ServiceId, String>,

@@ -120,6 +120,8 @@ fn rollback_retries_failed_tasks() {
             let task = world.live("first").into_iter().find(|task| task.spec.container.image == first).unwrap();
             if first == "two" && task.status.state != TaskState::Failed {
                 world.report(&task, TaskState::Failed, |_| ());
+            } else if first == "one" && mode == job {
+                world.exit(&task, TaskState::Complete, 0);
             }
             world.finish();
         }
