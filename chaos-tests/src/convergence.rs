@@ -9,7 +9,7 @@ use manager::state::invariants;
 use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskState};
 
 use crate::event::short_id;
-use crate::stacks::Behaviour;
+use crate::stacks::{Behaviour, has_health_check};
 use crate::world::invariants::placement;
 use crate::world::{ContainerRecord, Membership, Shim, World};
 
@@ -66,6 +66,16 @@ impl World {
         if service.spec.uses_rolling_updates() && self.state().tasks_of(service.id).any(waits) {
             return self.serving_divergence(service);
         }
+        // Only a user cancels a migration that never ends.
+        let is_migration = service.spec.mode.is_job() || self.state().has_completion_dependents(service);
+        let never_ends = |task: &Task| {
+            let behaviour = Behaviour::from_spec(&task.spec.container);
+            let runs = task.is_live() && task.status.is_serving() && task.spec_version != service.spec_version;
+            runs && matches!(behaviour, Behaviour::Serves | Behaviour::IgnoresStopSignal)
+        };
+        if is_migration && service.spec.uses_rolling_updates() && self.state().tasks_of(service.id).any(never_ends) {
+            return None;
+        }
         // An update whose dependency is never met stays in progress forever.
         let readiness = dependencies::check_start(self.state(), service);
         if readiness.is_met() && service.update.as_ref().is_some_and(|update| update.state.is_in_progress()) {
@@ -107,14 +117,16 @@ impl World {
         })
     }
 
-    /// Checks a service whose new tasks cannot run. Its serving revision must still fill every slot that has no volume.
+    /// Checks a service whose new tasks cannot run. Unless a volume or a singleton prevents it, the serving revision
+    /// must still fill every slot that the candidate has not taken.
     fn serving_divergence(&self, service: &Service) -> Option<String> {
-        let serving = service.without_candidate().filter(|it| it.spec.container.mounts.is_empty())?;
+        let serving =
+            service.without_candidate().filter(|it| it.spec.container.mounts.is_empty() && !it.spec.singleton)?;
         let fills_slot = |task: &Task| {
             if task.spec_version == serving.spec_version {
                 return self.task_divergence(&serving, task).is_none();
             }
-            task.desired == TaskState::Running && task.node.is_some()
+            task.desired == TaskState::Running && (task.node.is_some() || !self.is_schedulable(task))
         };
 
         let mut slots = service.slots.numbers(service.spec.mode.slots()?).map(SlotKey::Slot);
@@ -214,7 +226,7 @@ fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<S
         RestartCondition::OnFailure => policy.max_attempts.is_some(),
         RestartCondition::Always | RestartCondition::UnlessStopped => false,
     };
-    if task.intent.stopped && (record.is_compose || state.is_terminal()) {
+    if task.intent.stopped && (!record.is_swarm || state.is_terminal()) {
         return runs.then(|| "is running although a user stopped it".into());
     }
     let behaviour = Behaviour::from_spec(&record.spec);
@@ -242,7 +254,7 @@ fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<S
             Some("is reported as running but has no process".into())
         }
         Behaviour::Serves | Behaviour::IgnoresStopSignal
-            if record.spec.healthcheck.is_some() && health != Health::Healthy =>
+            if has_health_check(&record.spec) && health != Health::Healthy =>
         {
             Some(format!("its health is {health:?}"))
         }

@@ -166,7 +166,10 @@ fn command_label(command: &Command) -> String {
             let services: Vec<String> = apply.stack.services.iter().map(of).collect();
             format!("ApplyStack {} [{}] {:?}", apply.stack.name, services.join(", "), apply.recreate)
         }
-        Command::CreateTask { task, .. } => format!("CreateTask {} {} {}", short_id(&task.id), task.name, task.desired),
+        Command::CreateTask { task, .. } => {
+            format!("CreateTask {} {} v{} {}", short_id(&task.id), task.name, task.spec_version, task.desired)
+        }
+        Command::SetUpdate { status, .. } => format!("SetUpdate {}", status.message),
         Command::SetDesired { task, desired, .. } => format!("SetDesired {} {desired}", short_id(task)),
         Command::AssignTask { task, .. } => format!("AssignTask {}", short_id(task)),
         Command::DeleteTask { task, .. } => format!("DeleteTask {}", short_id(task)),

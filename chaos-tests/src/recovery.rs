@@ -39,7 +39,7 @@ pub fn simulate(run: RunConfig) -> Result<Summary, Failure> {
         deploy(world, stack.clone());
         converge(world, World::divergence)?;
 
-        let mut backup = Some(world.state().clone());
+        let mut backup = world.state().clone();
         for number in 1..=STEPS {
             if number == 1 || world.random.chance(25) {
                 let release = random_release(&stack, number, &mut world.random);
@@ -159,7 +159,7 @@ fn random_worker(world: &mut World) -> Option<usize> {
     world.random.pick(&Vec::from_iter(1..world.nodes.len()))
 }
 
-fn disturb(world: &mut World, backup: &mut Option<State>) {
+fn disturb(world: &mut World, backup: &mut State) {
     let node = world.random.below(world.nodes.len() as u64) as usize;
     match (world.random.below(12), random_worker(world)) {
         (0 | 1, Some(worker)) => world.set_availability(world.nodes[worker].id, Availability::Drain),
@@ -170,13 +170,9 @@ fn disturb(world: &mut World, backup: &mut Option<State>) {
             world.toggle_partition(node);
         }
         (4 | 5, _) => world.fail_health_checks(Duration::from_secs(6)),
-        (6, _) => *backup = Some(world.state().clone()).filter(|state| state.moves.is_empty()),
-        (7 | 8, _) => backup.iter().for_each(|state| world.restore(state)),
-        (9, _) => {
-            // A backup from before a move names the old copy, and only an operator may choose between copies.
-            *backup = None;
-            world.move_random_volume();
-        }
+        (6, _) => *backup = world.state().clone(),
+        (7 | 8, _) => world.restore(backup),
+        (9, _) => world.move_random_volume(),
         _ => world.end_from_outside(node),
     }
 }

@@ -300,6 +300,11 @@ pub fn deployment(stack: Stack, ids: IdSource) -> ApplyStack {
     }
 }
 
+/// Returns whether the container has a health check that is not disabled.
+pub fn has_health_check(spec: &ContainerSpec) -> bool {
+    spec.healthcheck.as_ref().is_some_and(|check| check.test != Some(HealthTest::Disabled))
+}
+
 /// Returns a writable mount of the local volume `name`.
 pub fn volume_mount(name: &str) -> Mount {
     let source =

@@ -113,7 +113,7 @@ impl World {
     /// Runs `orca stop` or `orca rm --force` on the container of a random task of a Swarm-style service on `node`.
     pub(crate) fn end_from_outside(&mut self, node: usize) {
         let agent = &self.nodes[node];
-        let running = agent.running().filter(|(_, record)| agent.alive && !record.is_compose);
+        let running = agent.running().filter(|(_, record)| agent.alive && record.is_swarm);
         let running = Vec::from_iter(running.map(|(id, _)| id));
         let Some(container) = self.random.pick(&running) else { return };
 

@@ -81,6 +81,8 @@ pub struct ContainerRecord {
     pub ports: Vec<u16>,
     /// Whether the container belongs to a Compose project.
     pub is_compose: bool,
+    /// Whether the container belongs to a service with rolling updates.
+    pub is_swarm: bool,
     /// Whether the container belongs to a job and runs once to completion.
     pub is_job: bool,
     /// The number of times that the container has actually been started. Singleton starts are not counted, because a
@@ -491,6 +493,7 @@ impl World {
             addresses: Vec::new(),
             ports: service.map(|service| ports::host_ports(service, task)).unwrap_or_default(),
             is_compose: task.is_compose_container(),
+            is_swarm: service.is_some_and(|service| service.spec.uses_rolling_updates()),
             is_job: service.is_some_and(|service| service.spec.mode.is_job()),
             runs: 0,
             requested_runs: 0,

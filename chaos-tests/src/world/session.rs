@@ -63,7 +63,9 @@ impl World {
         let mut commands = vec![Command::RegisterNode { node: id, description }];
         if self.manager.state.restore.unreported.contains(&id) {
             let last = self.nodes[node].daemon.assignments.clone().unwrap_or_default();
-            commands.push(Command::RebuildTasks { node: id, tasks: manager::held_task::report(&last, |_| false) });
+            let is_complete =
+                |task| self.nodes[node].statuses().any(|(id, it)| id == task && it.state == model::TaskState::Complete);
+            commands.push(Command::RebuildTasks { node: id, tasks: manager::held_task::report(&last, is_complete) });
         }
         self.commit(Author::Nodes, commands);
         self.session_count += 1;

@@ -8,6 +8,7 @@ use manager::state::{Event, State};
 use model::{ContainerId, FailureAction, Service, Task, UpdateState};
 
 use super::{Invariant, Observation, budget};
+use crate::stacks::has_health_check;
 use crate::world::World;
 
 /// The containers that have passed a health check, or have started and have none.
@@ -20,13 +21,14 @@ impl Invariant for Deployed {
             Observation::HealthCheckPassed { container, .. } => drop(self.0.insert(container)),
             Observation::Started { node, container } => {
                 let record = world.nodes[node].containers.get(&container);
-                self.0.extend(record.filter(|it| it.spec.healthcheck.is_none()).map(|_| container));
+                self.0.extend(record.filter(|it| !has_health_check(&it.spec)).map(|_| container));
             }
             Observation::Entry { before, base_state, touched, .. } => {
                 for event in touched {
                     let Event::Service(id) = event else { continue };
                     let Some(service) = world.state().services.get(id).filter(|it| has_succeeded(it)) else { continue };
-                    if before.services.get(id).is_some_and(|earlier| earlier.update != service.update) {
+                    // Deploying the serving revision again has no candidate to prove.
+                    if before.services.get(id).is_some_and(Service::has_candidate) {
                         self.check_success(base_state, service)?;
                     }
                 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use manager::state::{Event, State};
-use model::{Availability, Health, SlotKey, Task, TaskState};
+use model::{Availability, ContainerPhase, Health, SlotKey, Task, TaskState};
 
 use super::{Invariant, Observation};
 use crate::event::{Author, short_id};
@@ -52,8 +52,8 @@ fn is_node_reachable(world: &World, task: &Task) -> bool {
     since.is_some_and(|since| world.now().saturating_sub(since) > HEARTBEAT_GRACE)
 }
 
-/// Returns whether `task` is running with the current spec, is not unhealthy, is on an eligible node and is alone in
-/// its slot.
+/// Returns whether `task` is running with the current spec, is not unhealthy or crashing, is on an eligible node and
+/// is alone in its slot.
 fn should_keep_running(state: &State, task: &Task) -> bool {
     let Some(service) = state.services.get(&task.service) else { return false };
     let Some(node) = task.node.and_then(|node| state.nodes.get(&node)) else { return false };
@@ -65,10 +65,15 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
     let may_stay = node.spec.availability != Availability::Drain && service.spec.placement.unmet(node).is_none();
     let is_alone = || state.tasks_of(service.id).all(|other| other.id == task.id || other.slot_key() != key);
     let health = task.status.container.as_ref().map_or(Health::None, |container| container.health);
+    let container = task.status.container.as_ref();
+    let keeps_crashing = container.is_some_and(|it| it.phase == ContainerPhase::Restarting && it.restart_count > 2);
     task.is_live()
+        && !(keeps_crashing && service.spec.uses_rolling_updates())
         && task.status.state == TaskState::Running
         && health != Health::Unhealthy
         && task.spec_version == service.stable().map_or(service.spec_version, |stable| stable.spec_version)
+        // A candidate whose update has failed gives its slots back, unless it serves.
+        && (task.status.is_serving() || !service.is_paused() || task.spec_version == service.serving_version())
         && !service.removing
         // The `schedules` invariant covers the tasks of runs.
         && task.run.is_none()

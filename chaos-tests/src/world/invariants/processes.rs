@@ -66,7 +66,9 @@ impl Processes {
         // If the service was removed, all of its tasks are being removed too.
         let Some(service) = state.services.get(&record.service) else { return true };
         if !service.spec.uses_rolling_updates() {
-            return false;
+            // A schedule does not wait for a run that was lost with its node.
+            let is_lost = state.tasks.get(&record.task).is_none_or(|task| task.status.state == TaskState::Orphaned);
+            return service.is_scheduled() && is_lost;
         }
         let Some(task) = state.tasks.get(&record.task) else { return true };
         let is_orphaned = task.status.state == TaskState::Orphaned;

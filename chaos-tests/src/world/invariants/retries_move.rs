@@ -14,7 +14,10 @@ impl Invariant for RetriesMove {
         let Observation::Entry { base_state, .. } = observation else { return Ok(()) };
         for (task, node) in observation.assigned_tasks(world) {
             let has_failed = |state: &State, node: &Node| {
-                let failed = |it: &Task| matches!(it.status.state, TaskState::Failed | TaskState::Rejected);
+                let failed = |it: &Task| {
+                    let has_crashed = it.status.container.as_ref().is_some_and(|it| it.restart_count > 0);
+                    matches!(it.status.state, TaskState::Failed | TaskState::Rejected) || has_crashed && !it.is_live()
+                };
                 state.tasks_of(task.service).any(|it| it.node == Some(node.id) && failed(it))
             };
             // The same entry may prune the task history or fill other nodes.

@@ -7,7 +7,7 @@ use model::ContainerId;
 
 use super::{Invariant, Observation};
 use crate::mutant::placement::counts_as_running;
-use crate::stacks::Behaviour;
+use crate::stacks::{Behaviour, has_health_check};
 use crate::world::World;
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ impl Invariant for RunningCounts {
             let task = world.state().tasks.get(id).filter(|task| counts_as_running(world.mutant, world.state(), task));
             let Some(task) = task else { continue };
             let Some(container) = &task.status.container else { continue };
-            if task.spec.container.healthcheck.is_some() && !self.passed.contains(&container.id) {
+            if has_health_check(&task.spec.container) && !self.passed.contains(&container.id) {
                 return Err(format!("{} counts as running, but has never been healthy", task.name));
             }
             let Some(node) = task.node.and_then(|node| world.node(node)) else { continue };

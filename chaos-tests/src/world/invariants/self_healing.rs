@@ -73,10 +73,14 @@ fn awaits_volume(world: &World, task: &Task) -> bool {
     })
 }
 
-/// Returns whether the update is shown as paused, and a broken release was the last to write to the slot's volume.
+/// Returns whether the update is shown as paused, the task's release cannot work, and the serving revision was not the
+/// last to write to the slot's volume.
 fn awaits_rollback(world: &World, service: &Service, task: &Task) -> bool {
-    let has_written = |name: String| world.last_writers.get(&name) == Some(&task.spec.container.image);
-    service.is_paused()
-        && !works(&task.spec.container)
-        && named_volumes(&task.spec.container, task.slot).any(has_written)
+    let placement = &service.spec_for(task.spec_version).placement;
+    let fits_nowhere = world.state().nodes.values().all(|node| placement.unmet(node).is_some());
+    let is_broken = fits_nowhere || !works(&task.spec.container);
+
+    let serving = &service.serving_spec().container.image;
+    let is_written = |name: String| world.last_writers.get(&name).is_some_and(|image| image != serving);
+    service.is_paused() && is_broken && named_volumes(&task.spec.container, task.slot).any(is_written)
 }
