@@ -6,7 +6,7 @@ use api::held_task::{HeldTask, spec_digest};
 use model::{Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use super::{ApplyError, Draft, apply, schedules};
-use crate::state::{Command, Entry, Event, ForceNewCluster, Restore, State};
+use crate::state::{BRIDGE, Command, Entry, Event, ForceNewCluster, Restore, State};
 
 /// Returns the state that a cluster starts with when `backup` is restored at `now`, with `seed` as its only manager.
 /// Each node must then send [`Command::RebuildTasks`] before it receives assignments.
@@ -148,9 +148,11 @@ impl Draft<'_> {
 }
 
 /// Removes and returns the task that replaced `task` on its node with the same spec. Claiming one gives a worker
-/// nothing that the backup does not. Volumes, fencing tokens and runs may have changed, so their tasks have none.
+/// nothing that the backup does not. Volumes, fencing tokens, runs and the node's address blocks may have changed, so
+/// tasks that depend on them have none.
 fn take_successor<'a>(task: &Task, unknown: &mut BTreeMap<TaskId, &'a HeldTask>) -> Option<&'a HeldTask> {
-    if !task.volumes.is_empty() || task.fencing_token.is_some() || task.run.is_some() {
+    let uses_blocks = task.spec.network.attachments().iter().any(|on| !on.local && on.network != BRIDGE);
+    if uses_blocks || !task.volumes.is_empty() || task.fencing_token.is_some() || task.run.is_some() {
         return None;
     }
 

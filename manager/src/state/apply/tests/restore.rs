@@ -64,8 +64,19 @@ fn updated_service_returns_to_the_spec_of_the_backup() {
 }
 
 #[test]
-fn replacement_is_adopted_only_on_the_node_of_the_backup() {
+fn replacement_whose_address_may_belong_to_another_node_is_not_adopted() {
     let mut world = running(web());
+    let backup = world.state.clone();
+    let held = HeldTask { id: TaskId::from_random(7), ..restore(&mut world, &backup).remove(0) };
+
+    report(&mut world, 1, vec![held.clone()]);
+
+    assert_ne!(world.live("web")[0].id, held.id);
+}
+
+#[test]
+fn replacement_is_adopted_only_on_the_node_of_the_backup() {
+    let mut world = running(ServiceSpec { network: model::NetworkMode::Host, ..web() });
     let backup = world.state.clone();
     let held = restore(&mut world, &backup).remove(0);
 
