@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{Service, Task, TaskId, TaskState, Timestamp};
+use model::{Service, SlotKey, Task, TaskId, TaskState, Timestamp};
 
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
@@ -51,6 +51,7 @@ pub fn reconcile_slots(
     let mut rollout = Rollout {
         service,
         serving: serving.as_ref(),
+        only_slot: only_serving_slot(state, service, slots),
         turns: if misfit.is_some() { Turns::NONE } else { turns },
         may_start: dependencies.is_met(),
         replacer: Replacer { state, budget, in_the_way: tasks_in_the_way(state, slots), now, ids, plan },
@@ -73,6 +74,8 @@ struct Rollout<'a> {
     service: &'a Service,
     /// The serving revision, if `service` is a candidate.
     serving: Option<&'a Service>,
+    /// The slot of a serving revision that must not run twice.
+    only_slot: Option<SlotKey>,
     turns: Turns,
     /// Whether the dependencies of `service` are met.
     may_start: bool,
@@ -88,6 +91,7 @@ impl Rollout<'_> {
             last_writer(slot.tasks.iter().copied()).is_some_and(|task| task.spec_version != serving.spec_version)
         };
         let fallback = self.serving.filter(|serving| !(serving.spec.has_exclusive_volume() && is_written(serving)));
+        let fallback = fallback.filter(|_| self.only_slot.is_none_or(|only| only == slot.key));
 
         match fallback {
             Some(serving) if self.is_updated(slot) => match self.incumbent(serving, slot) {
@@ -127,6 +131,14 @@ impl Rollout<'_> {
         let old = slot.old.first().copied().filter(|old| old.spec_version == serving.spec_version);
         old.filter(|old| is_unplaced && !self.replacer.in_the_way.contains(&old.id))
     }
+}
+
+/// Returns the one slot in which a serving singleton, or a revision with a fixed name or address, may run. Its
+/// candidate may have more replicas.
+fn only_serving_slot(state: &State, service: &Service, slots: &[Slot<'_>]) -> Option<SlotKey> {
+    let serving = service.serving().filter(|serving| serving.spec.has_exclusive_container())?;
+    let own = state.tasks_of(service.id).filter(|task| task.spec_version == serving.spec_version);
+    own.max_by_key(|task| task.meta.created_at).map(Task::slot_key).or(slots.first().map(|slot| slot.key))
 }
 
 /// Returns the old tasks whose replacements fit on no node until they stop, but would fit then.

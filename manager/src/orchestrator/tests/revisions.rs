@@ -350,3 +350,13 @@ fn dropped_candidate_is_not_placed_under_the_next_constraints() {
         assert_eq!(world.tasks("web").iter().find(|task| task.spec_version == 2 && task.node.is_some()), None);
     }
 }
+
+#[test]
+fn serving_singleton_does_not_fill_the_slots_that_its_candidate_adds() {
+    let singleton = ServiceSpec { singleton: true, ..web(1, UpdateOrder::StopFirst) };
+    let mut world = migrating(singleton, web(3, UpdateOrder::StopFirst));
+    end_migration(&mut world, 1);
+
+    assert_eq!(images(&world), ["v1"]);
+    assert_heals(&world, "v1");
+}
