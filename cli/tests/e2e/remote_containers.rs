@@ -188,6 +188,7 @@ fn commands_report_that_node_is_down() {
     let error = first.fails(&["logs", "-f", &lost]);
     assert!(error.contains("node host3 is down"), "{error}");
     // If only a node's daemon restarts, the next request to that node waits for the daemon to reconnect.
+    cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     cluster.kill_daemon(2);
     cluster.start_daemon(2);
     let first = cluster.host(1);
