@@ -63,7 +63,14 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
 /// container after reconnecting. Once the task is part of the task history, the node only stops it and keeps its logs.
 fn is_assigned_to(state: &State, task: &Task, node: NodeId) -> bool {
     let is_history = || task.desired == TaskState::Shutdown && !task.is_compose_container();
+    // A daemon that restarts has forgotten the containers that a user has removed, and would run their tasks again.
+    let is_removed = task.status.state.is_terminal()
+        && task.status.container.as_ref().is_some_and(|container| container.phase == ContainerPhase::Removing)
+        && task.desired != TaskState::Remove
+        && !task.is_compose_container();
+
     task.node == Some(node)
+        && !is_removed
         && (task.status.state != TaskState::Orphaned || is_history())
         && !state.restore.withheld.contains(&task.id)
 }

@@ -360,3 +360,14 @@ fn serving_singleton_does_not_fill_the_slots_that_its_candidate_adds() {
     assert_eq!(images(&world), ["v1"]);
     assert_heals(&world, "v1");
 }
+
+#[test]
+fn task_whose_container_was_removed_is_withdrawn_from_its_node() {
+    let mut world = running(1, web(1, UpdateOrder::StopFirst));
+    let task = world.task("web");
+    world.report(&task, TaskState::Shutdown, |status| {
+        status.container = Some(crate::test_fixture::container(ContainerPhase::Removing, Health::None));
+    });
+
+    assert!(!assignments(&world.state, node(1)).tasks.contains_key(&task.id));
+}
