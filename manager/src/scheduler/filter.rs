@@ -64,7 +64,7 @@ pub fn rejection_reason(
     free.insufficient_resource(task)
         .map(|what| format!("not enough {what} left for the reservation"))
         .or_else(|| {
-            let port = free.conflicting_port(service)?;
+            let port = free.conflicting_port(task)?;
             Some(format!("host port {}/{} is already in use", port.published.unwrap_or_default(), port.protocol))
         })
         .or_else(|| address_exhaustion(state, task, node.id))

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use model::{Node, PortSpec, Protocol, PublishMode, Service, Task};
+use model::{Node, PortSpec, Protocol, PublishMode, Task};
 
 use crate::state::{Load, State};
 
@@ -55,15 +55,14 @@ impl<'a> AvailableResources<'a> {
         wanted.generic.iter().find(has_too_few).map(|(kind, _)| kind.clone())
     }
 
-    /// Returns a host-mode port of `service` that another task on the node already uses.
-    pub fn conflicting_port<'b>(&self, service: Option<&'b Service>) -> Option<&'b PortSpec> {
+    /// Returns a host-mode port of `task` that another task on the node already uses.
+    pub fn conflicting_port(&self, task: &Task) -> Option<&'a PortSpec> {
         let clash = |port: &&PortSpec| {
             let (protocol, number, address) = key(port);
-            let services = self.active_tasks().map(|task| self.state.services.get(&task.service));
-            let mut held = services.flat_map(host_ports).map(key);
+            let mut held = self.active_tasks().flat_map(|other| host_ports(self.state, other)).map(key);
             held.any(|held| (held.0, held.1) == (protocol, number) && model::addresses_conflict(held.2, address))
         };
-        host_ports(service).find(clash)
+        host_ports(self.state, task).find(clash)
     }
 
     /// Returns the node's tasks that have not terminated.
@@ -73,8 +72,9 @@ impl<'a> AvailableResources<'a> {
     }
 }
 
-fn host_ports(service: Option<&Service>) -> impl Iterator<Item = &PortSpec> {
-    let ports = service.into_iter().flat_map(|service| &service.spec.ports);
+fn host_ports<'a>(state: &'a State, task: &Task) -> impl Iterator<Item = &'a PortSpec> + use<'a> {
+    let spec = state.services.get(&task.service).map(|service| service.spec_for(task.spec_version));
+    let ports = spec.into_iter().flat_map(|spec| &spec.ports);
     ports.filter(|port| port.mode == PublishMode::Host && port.published.is_some())
 }
 

@@ -371,3 +371,13 @@ fn task_whose_container_was_removed_is_withdrawn_from_its_node() {
 
     assert!(!assignments(&world.state, node(1)).tasks.contains_key(&task.id));
 }
+
+#[test]
+fn serving_revision_keeps_its_host_port_to_one_task_per_node() {
+    let ports = vec![model::PortSpec { mode: model::PublishMode::Host, ..port(Some(8080)) }];
+    let spec = web(4, UpdateOrder::StopFirst);
+    let mut world = migrating(ServiceSpec { ports, ..spec.clone() }, spec);
+    end_migration(&mut world, 1);
+
+    assert_eq!(images(&world), ["v1"; 3]);
+}
