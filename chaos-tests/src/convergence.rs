@@ -5,8 +5,8 @@ use agent::worker;
 use manager::assignment::assignments;
 use manager::leader::plan::plan;
 use manager::orchestrator::dependencies;
-use manager::state::invariants;
-use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskState};
+use manager::state::{Command, Entry, apply, invariants};
+use model::{Health, Node, RestartCondition, Service, SlotKey, Task, TaskSpec, TaskState};
 
 use crate::event::short_id;
 use crate::stacks::{Behaviour, has_health_check};
@@ -64,6 +64,10 @@ impl World {
         // If a new task is unschedulable, the rolling update is expected to stay unfinished.
         let waits = |task: &Task| task.is_live() && task.node.is_none() && !self.is_schedulable(task);
         if service.spec.uses_rolling_updates() && self.state().tasks_of(service.id).any(waits) {
+            return self.serving_divergence(service);
+        }
+        // A singleton's next task is created only after the old one has stopped, and only if it would fit then.
+        if service.spec.singleton && self.state().tasks_of(service.id).any(|old| self.has_no_successor(service, old)) {
             return self.serving_divergence(service);
         }
         // Only a user cancels a migration that never ends.
@@ -162,6 +166,10 @@ impl World {
         if task.status.state == TaskState::Shutdown && service.spec.uses_rolling_updates() {
             return must_be_replaced(service, task).then(|| "was ended from outside and has not been replaced".into());
         }
+        let is_removed = task.status.container.as_ref().is_some_and(|it| it.phase == model::ContainerPhase::Removing);
+        if is_removed && task.status.state.is_terminal() {
+            return None;
+        }
         let Some(reported) = node.statuses().find(|(id, _)| *id == task.id).map(|(_, status)| status) else {
             return Some("is unknown to its node".into());
         };
@@ -176,6 +184,20 @@ impl World {
             return (met || runs).then(|| "is held back although it is running or its dependencies are met".into());
         }
         state_mismatch(task, record, runs)
+    }
+
+    /// Returns whether `old` is outdated, and no node could run its replacement even without it.
+    fn has_no_successor(&self, service: &Service, old: &Task) -> bool {
+        if !old.is_live() || old.spec_version == service.spec_version {
+            return false;
+        }
+
+        let spec = TaskSpec::from(&service.spec).into();
+        let next = Task { spec, spec_version: service.spec_version, node: None, ..old.clone() };
+        let delete = Command::DeleteTask { task: old.id, expected_version: old.meta.version };
+        let mut without = self.state().clone();
+        apply(&mut without, &Entry::new(self.leader_wall_time(), vec![delete])).is_ok()
+            && !without.nodes.values().any(|node| placement::fits(&without, node, &next))
     }
 
     /// Returns whether any node could run `task`, according to the simulator's independent checks.

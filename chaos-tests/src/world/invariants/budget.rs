@@ -95,7 +95,7 @@ fn has_failed_update(service: &Service, task: &Task) -> bool {
     is_updating && task.spec_version == service.spec_version && has_failed
 }
 
-fn serves(state: &State, task: &Task) -> bool {
+pub(super) fn serves(state: &State, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     task.is_live() && task.status.is_serving() && node.is_some_and(|node| node.state != NodeState::Down)
 }

@@ -1,9 +1,10 @@
-//! A start-first update never waits for a node that only the old task of the same slot occupies.
+//! A start-first update never waits for a node that only the old task of the same slot occupies, unless the
+//! availability budget is spent.
 
 use manager::state::{Command, Entry, apply};
 use model::{Task, TaskState};
 
-use super::{Invariant, Observation, placement};
+use super::{Invariant, Observation, budget, placement};
 use crate::world::World;
 
 #[derive(Debug)]
@@ -24,6 +25,14 @@ impl Invariant for StartFirst {
             let Some(node) = old.node.and_then(|node| state.nodes.get(&node)).filter(|_| old.is_live()) else {
                 continue;
             };
+
+            let slots = budget::slots(state, service);
+            let is_down = |slot: &&_| !state.tasks_in_slot(service.id, **slot).any(|it| budget::serves(state, it));
+            let is_spent = slots.iter().filter(is_down).count() >= service.max_unavailable(slots.len());
+            if is_spent && budget::serves(state, old) {
+                continue;
+            }
+
             let delete = Command::DeleteTask { task: old.id, expected_version: old.meta.version };
             let mut without = state.clone();
             apply(&mut without, &Entry::new(world.leader_wall_time(), vec![delete]))
