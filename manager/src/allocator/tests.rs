@@ -12,7 +12,7 @@ use super::allocate;
 use crate::dirty_set::DirtySet;
 use crate::scheduler;
 use crate::state::Command;
-use crate::test_fixture::{NET, TestCluster, network, node, on, port, replicas, service, stack};
+use crate::test_fixture::{NET, TestCluster, description, network, node, on, port, replicas, rolling, service, stack};
 
 fn net<'a>(world: &'a TestCluster, name: &str) -> &'a Network {
     world.state.network_named(name).unwrap()
@@ -359,4 +359,28 @@ fn slash_24_subnet_fits_24_nodes() {
     world.converge();
     assert_eq!(net(&world, NET).leases.len(), 24);
     assert!(world.tasks("web").iter().all(|task| task.node.is_some()));
+}
+
+#[test]
+fn retried_job_is_not_assigned_before_its_worker_has_a_lease() {
+    let mut world = TestCluster::joined();
+    world.apply([Command::RegisterNode { node: node(9), description: description() }]);
+
+    let mut job = rolling("migrate", |_| ());
+    job.mode = model::ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
+    job.container.restart.condition = model::RestartCondition::No;
+    job.placement.constraints = vec![format!("node.id=={}", node(9)).parse().unwrap()];
+    world.up(stack([job.clone()])).unwrap();
+    world.reconcile();
+
+    world.exit(&world.task("migrate"), model::TaskState::Failed, 1);
+    world.reconcile();
+    assert!(!net(&world, NET).leases.contains_key(&node(9)));
+
+    world.up_with(stack([job]), |apply| apply.start_stopped = true).unwrap();
+    assert_eq!(world.task("migrate").node, None);
+
+    world.reconcile();
+    assert_eq!(world.task("migrate").node, Some(node(9)));
+    assert!(net(&world, NET).leases.contains_key(&node(9)));
 }

@@ -8,7 +8,7 @@ use model::{
 };
 
 use super::{ApplyError, Draft, check_version};
-use crate::state::{Event, IdSource, IntentAction};
+use crate::state::{BRIDGE, Event, IdSource, IntentAction};
 
 impl Draft<'_> {
     fn task(&self, id: TaskId) -> Result<Task, ApplyError> {
@@ -244,7 +244,15 @@ impl Draft<'_> {
     fn must_reschedule(&self, ended: &Task) -> bool {
         let Some(service) = self.state.services.get(&ended.service) else { return false };
         let is_lost = service.spec.runs_at_most_once() && ended.status.state == TaskState::Orphaned;
-        is_lost || ended.node.is_some_and(|node| self.is_host_port_taken(service, node))
+        is_lost
+            || ended.node.is_some_and(|node| self.is_host_port_taken(service, node) || self.lacks_network(ended, node))
+    }
+
+    /// Returns whether `node` has no lease in one of the task's networks. A worker loses a lease when its last task on
+    /// the network ends, and only a task that the scheduler assigns arrives together with a new one.
+    fn lacks_network(&self, task: &Task, node: NodeId) -> bool {
+        let mut networks = task.spec.network.attachments().iter().filter_map(|on| self.state.network_of(on));
+        networks.any(|network| network.spec.name != BRIDGE && !network.leases.contains_key(&node))
     }
 
     /// Replaces a terminated task with a new task that reuses the same container. If the old task never had a
