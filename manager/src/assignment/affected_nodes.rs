@@ -10,6 +10,7 @@ use model::{
     Task, TaskId, TaskState,
 };
 
+use super::volumes::{global_users, global_volumes};
 use super::{is_per_node, orphaned_addresses, peer, routes, visible_containers};
 use crate::state::{BRIDGE, State};
 
@@ -114,6 +115,7 @@ impl AffectedNodes {
         }
         for (old, new) in before.nodes.diff(&after.nodes).map(old_and_new) {
             affected.add_node(after, old, new);
+            affected.add_node_volumes(before, old, after, new);
         }
         // A move that has changed is last in the list.
         for changed in after.moves.iter().rev().take_while(|it| before.volume_move(it.id) != Some(it)) {
@@ -163,6 +165,7 @@ impl AffectedNodes {
     fn add_service(&mut self, before: &State, old: Option<&Service>, after: &State, new: Option<&Service>) {
         self.changes.services.extend(old.or(new).map(|service| service.id));
         self.add_routes(old, new);
+        self.add_global_volumes(after, old, new);
         let volume_user = |it: &Service| (!it.removing).then(|| it.spec.name.clone());
         if old.and_then(volume_user) != new.and_then(volume_user) {
             for volume in old.into_iter().chain(new).flat_map(|it| after.volumes.of_service(&it.spec.name)) {
@@ -182,6 +185,30 @@ impl AffectedNodes {
             // Nodes that run the service's tasks need its name and labels, even if no traffic is routed to it.
             let tasks = new.into_iter().flat_map(|service| after.tasks_of(service.id));
             self.nodes.extend(tasks.filter_map(|task| task.node));
+        }
+    }
+
+    /// Marks the volumes that a global service has started or ceased to mount.
+    fn add_global_volumes(&mut self, state: &State, old: Option<&Service>, new: Option<&Service>) {
+        if !old.into_iter().chain(new).any(|service| service.spec.mode.is_global()) {
+            return;
+        }
+
+        for node in state.nodes.values() {
+            let [was, is] = [old, new].map(|service| service.map(|it| global_volumes(it, node)).unwrap_or_default());
+            for name in was.symmetric_difference(&is) {
+                self.add_volume(name.clone(), node.id);
+            }
+        }
+    }
+
+    /// Marks the volumes of global services on a node that was added, removed or renamed. Their names can contain its
+    /// hostname.
+    fn add_node_volumes(&mut self, before: &State, old: Option<&Node>, after: &State, new: Option<&Node>) {
+        let Some(node) = new.or(old) else { return };
+        if old.map(|it| &it.description.hostname) != new.map(|it| &it.description.hostname) {
+            self.changes.volumes.extend(global_users(before, node.id).into_keys());
+            self.changes.volumes.extend(global_users(after, node.id).into_keys());
         }
     }
 

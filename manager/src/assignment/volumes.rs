@@ -2,20 +2,75 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{ClusterVolume, NodeId, VolumeBinding, VolumeId};
+use model::{
+    CACHE_VOLUME_LABEL, ClusterVolume, MountSource, Node, NodeId, Service, ServiceSpec, TemplateContext, VolumeBinding,
+    VolumeId,
+};
 
 use crate::state::State;
 
 /// Returns all volume bindings of `node`.
 pub(super) fn all_bindings(state: &State, node: NodeId) -> BTreeMap<String, VolumeBinding> {
     let copies = state.volumes.values().chain(state.volumes.all_abandoned());
-    bindings(state, node, &copies.map(|copy| copy.name.clone()).collect())
+    let names = copies.map(|copy| copy.name.clone()).chain(global_users(state, node).into_keys());
+    bindings(state, node, &names.collect())
 }
 
 /// Returns the bindings of `node` for the volumes `names`.
 pub(super) fn bindings(state: &State, node: NodeId, names: &BTreeSet<String>) -> BTreeMap<String, VolumeBinding> {
-    let all = names.iter().map(|name| (name.clone(), binding(state, node, name)));
+    if names.is_empty() {
+        return BTreeMap::new();
+    }
+
+    let mut global = global_users(state, node);
+    let all = names.iter().map(|name| {
+        let mut binding = binding(state, node, name);
+        binding.services.extend(global.remove(name).unwrap_or_default());
+        (name.clone(), binding)
+    });
     all.filter(|(_, binding)| *binding != VolumeBinding::default()).collect()
+}
+
+/// Returns the global services that mount each volume on `node`. They have no slots, so no record binds them to a copy.
+pub(super) fn global_users(state: &State, node: NodeId) -> BTreeMap<String, BTreeSet<String>> {
+    let mut users: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let Some(node) = state.nodes.get(&node) else { return users };
+
+    for service in state.services.values() {
+        for name in global_volumes(service, node) {
+            users.entry(name).or_default().insert(service.spec.name.clone());
+        }
+    }
+    users
+}
+
+/// Returns the names on `node` of the volumes in which either revision of a global service keeps data. Compose projects
+/// have none, because their volumes follow Docker's rules.
+pub(super) fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
+    if !service.spec.mode.is_global() || !service.spec.uses_rolling_updates() || service.removing {
+        return BTreeSet::new();
+    }
+
+    let context = TemplateContext {
+        node_id: node.id.to_string(),
+        node_hostname: node.description.hostname.clone(),
+        service_id: service.id.to_string(),
+        service_name: service.spec.name.clone(),
+        service_labels: service.spec.labels.clone(),
+        task_slot: node.id.to_string(),
+        ..TemplateContext::default()
+    };
+    let templates = data_volumes(&service.spec).chain(data_volumes(service.serving_spec()));
+    templates.map(|template| context.expand(template)).collect()
+}
+
+/// Returns the unexpanded names of the local volumes of `service` that are not caches.
+fn data_volumes(service: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let is_cache = |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
+    service.container.mounts.iter().filter_map(move |mount| {
+        let MountSource::Volume { name: Some(name), spec, .. } = &mount.source else { return None };
+        (spec.is_local() && !is_cache(&spec.labels) && !is_cache(&service.labels)).then_some(name.as_str())
+    })
 }
 
 /// Describes one volume. It contains no ID of a copy that is in use on another node, which a worker could claim.
@@ -47,4 +102,38 @@ fn services<'a>(state: &'a State, copy: &'a ClusterVolume) -> impl Iterator<Item
 fn predecessor(state: &State, copy: &ClusterVolume) -> Option<VolumeId> {
     let lost = state.volumes.all_abandoned().filter(|it| it.name == copy.name && !it.users.is_disjoint(&copy.users));
     lost.filter_map(|it| it.id).reduce(|one, other| if other.supersedes(one) { other } else { one })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Mount, ServiceMode, VolumeSpec};
+
+    use super::*;
+    use crate::assignment::AffectedNodes;
+    use crate::test_fixture::{TestCluster, node, rolling, stack};
+
+    fn mount(name: &str) -> Mount {
+        let source =
+            MountSource::Volume { name: Some(name.into()), no_copy: false, subpath: None, spec: VolumeSpec::default() };
+        Mount { target: "/data".into(), read_only: false, source }
+    }
+
+    #[test]
+    fn global_service_binds_the_volumes_of_both_revisions() {
+        let bound = |world: &TestCluster| Vec::from_iter(all_bindings(&world.state, node(1)).into_keys());
+        let mut world = TestCluster::new(1);
+        let mut db = ServiceSpec { mode: ServiceMode::Global, ..rolling("db", |_| ()) };
+        db.container.mounts = vec![mount("data")];
+        world.up(stack([db])).unwrap();
+        assert!(all_bindings(&world.state, node(1))["data"].services.contains("shop-db"), "no task is needed");
+
+        world.finish();
+        world.update("db", |spec| spec.container.mounts = vec![mount("{{.Service.Name}}")]);
+        assert_eq!(bound(&world), ["data", "shop-db"]);
+
+        let before = world.state.clone();
+        world.finish();
+        assert_eq!(bound(&world), ["shop-db"]);
+        assert!(AffectedNodes::between(&before, &world.state).changes.volumes.contains("data"));
+    }
 }
