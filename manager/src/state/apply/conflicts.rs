@@ -212,7 +212,14 @@ impl Draft<'_> {
         let others = self.state.services.values().filter(|other| other.id != service.id && self.needs_ports(other));
         for other in others.filter(|other| may_share_node(&service.spec, &other.spec)) {
             let are_apart = std::cell::LazyCell::new(|| self.are_scheduled_apart(service, other));
-            for (held, is_allocated) in held_ports(other) {
+            // Within a stack, a release may hand a port over to another service.
+            let serving = other.serving().map(|it| &it.spec).filter(|_| !are_in_one_stack(service, other));
+            let serving_ports = serving.into_iter().flat_map(|spec| &spec.ports).map(|port| (port, false));
+            let is_requested = |port: &PortSpec| {
+                requests_port(&other.spec, port) || serving.is_some_and(|spec| requests_port(spec, port))
+            };
+
+            for (held, is_allocated) in held_ports(other).chain(serving_ports) {
                 let Some(number) = held.published else { continue };
                 for index in wanted.get(&(held.protocol, number)).into_iter().flatten() {
                     let is_free = holders[*index].is_none();
@@ -220,7 +227,7 @@ impl Draft<'_> {
                     if is_free
                         && !(is_per_node && *are_apart)
                         && ports_conflict(held, &ports[*index])
-                        && (!is_allocated || requests_port(&other.spec, held))
+                        && (!is_allocated || is_requested(held))
                     {
                         holders[*index] = Some(other);
                     }
@@ -245,10 +252,15 @@ pub(super) fn fixed_addresses(network: &NetworkMode) -> impl Iterator<Item = IpA
 }
 
 /// Returns the service's ports, each with a flag that is `false` for a port in the spec and `true` for an allocated
-/// port. An allocated port only causes conflicts while the spec still requests it.
+/// port. An allocated port only causes conflicts while a revision still requests it.
 fn held_ports(service: &Service) -> impl Iterator<Item = (&PortSpec, bool)> {
     let allocated = service.endpoint.ports.iter().map(|port| (port, true));
     service.spec.ports.iter().map(|port| (port, false)).chain(allocated)
+}
+
+/// Returns whether both services belong to a stack, and to the same one.
+pub(super) fn are_in_one_stack(one: &Service, other: &Service) -> bool {
+    one.spec.owning_stack().is_some_and(|stack| other.spec.owning_stack() == Some(stack))
 }
 
 fn requests_port(spec: &ServiceSpec, allocated: &PortSpec) -> bool {

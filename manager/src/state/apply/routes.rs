@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use model::{Htpasswd, MAX_CLUSTER_ROUTES, Protocol, RouteSpec, Service, ServiceSpec};
 
+use super::conflicts::are_in_one_stack;
 use super::{ApplyError, Draft};
 use crate::state::routes::all_routes;
 
@@ -30,11 +31,12 @@ pub(super) fn taken_by(holder: &ServiceSpec, held: &RouteSpec) -> String {
 /// Returns the reason why `service` cannot have `route` while `other` has `held`, whose host overlaps.
 fn conflict(service: &Service, route: &RouteSpec, other: &Service, held: &RouteSpec) -> Option<String> {
     let keeps = |service: &Service, route| !service.retiring && service.spec.routes.contains(route);
+    let is_handed_over = are_in_one_stack(service, other) && !keeps(other, held);
     let holder = &other.spec;
     let name = &holder.name;
     if service.spec.owning_stack() != holder.owning_stack() {
         Some(taken_by(holder, held))
-    } else if route.host != held.host || !keeps(service, route) || !keeps(other, held) {
+    } else if route.host != held.host || !keeps(service, route) || is_handed_over {
         // Within a stack, two services have a route while one hands it over to the other.
         None
     } else if route.path == held.path {

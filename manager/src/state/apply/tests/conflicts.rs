@@ -145,6 +145,26 @@ fn published_port_conflicts_are_rejected() {
 }
 
 #[test]
+fn serving_revision_holds_its_ports_until_the_update_has_succeeded() {
+    let mut world = TestCluster::new(1);
+    let web = ServiceSpec { ports: vec![port(Some(8080)), port(None)], ..crate::test_fixture::rolling("web", |_| ()) };
+    world.up(stack([web])).unwrap();
+    world.finish();
+    world.update("web", |spec| {
+        spec.force_update += 1;
+        spec.ports = vec![port(Some(9090))];
+    });
+
+    let publishing = |number: u16| blog(|spec| spec.ports = vec![port(Some(number))]);
+    for number in [8080, 30_000] {
+        assert!(deploy_error(&mut world, publishing(number)).ends_with("is already published by service shop-web"));
+    }
+
+    world.finish();
+    world.up(publishing(8080)).unwrap();
+}
+
+#[test]
 fn services_pinned_to_different_nodes_can_share_a_port() {
     let mut world = TestCluster::new(2);
     let mut web = with_ports("web", &[port(Some(8080))]);

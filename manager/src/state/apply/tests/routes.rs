@@ -136,3 +136,18 @@ fn secret_of_many_hosts_cannot_overflow_the_assignments() {
     world.up(Stack { secrets: users(0), ..stack([web("host=h")]) }).unwrap();
     assert_rejected(world.up(Stack { secrets: users(480_000), ..stack([]) }), "exceed 16 MiB");
 }
+
+#[test]
+fn serving_revision_outside_a_stack_holds_its_route() {
+    let solo = |key: &str| ServiceSpec { stack: None, network: Default::default(), ..routed(key, "a.test:1") };
+    let mut world = TestCluster::new(1);
+    world.apply([Command::CreateService { spec: Box::new(solo("web")), ids: IdSource::new(5) }]);
+    world.finish();
+
+    let web = world.state.service_named("shop-web").unwrap().clone();
+    let spec = Box::new(ServiceSpec { routes: Vec::new(), force_update: 1, ..solo("web") });
+    world.apply([Command::UpdateService { service: web.id, spec, expected_version: web.meta.version }]);
+
+    let create = Command::CreateService { spec: Box::new(solo("other")), ids: IdSource::new(77) };
+    assert_rejected(world.try_apply([create]), "same route");
+}
