@@ -175,7 +175,9 @@ fn needs_no_daemon(task: &Task) -> bool {
 
 /// Returns whether no node other than `node` may run a replacement of the task.
 fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
-    let Some(spec) = state.services.get(&task.service).map(|service| &service.spec) else { return false };
+    let Some(spec) = state.services.get(&task.service).map(|service| service.spec_for(task.spec_version)) else {
+        return false;
+    };
     let placement = &spec.placement;
     let is_alternative = |other: &Node| {
         other.id != node.id

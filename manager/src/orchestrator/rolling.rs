@@ -88,9 +88,10 @@ impl Rollout<'_> {
         let is_working = slot.is_available && !slot.is_evicted;
         // The serving revision may be unable to read, or may damage, what a later one has written.
         let is_written = |serving: &Service| {
-            last_writer(slot.tasks.iter().copied()).is_some_and(|task| task.spec_version != serving.spec_version)
+            last_writer(&serving.spec, slot.tasks.iter().copied())
+                .is_some_and(|task| task.spec_version != serving.spec_version)
         };
-        let fallback = self.serving.filter(|serving| !(serving.spec.has_exclusive_volume() && is_written(serving)));
+        let fallback = self.serving.filter(|serving| !is_written(serving));
         let fallback = fallback.filter(|_| self.only_slot.is_none_or(|only| only == slot.key));
 
         match fallback {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey, Task, TaskState};
 
-use super::task::{is_available, is_failing, is_terminated, may_run, must_evict, remove};
+use super::task::{is_available, is_failing, is_terminated, may_run, must_evict, set_desired};
 use super::{Plan, dependencies};
 use crate::state::State;
 
@@ -143,12 +143,19 @@ pub fn replicas_among<'a>(
         keys.filter(|key| desired.contains(*key)).map(|key| (key, Vec::new())).collect();
     for task in tasks.filter(|task| !task.is_canary() || service.removing) {
         if !desired.keeps(task.slot_key()) {
-            let should_remove = task.desired < TaskState::Remove && may_stop;
-            plan.commands.extend(should_remove.then(|| remove(task)));
+            let end = if must_remember(state, service, task) { TaskState::Shutdown } else { TaskState::Remove };
+            plan.commands.extend((task.desired < end && may_stop).then(|| set_desired(task, end)));
         } else if desired.contains(task.slot_key()) {
             tasks_by_slot.entry(task.slot_key()).or_default().push(task);
         }
         // Tasks on paused or down nodes stay unchanged until the node is available again.
     }
     tasks_by_slot.into_iter().map(|(key, tasks)| Slot::new(state, service, key, tasks)).collect()
+}
+
+/// Returns whether a task of a global service must stay in the history when its node loses its slot. If the node gets
+/// the slot back, the history shows which revision wrote its volumes last.
+fn must_remember(state: &State, service: &Service, task: &Task) -> bool {
+    let may_return = !service.removing && task.pinned_node.is_some_and(|node| state.nodes.contains_key(&node));
+    may_return && service.serving().is_some_and(|serving| serving.spec.has_exclusive_volume())
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
 use model::{
-    Availability, ContainerPhase, Health, Meta, NodeState, RestartCondition, RunRequest, RunState, Service,
-    ServiceMode, SlotKey, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
+    Availability, ContainerPhase, Health, Meta, Mount, NodeState, RestartCondition, RunRequest, RunState, Service,
+    ServiceMode, ServiceSpec, SlotKey, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateOrder,
+    UpdateStatus,
 };
 
 use super::restart::{attempts_after, replacement_delay};
@@ -127,9 +128,14 @@ pub fn is_running_migration(state: &State, service: &Service, task: &Task) -> bo
     runs && (is_stack_job || state.has_completion_dependents(service))
 }
 
-/// Returns the last among the `tasks` of a slot that may have written to its volumes.
-pub fn last_writer<'a>(tasks: impl Iterator<Item = &'a Task> + Clone) -> Option<&'a Task> {
-    let tasks = tasks.filter(|task| task.spec.container.mounts.iter().any(|mount| mount.writable_volume().is_some()));
+/// Returns the last among the `tasks` of a slot that may have written to an exclusive volume of `serving`.
+pub fn last_writer<'a>(serving: &ServiceSpec, tasks: impl Iterator<Item = &'a Task> + Clone) -> Option<&'a Task> {
+    let guarded = || serving.container.mounts.iter().filter_map(Mount::exclusive_volume);
+    // A template may expand to any name.
+    let is_guarded = |name: &str| guarded().any(|own| own == name || own.contains("{{") || name.contains("{{"));
+    let writes = |task: &&Task| task.spec.container.mounts.iter().filter_map(Mount::writable_volume).any(is_guarded);
+    let tasks = serving.has_exclusive_volume().then_some(tasks)?.filter(writes);
+
     let age = |task: &&Task| (task.meta.created_at, task.id);
     let was_started =
         |task: &&Task| task.status.has_run() || task.predecessor.is_some() || task.is_live() && may_run(task);

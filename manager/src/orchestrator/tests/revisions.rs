@@ -381,3 +381,41 @@ fn serving_revision_keeps_its_host_port_to_one_task_per_node() {
 
     assert_eq!(images(&world), ["v1"; 3]);
 }
+
+#[test]
+fn scaling_to_zero_and_back_does_not_promote_a_failed_candidate() {
+    let mut world = running(2, web(1, UpdateOrder::StopFirst));
+    deploy_crashing(&mut world);
+    world.update("web", |spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
+    world.finish();
+
+    world.update("web", |spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
+    world.converge();
+    world.exit(&serving(&world)[0], TaskState::Failed, 1);
+    world.finish();
+    assert_eq!(images(&world), ["orca/demo"]);
+}
+
+#[test]
+fn candidate_that_has_written_only_another_volume_gives_its_slot_back() {
+    let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
+    world.update("web", |spec| {
+        let MountSource::Volume { name, .. } = &mut spec.container.mounts[0].source else { unreachable!() };
+        *name = Some("typo".into());
+    });
+    deploy_crashing(&mut world);
+    assert_eq!(images(&world), ["orca/demo"]);
+}
+
+#[test]
+fn drain_does_not_forget_that_the_candidate_of_a_global_service_has_written_its_volume() {
+    let spec = ServiceSpec { mode: ServiceMode::Global, ..with_volume(web(1, UpdateOrder::StopFirst)) };
+    let mut world = running(1, spec);
+    deploy_crashing(&mut world);
+
+    for availability in [Availability::Drain, Availability::Active] {
+        set_availability(&mut world, node(1), availability);
+        wait_briefly(&mut world);
+    }
+    assert_eq!(images(&world), ["bad"]);
+}

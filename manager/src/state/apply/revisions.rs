@@ -17,8 +17,9 @@ impl Draft<'_> {
         }
 
         let is_new = recreate != Recreate::Never || self.displaces_tasks(&before, &spec);
-        // Any change to the service resumes a paused update.
-        let update = if is_new || before.is_paused() {
+        // Any change to the service resumes a paused update, except that no replicas cannot prove a candidate.
+        let is_unprovable = spec.mode.slots() == Some(0) && before.has_candidate() && before.stable().is_none();
+        let update = if is_new || before.is_paused() && !is_unprovable {
             Some(self.start_update(before.id, UpdateState::Updating))
         } else {
             before.update.clone()
@@ -77,7 +78,9 @@ impl Draft<'_> {
         }
 
         let ends = service.spec.mode.is_job() || next.mode.is_job() || self.state.has_completion_dependents(service);
-        has_revision && service.wants_containers() && !ends
+        // A service that was scaled to zero for a migration must not start its old revision meanwhile.
+        let is_wanted = service.wants_containers() || service.has_candidate() && !service.removing;
+        has_revision && is_wanted && !ends
     }
 
     /// Returns whether the constraints of `spec` exclude a node that has a replica.
