@@ -47,7 +47,7 @@ const SUBNET_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the first session waits for the node's network to be set up. It must not exceed the time that managers wait
 /// for a node.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval at which a rejected clone tells the managers that it still exists.
+/// Interval at which a rejected clone reports to the managers that it still exists.
 const CLONE_REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The state of the agent's connection to the managers.

@@ -225,7 +225,7 @@ impl World {
     }
 }
 
-/// Returns whether the restart policy asks for another task after somebody has stopped or removed the container.
+/// Returns whether the restart policy asks for another task after a user has stopped or removed the container.
 fn must_be_replaced(service: &Service, task: &Task) -> bool {
     let policy = &task.spec.container.restart;
     let has_succeeded = task.status.container.as_ref().is_some_and(|container| container.exit_code == Some(0));

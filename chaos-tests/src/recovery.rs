@@ -1,5 +1,5 @@
 //! A web application whose releases fail and are left that way. Nodes are then drained and lost, containers are stopped
-//! from outside, and old backups are restored. Nobody repairs anything until the application has recovered.
+//! from outside, and old backups are restored. No operator acts until the application has recovered.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

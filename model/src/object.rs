@@ -251,7 +251,7 @@ pub struct NodeDescription {
     /// The hostname and address of the machine that causes the condition `Cloned`.
     #[serde(skip)]
     pub rejected_clone: String,
-    /// A random number that the machine keeps until it reboots. It tells a node from a copy of its disk.
+    /// A random number that the machine keeps until it reboots. It distinguishes a node from a copy of its disk.
     #[serde(skip)]
     pub boot_id: u64,
     /// The node's WireGuard endpoint, if it has one.

@@ -39,7 +39,7 @@ impl ClusterVolume {
     }
 }
 
-/// An ID consists of a lineage (64 bits), a generation (16 bits) and 48 bits that tell copies of one generation apart.
+/// An ID consists of a lineage (64 bits), a generation (16 bits) and 48 bits that identify a copy in its generation.
 /// All are random in a volume's first copy, so only a node that has had the volume can claim a newer copy.
 impl VolumeId {
     const LINEAGE_SHIFT: u32 = 64;
@@ -66,7 +66,7 @@ impl VolumeId {
     }
 }
 
-/// What the managers tell a node about one volume name.
+/// The managers' record of one volume name, as sent to a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeBinding {
     /// The services that are bound to this node's copy, whether or not they have tasks.

@@ -34,7 +34,7 @@ impl VolumeSpec {
         self.driver_opts.get("type").is_some_and(|kind| is_network_file_system(kind))
     }
 
-    /// Returns whether the data is on a disk of one node, as far as the options tell. Only the node knows whether the
+    /// Returns whether the data is on a disk of one node, according to the options. Only the node knows whether the
     /// directory of a bind-backed volume is on a network file system.
     pub fn is_local(&self) -> bool {
         let is_in_memory = self.driver_opts.get("type").is_some_and(|kind| kind == "tmpfs" || kind == "ramfs");

@@ -83,7 +83,7 @@ pub async fn forward(
     Err(last_error)
 }
 
-/// Passes the result of an attempt to its observer, which goes on to follow the response body.
+/// Passes the result of an attempt to its observer, which then follows the response body.
 fn observe(lease: &mut Lease, result: &Result<Response<Incoming>, Failure>) {
     let Some(mut observer) = lease.observer.take() else { return };
     match result {

@@ -53,7 +53,7 @@ pub async fn is_node_reachable(backend: &Backend, port: u16) -> bool {
     timeout(ANSWER_TIMEOUT, probe).await.unwrap_or(false)
 }
 
-/// Returns whether a connection to `port` is accepted or refused. A lack of local resources is no evidence of a loss.
+/// Returns whether a connection to `port` is accepted or refused. A lack of local resources does not count as a loss.
 async fn answers(backend: &Backend, port: u16) -> bool {
     match timeout(LOST_TIMEOUT, transport::connect(backend, port)).await {
         Ok(Ok(_)) => true,

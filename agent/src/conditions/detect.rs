@@ -55,7 +55,7 @@ pub enum WriteProbe {
     Pending(Option<u64>),
 }
 
-/// Tells a hung disk from a busy one, which keeps completing other writes while the probe waits.
+/// Distinguishes a hung disk from a busy one, which keeps completing other writes while the probe waits.
 #[derive(Debug, Default)]
 struct Stall {
     /// The number of samples for which the probe has been pending.
@@ -71,7 +71,7 @@ impl Stall {
     const UNKNOWN_MAX: u32 = 25;
     const BUSY_MAX: u32 = 150;
 
-    /// Returns whether the disk is failing, or `None` if it is too early to tell.
+    /// Returns whether the disk is failing, or `None` if it is too early to know.
     fn is_failing(&mut self, probe: Option<WriteProbe>) -> Option<bool> {
         let Some(WriteProbe::Pending(device_writes)) = probe else {
             *self = Self::default();

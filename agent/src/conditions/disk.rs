@@ -73,7 +73,7 @@ fn write(data_dir: &Path) -> WriteProbe {
     let written = file.and_then(|file| file.write_all_at(b"\n", 0).and_then(|()| file.sync_data()));
 
     match written.as_ref().err().and_then(Errno::from_io_error) {
-        // These errors are not the disk's fault. A full disk has a condition of its own.
+        // These errors are not the disk's fault. A full disk has a separate condition.
         None | Some(Errno::NOSPC | Errno::DQUOT | Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::NOENT) => {
             WriteProbe::Succeeded
         }

@@ -11,7 +11,7 @@ pub enum Bug {
     PausesHealing,
     /// A node starts a task without waiting for the previous writer of its volume.
     OverlapsWriters,
-    /// A drain stops all tasks of its node at once.
+    /// A drain stops all tasks of its node simultaneously.
     DrainsAtOnce,
     /// An update that has failed is reported as completed.
     CompletesFailedUpdate,

@@ -3,7 +3,7 @@
 //!
 //! - `session`: the lifecycle of one stream
 //! - `sessions`: keeps one live session per node
-//! - `machines`: tells a rebooted node from a clone
+//! - `machines`: distinguishes a rebooted node from a clone
 //! - `status_batcher`: batches all agents' task statuses into one log entry
 //! - `acks`: tracks the acknowledgements that task shutdowns wait for
 //! - `canary`: stores the request counts of canary releases

@@ -19,7 +19,7 @@ pub struct Budget<'a> {
 impl<'a> Budget<'a> {
     /// Counts the unavailable replicas. `slots` must include all of them, and all slots if there is a `min_available`.
     pub fn new(service: &'a Service, slots: &[Slot<'_>]) -> Self {
-        // An update that is still running has been told to tolerate its failed tasks.
+        // An update that is still running is configured to tolerate its failed tasks.
         let is_excused = |slot: &Slot<'_>| slot.live().any(is_complete) || update::has_failed(service, slot);
         let down = || slots.iter().filter(|slot| !slot.is_available && !is_excused(slot));
         let is_first_start =

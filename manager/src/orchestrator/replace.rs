@@ -94,7 +94,7 @@ impl Replacer<'_> {
             self.plan.commands.push(set_desired(current, TaskState::Running));
         }
 
-        // A task that has been told to start may still wait on its node for the old one to release a volume.
+        // A task that should be running may still wait on its node for the old one to release a volume.
         let is_prepared = current.status.state == TaskState::Ready && !starts_first && !is_optional;
         let is_given_up =
             slot.is_failing && old.spec_version != target.spec_version && update::ignores_failures(target);

@@ -59,7 +59,7 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
         // The node has already restarted the container as often as the restart policy allows.
         (Ready | Running, Failed | Complete) => None,
 
-        // Somebody else stopped or removed the container. One that has never run has not used up an attempt.
+        // A user stopped or removed the container. One that has never run has not used up an attempt.
         (Ready, Shutdown) => is_swarm.then_some(Duration::ZERO),
         (Running, Shutdown) => {
             let has_succeeded = exit_code(task) == Some(0) && !service.spec.mode.is_job();
@@ -74,7 +74,7 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
 }
 
 /// Returns the `failed_attempts` of the task that replaces `task`. Losing the node is not a failed attempt, and neither
-/// is losing a container that has not been told to start.
+/// is losing a container that should not run yet.
 pub fn attempts_after(task: &Task) -> u32 {
     let is_blameless =
         matches!((task.desired, task.status.state), (_, TaskState::Orphaned) | (TaskState::Ready, TaskState::Shutdown));

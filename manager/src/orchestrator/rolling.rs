@@ -113,7 +113,7 @@ impl Rollout<'_> {
 
     /// Returns whether the slot belongs to the candidate, and gives it a turn in the update if one is free.
     fn is_updated(&mut self, slot: &Slot<'_>) -> bool {
-        // Until its dependencies are met, the candidate is only prepared, beside tasks that work.
+        // Until its dependencies are met, the candidate is only prepared, next to tasks that work.
         let is_working = slot.is_available && !slot.is_evicted;
         if update::running(self.service).is_none() || !self.may_start && !is_working {
             return false;

@@ -147,7 +147,7 @@ impl ConvergenceTracker {
     /// Returns the service's status if its update is in progress, paused or rolled back. Otherwise returns `None`, and
     /// the status depends on the service's tasks.
     fn check_update(&mut self, service: &Service) -> Option<Convergence> {
-        // An update stays paused while the service is scaled to zero, which is no failure of the scaling.
+        // An update stays paused while the service is scaled to zero, but the scaling has not failed.
         let update = service.update.as_ref().filter(|_| service.wants_containers() || !service.is_paused())?;
         let name = &service.spec.name;
         let phase = service.canary().map(|canary| canary.phase);
