@@ -108,7 +108,7 @@ pub struct Task {
     pub slot: u32,
     /// The name of the task's container. In a Compose project it is `PROJECT-SERVICE-SLOT`.
     pub name: String,
-    /// The service's spec at the time the task was created. Most tasks of a service share it.
+    /// The spec of the task's revision, which its tasks share. It outlasts the revision's place in the service.
     pub spec: Arc<TaskSpec>,
     /// The service's `spec_version` when the task was created, or a later one for which `up` kept the task.
     pub spec_version: u64,
@@ -194,7 +194,7 @@ impl Task {
     }
 }
 
-/// The part of a service's spec that is copied into a task and never changes.
+/// The part of a service's spec that its tasks run. It never changes within a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskSpec {
     pub container: ContainerSpec,

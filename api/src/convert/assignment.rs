@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{WireEnum, from_wire_list, parse_field, parse_list, port, required, strings, to_wire_list};
+use super::{RevisionSpecs, WireEnum, from_wire_list, parse_field, parse_list, port, required, strings, to_wire_list};
 use crate::{Error, types};
 
 impl From<model::NetworkAssignment> for types::NetworkAssignment {
@@ -209,6 +209,19 @@ impl TryFrom<types::Backend> for model::Backend {
     }
 }
 
+type Tasks = BTreeMap<model::TaskId, Arc<model::Task>>;
+
+fn tasks_to_wire(tasks: Tasks) -> Vec<types::Task> {
+    let mut specs = RevisionSpecs::default();
+    tasks.into_values().map(|task| specs.encode(Arc::unwrap_or_clone(task))).collect()
+}
+
+fn tasks_from_wire(tasks: Vec<types::Task>) -> Result<Tasks, Error> {
+    let mut specs = RevisionSpecs::default();
+    let tasks = tasks.into_iter().map(|task| specs.decode(task).map(Arc::new)).collect::<Result<Vec<_>, _>>()?;
+    index_by_id("assignments.tasks", tasks, |task| task.id)
+}
+
 impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
     fn from(diff: model::AssignmentsDiff) -> Self {
         let model::AssignmentsDiff {
@@ -244,7 +257,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             proxy_ports: _,
         } = upserts;
         Self {
-            tasks: to_wire_list(tasks.into_values().map(Arc::unwrap_or_clone)),
+            tasks: tasks_to_wire(tasks),
             networks: to_wire_list(networks.into_values()),
             endpoints: to_wire_list(endpoints.into_values()),
             secrets: secrets.iter().map(|(id, data)| (id.to_string(), data.reveal().to_vec())).collect(),
@@ -313,10 +326,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
         };
         let port = |number| port("assignments.data_path_port", number).map(|port| Some(port).filter(|port| *port != 0));
         let upserts = model::Assignments {
-            tasks: index_by_id("assignments.tasks", from_wire_list(tasks)?, |task: &model::Task| task.id)?
-                .into_iter()
-                .map(|(id, task)| (id, Arc::new(task)))
-                .collect(),
+            tasks: tasks_from_wire(tasks)?,
             networks: index_by_id(
                 "assignments.networks",
                 from_wire_list(networks)?,

@@ -40,6 +40,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::Error;
+pub use task::RevisionSpecs;
 
 /// Converts a list of wire values to model values, stopping at the first error.
 fn from_wire_list<W, M>(items: impl IntoIterator<Item = W>) -> Result<Vec<M>, Error>

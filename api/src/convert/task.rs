@@ -1,8 +1,9 @@
 //! Conversions for tasks and task statuses.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{TaskState, Timestamp};
+use model::{ServiceId, TaskSpec, TaskState, Timestamp};
 
 use super::volume::{claims_from_wire, claims_to_wire, ids_from_wire, ids_to_wire};
 use super::{WireEnum, from_wire_list, or_default, parse_field, parse_optional, required, to_wire_list};
@@ -15,6 +16,26 @@ fn state(field: &'static str, number: u32) -> Result<TaskState, Error> {
 
 impl From<model::Task> for types::Task {
     fn from(task: model::Task) -> Self {
+        RevisionSpecs::default().encode(task)
+    }
+}
+
+impl TryFrom<types::Task> for model::Task {
+    type Error = Error;
+
+    fn try_from(task: types::Task) -> Result<Self, Error> {
+        RevisionSpecs::default().decode(task)
+    }
+}
+
+/// Converts the tasks of one message, in order. The first task of a revision carries its spec, and the others refer to
+/// the revision, so that the message does not grow with the product of replicas and spec size (ADR 83).
+#[derive(Debug, Default)]
+pub struct RevisionSpecs(BTreeMap<(ServiceId, u64), Arc<TaskSpec>>);
+
+impl RevisionSpecs {
+    /// Encodes the next task, without its spec if the previous task of its revision had an equal one.
+    pub fn encode(&mut self, task: model::Task) -> types::Task {
         let model::Task {
             id,
             meta,
@@ -35,13 +56,15 @@ impl From<model::Task> for types::Task {
             volumes,
             status,
         } = task;
-        Self {
+        let is_known = self.0.insert((service, spec_version), spec.clone()).is_some_and(|known| known == spec);
+
+        types::Task {
             id: id.to_string(),
             meta: Some(meta.into()),
             service: service.to_string(),
             slot,
             name,
-            spec: Some(Arc::unwrap_or_clone(spec).into()),
+            spec: (!is_known).then(|| Arc::unwrap_or_clone(spec).into()),
             spec_version,
             node: node.map(|node| node.to_string()),
             desired: u32::from(desired as u16),
@@ -56,12 +79,12 @@ impl From<model::Task> for types::Task {
             status: Some(status.into()),
         }
     }
-}
 
-impl TryFrom<types::Task> for model::Task {
-    type Error = Error;
-
-    fn try_from(task: types::Task) -> Result<Self, Error> {
+    /// Decodes the next task. The tasks of a revision share their spec.
+    ///
+    /// # Errors
+    /// Fails if a field is invalid, or if the task refers to a revision whose spec has not been given.
+    pub fn decode(&mut self, task: types::Task) -> Result<model::Task, Error> {
         let types::Task {
             id,
             meta,
@@ -82,13 +105,16 @@ impl TryFrom<types::Task> for model::Task {
             volumes,
             status,
         } = task;
-        Ok(Self {
-            id: parse_field("task.id", id)?,
+        let id = parse_field("task.id", id)?;
+        let service = parse_field("task.service", service)?;
+
+        Ok(model::Task {
+            id,
             meta: or_default(meta)?,
-            service: parse_field("task.service", service)?,
+            service,
             slot,
             name,
-            spec: Arc::new(required(spec, "task.spec")?),
+            spec: self.resolve((service, spec_version), spec)?,
             spec_version,
             node: parse_optional("task.node", node)?,
             desired: state("task.desired", desired)?,
@@ -103,10 +129,23 @@ impl TryFrom<types::Task> for model::Task {
             status: or_default(status)?,
         })
     }
+
+    fn resolve(&mut self, revision: (ServiceId, u64), given: Option<types::TaskSpec>) -> Result<Arc<TaskSpec>, Error> {
+        if let (None, Some(known)) = (&given, self.0.get(&revision)) {
+            return Ok(known.clone());
+        }
+
+        let given: Arc<TaskSpec> = Arc::new(required(given, "task.spec")?);
+        let known = self.0.entry(revision).or_insert_with(|| given.clone());
+        if *known != given {
+            *known = given;
+        }
+        Ok(known.clone())
+    }
 }
 
-impl From<model::TaskSpec> for types::TaskSpec {
-    fn from(model::TaskSpec { container, network, has_own_endpoint, ports }: model::TaskSpec) -> Self {
+impl From<TaskSpec> for types::TaskSpec {
+    fn from(TaskSpec { container, network, has_own_endpoint, ports }: TaskSpec) -> Self {
         Self {
             container: Some(container.into()),
             network: Some(network.into()),
@@ -116,7 +155,7 @@ impl From<model::TaskSpec> for types::TaskSpec {
     }
 }
 
-impl TryFrom<types::TaskSpec> for model::TaskSpec {
+impl TryFrom<types::TaskSpec> for TaskSpec {
     type Error = Error;
 
     fn try_from(

@@ -7,8 +7,7 @@ use model::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp, UpdateSta
 use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
 use super::task::{
-    create, is_on_drained_node, is_running_migration, may_run, must_evict, new_task_in_state, reconcile_task, remove,
-    shut_down,
+    create, is_on_drained_node, is_running_migration, may_run, must_evict, new_task, reconcile_task, remove, shut_down,
 };
 use super::{Plan, dependencies, progress, update};
 use crate::state::{IdSource, State};
@@ -57,8 +56,8 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         if plan.is_full() {
             return;
         }
-        let desired = if plan.may_start(state, service) { TaskState::Running } else { TaskState::Ready };
-        plan.commands.push(create(service, new_task_in_state(state, service, slot, ids, now, desired)));
+        let task = new_task(state, service, slot, ids, now, TaskState::Running, plan);
+        plan.commands.push(create(service, task));
     }
 }
 

@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{Service, ServiceId, SlotKey, Timestamp};
+use model::{Service, ServiceId, SlotKey, TaskSpec, Timestamp};
 
 use crate::dirty_set::DirtySet;
 use crate::state::{Command, IdSource, State};
@@ -55,6 +55,8 @@ pub struct Plan {
     open_slots: Option<BTreeSet<SlotKey>>,
     /// The result of [`may_start`](Self::may_start), by service and spec version.
     may_start: BTreeMap<(ServiceId, u64), bool>,
+    /// The spec that the new tasks of a revision share, by service and spec version.
+    specs: BTreeMap<(ServiceId, u64), Arc<TaskSpec>>,
 }
 
 /// The slots of each service that must be reconciled along with those that changed. All slots of a service without an

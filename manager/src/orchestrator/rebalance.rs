@@ -32,7 +32,7 @@ pub fn reconcile(state: &State, now: Timestamp, ids: &mut IdSource, plan: &mut P
             }
             Some(task) => {
                 moving += 1;
-                let next = new_task(state, service, task.slot_key(), ids, now, TaskState::Running);
+                let next = new_task(state, service, task.slot_key(), ids, now, TaskState::Running, plan);
                 plan.commands.push(create(service, next));
             }
         }

@@ -38,7 +38,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
             Some(task) => reconcile_task(state, service, task, now, ids, plan),
             // The old container must be gone before the new one takes its name, volumes and ports.
             None if desired.contains(slot) && tasks.is_empty() => {
-                let task = new_task(state, service, slot, ids, now, TaskState::Running);
+                let task = new_task(state, service, slot, ids, now, TaskState::Running, plan);
                 plan.commands.push(create(service, task));
             }
             None => {}

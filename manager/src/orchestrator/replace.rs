@@ -8,7 +8,7 @@ use super::budget::Budget;
 use super::restart::retry_delay;
 use super::slots::Slot;
 use super::task::{
-    create, is_available, is_complete, is_running_migration, may_run, must_evict, new_task_in_state, reconcile_task,
+    create, is_available, is_complete, is_running_migration, may_run, must_evict, new_task, reconcile_task,
     set_desired, shut_down,
 };
 use super::{Plan, update};
@@ -53,10 +53,9 @@ impl Replacer<'_> {
     }
 
     fn create(&mut self, target: &Service, key: SlotKey, may_start: bool) {
-        let starts = may_start && self.plan.may_start(self.state, target);
-        let desired = if starts { TaskState::Running } else { TaskState::Ready };
-        let task = new_task_in_state(self.state, target, key, self.ids, self.now, desired);
-        self.plan.commands.push(create(target, task).share_spec_with(self.plan.commands.last()));
+        let limit = if may_start { TaskState::Running } else { TaskState::Ready };
+        let task = new_task(self.state, target, key, self.ids, self.now, limit, self.plan);
+        self.plan.commands.push(create(target, task));
     }
 
     /// Empties the slot, and only then creates its next task. Such a service has one replica, so there is no budget.

@@ -11,7 +11,7 @@ use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
 use super::replace::Replacer;
 use super::slots::{self, Slot};
-use super::task::{last_writer, new_task_in_state};
+use super::task::{last_writer, new_task};
 use super::update::{self, Turns};
 use super::{Plan, open_slots, progress};
 use crate::scheduler;
@@ -156,6 +156,6 @@ fn tasks_in_the_way(state: &State, slots: &[Slot<'_>]) -> BTreeSet<TaskId> {
 fn exclusive_misfit(state: &State, service: &Service, slots: &[Slot<'_>], now: Timestamp) -> Option<String> {
     update::running(service).filter(|_| service.spec.has_exclusive_container())?;
     let slot = slots.iter().find(|slot| slot.is_outdated(service))?;
-    let next = new_task_in_state(state, service, slot.key, &mut IdSource::new(0), now, TaskState::Ready);
+    let next = new_task(state, service, slot.key, &mut IdSource::new(0), now, TaskState::Ready, &mut Plan::default());
     scheduler::check_fit(state, &next, &slot.tasks).err()
 }

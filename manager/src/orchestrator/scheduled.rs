@@ -181,7 +181,8 @@ impl Job<'_> {
             if plan.is_full() {
                 return;
             }
-            plan.commands.push(create(service, new_task(state, service, slot, ids, now, TaskState::Running)));
+            let task = new_task(state, service, slot, ids, now, TaskState::Running, plan);
+            plan.commands.push(create(service, task));
         }
     }
 }

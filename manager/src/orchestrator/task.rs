@@ -10,7 +10,7 @@ use model::{
 };
 
 use super::restart::{attempts_after, replacement_delay};
-use super::{Plan, capacity, dependencies, time_after};
+use super::{Plan, capacity, time_after};
 use crate::state::{Command, IdSource, IntentAction, State};
 
 /// The number of retries of a scheduled job's task if its restart policy has no limit, so that a failing run ends.
@@ -70,7 +70,7 @@ pub fn reconcile_task(
         let next = Task {
             failed_attempts: if is_fresh_attempt { 0 } else { attempts_after(task) },
             intent: stopped(task.intent.stopped && !is_swarm),
-            ..new_task(state, service, task.slot_key(), ids, now, limit)
+            ..new_task(state, service, task.slot_key(), ids, now, limit, plan)
         };
         let delete = Command::DeleteTask { task: task.id, expected_version: task.meta.version };
         plan.commands.extend([if is_swarm { shut_down(task) } else { delete }, create(service, next)]);
@@ -207,20 +207,11 @@ pub fn new_task(
     ids: &mut IdSource,
     now: Timestamp,
     limit: TaskState,
+    plan: &mut Plan,
 ) -> Task {
-    let desired = if dependencies::check_start(state, service).is_met() { limit } else { TaskState::Ready };
-    new_task_in_state(state, service, slot_key, ids, now, desired)
-}
+    let desired = if plan.may_start(state, service) { limit } else { TaskState::Ready };
+    let spec = plan.specs.entry((service.id, service.spec_version)).or_insert_with(|| task_spec(state, service).into());
 
-/// Like [`new_task`], for a caller that has checked the dependencies.
-pub fn new_task_in_state(
-    state: &State,
-    service: &Service,
-    slot_key: SlotKey,
-    ids: &mut IdSource,
-    now: Timestamp,
-    desired: TaskState,
-) -> Task {
     let id = TaskId::from_random(ids.next_id());
     let (slot, pinned_node) = match slot_key {
         SlotKey::Slot(slot) => (slot, None),
@@ -245,7 +236,7 @@ pub fn new_task_in_state(
         service: service.id,
         slot,
         name,
-        spec: task_spec(state, service).into(),
+        spec: spec.clone(),
         spec_version: service.spec_version,
         node: None,
         desired,

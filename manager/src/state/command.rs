@@ -22,18 +22,6 @@ pub struct Entry {
     pub commands: Vec<Command>,
 }
 
-impl Command {
-    /// Shares the task spec with the previous command if both create tasks with an equal spec, to save memory.
-    pub(crate) fn share_spec_with(mut self, before: Option<&Self>) -> Self {
-        if let (Self::CreateTask { task, .. }, Some(Self::CreateTask { task: before, .. })) = (&mut self, before)
-            && task.spec == before.spec
-        {
-            task.spec = before.spec.clone();
-        }
-        self
-    }
-}
-
 impl Entry {
     /// Creates an entry on behalf of the managers, with no actor or request ID.
     pub fn new(now: Timestamp, commands: Vec<Command>) -> Self {

@@ -4,6 +4,7 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
+use api::convert::RevisionSpecs;
 use api::{control, log as wire, types};
 use model::{Availability, FirewallRule, NodeRole, SecretData, TaskState};
 
@@ -85,10 +86,12 @@ impl TryFrom<wire::InitSwarm> for InitSwarm {
     }
 }
 
-impl TryFrom<wire::Command> for Command {
-    type Error = CodecError;
-
-    fn try_from(wire::Command { command }: wire::Command) -> Result<Self, CodecError> {
+impl Command {
+    /// Converts the next command of an entry, whose task specs so far are in `specs`.
+    pub(super) fn from_wire(
+        wire::Command { command }: wire::Command,
+        specs: &mut RevisionSpecs,
+    ) -> Result<Self, CodecError> {
         use wire::command::Command as Wire;
         Ok(match required_field(command, "command")? {
             Wire::Bootstrap(wire::Bootstrap { cluster, bridge }) => {
@@ -119,7 +122,7 @@ impl TryFrom<wire::Command> for Command {
                 Self::RollbackStack { stack, release, ids: ids(source)? }
             }
             Wire::CreateTask(wire::CreateTask { task, expected_version }) => {
-                Self::CreateTask { task: Box::new(required(task, "task")?), expected_version }
+                Self::CreateTask { task: Box::new(specs.decode(required_field(task, "task")?)?), expected_version }
             }
             Wire::SetDesired(wire::SetDesired { task, desired }) => {
                 let (task, expected_version) = object(required_field(task, "task")?)?;
@@ -400,8 +403,9 @@ impl TryFrom<wire::State> for State {
         for service in services {
             state.put_service(service.try_into()?);
         }
+        let mut specs = RevisionSpecs::default();
         for task in tasks {
-            state.put_task(task.try_into()?);
+            state.put_task(specs.decode(task)?);
         }
         for network in networks {
             state.put_network(network.try_into()?);

@@ -8,6 +8,7 @@ mod import_id;
 mod tests;
 mod to_wire;
 
+use api::convert::RevisionSpecs;
 use api::feature_level::{self, ENTRY, LEVEL, STATE};
 use api::log as wire;
 use model::Timestamp;
@@ -66,7 +67,8 @@ struct Envelope {
 /// Encodes a log entry.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     let Entry { now, actor, request_id, commands } = entry;
-    let commands = commands.iter().map(|command| wire::Command::from(command.clone()).encode_to_vec()).collect();
+    let mut specs = RevisionSpecs::default();
+    let commands = commands.iter().map(|command| command.clone().into_wire(&mut specs).encode_to_vec()).collect();
     Envelope { format: FORMAT, now: now.0, commands, by: actor.clone(), request: *request_id }.encode_to_vec()
 }
 
@@ -79,10 +81,11 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
     let mut is_complete = envelope.encoded_len() == bytes.len();
     let Envelope { format, now, commands: encoded, by: actor, request: request_id } = envelope;
     from_wire::check_format(format)?;
+    let mut specs = RevisionSpecs::default();
     let commands = encoded.iter().try_fold(Vec::new(), |mut commands, encoded| {
         let command = wire::Command::decode(encoded.as_slice())?;
         is_complete &= command.encoded_len() == encoded.len();
-        commands.push(Command::try_from(command)?.share_spec_with(commands.last()));
+        commands.push(Command::from_wire(command, &mut specs)?);
         Ok::<_, CodecError>(commands)
     });
     // Check for unknown fields first. If a command failed to decode because a newer release wrote it, that is the more
@@ -131,7 +134,7 @@ pub fn check_state(level: u32, bytes: &[u8]) -> Result<(), CodecError> {
     check(level, STATE, bytes, bytes.len())
 }
 
-/// Encodes a state. Tasks are converted one at a time, because each has its own copy of the spec in the wire format.
+/// Encodes a state. Tasks are converted one at a time, because a converted task takes kilobytes.
 pub fn encode_state(state: &State) -> Vec<u8> {
     use std::mem::take;
     let mut rest = wire::State::from(State { tasks: Default::default(), ..state.clone() });
@@ -145,8 +148,9 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         ..wire::State::default()
     };
     let mut bytes = before_tasks.encode_to_vec();
+    let mut specs = RevisionSpecs::default();
     for task in state.tasks.in_order() {
-        prost::encoding::message::encode(TASKS_FIELD, &api::types::Task::from(task.clone()), &mut bytes);
+        prost::encoding::message::encode(TASKS_FIELD, &specs.encode(task.clone()), &mut bytes);
     }
     bytes.extend(rest.encode_to_vec());
     bytes
@@ -179,9 +183,10 @@ pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
         if number == TASKS_FIELD { tasks.push(field) } else { rest.extend_from_slice(field) }
     }
     let mut state = State::try_from(decode_fields(&rest)?)?;
+    let mut specs = RevisionSpecs::default();
     for field in tasks {
         for task in decode_fields(field)?.tasks {
-            state.put_task(task.try_into()?);
+            state.put_task(specs.decode(task)?);
         }
     }
     Ok(state)

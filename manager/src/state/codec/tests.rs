@@ -53,7 +53,7 @@ fn canary_commands_round_trip_with_stable_numbers() {
 
 /// Returns a command's field number in `log.proto`.
 fn number_of(command: crate::state::Command) -> u32 {
-    let bytes = wire::Command::from(command).encode_to_vec();
+    let bytes = command.into_wire(&mut Default::default()).encode_to_vec();
     prost::encoding::decode_key(&mut bytes.as_slice()).unwrap().0
 }
 
@@ -121,9 +121,40 @@ proptest! {
 #[test]
 fn envelope_encoding_matches_protobuf_entry() {
     let command = crate::state::Command::FinishRotation;
-    let commands = vec![command.clone().into(); 2];
+    let commands = vec![command.clone().into_wire(&mut Default::default()); 2];
     let message = wire::Entry { format: FORMAT, now: 7, commands, actor: "ann".into(), request: 9 };
     let entry = Entry { now: model::Timestamp(7), actor: "ann".into(), request_id: 9, commands: vec![command; 2] };
     assert_eq!(encode_entry(&entry), message.encode_to_vec());
     assert_eq!(decode_entry(&message.encode_to_vec()).unwrap(), entry);
+}
+
+#[test]
+fn entries_snapshots_and_assignments_hold_the_spec_of_a_revision_once() {
+    use crate::test_fixture::{TestCluster, node, replicas, rolling, stack};
+    const MARKER: &str = "only-in-the-spec";
+    let copies = |bytes: &[u8]| bytes.windows(MARKER.len()).filter(|found| *found == MARKER.as_bytes()).count();
+
+    let mut world = TestCluster::new(1);
+    let mut spec = model::ServiceSpec { mode: replicas(20), ..rolling("web", |_| ()) };
+    spec.container.labels.insert("large".into(), MARKER.into());
+    world.up(stack([spec])).unwrap();
+    let without_tasks = copies(&encode_state(&world.state));
+
+    let entry = Entry::new(world.now, crate::orchestrator::reconcile(&world.state, world.now, &mut world.ids).commands);
+    assert_eq!(entry.commands.len(), 20);
+    assert_eq!(copies(&encode_entry(&entry)), 1);
+    assert_eq!(decode_entry(&encode_entry(&entry)).unwrap(), entry);
+
+    world.finish();
+    assert_eq!(copies(&encode_state(&world.state)), without_tasks + 1);
+    assert_eq!(digest(&decode_state(&encode_state(&world.state)).unwrap()), digest(&world.state));
+
+    let upserts = crate::assignment::assignments(&world.state, node(1));
+    let diff = model::AssignmentsDiff { upserts, ..Default::default() };
+    let mut wire = api::types::AssignmentsDiff::from(diff.clone());
+    assert_eq!(copies(&wire.encode_to_vec()), 1);
+    assert_eq!(model::AssignmentsDiff::try_from(wire.clone()).unwrap().upserts.tasks, diff.upserts.tasks);
+
+    wire.tasks.remove(0);
+    assert!(model::AssignmentsDiff::try_from(wire).is_err(), "the other tasks refer to a missing spec");
 }

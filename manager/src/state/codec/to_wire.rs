@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::convert::RevisionSpecs;
 use api::{control, log as wire, types};
 use model::{FirewallAction, FirewallRule, Task};
 
@@ -23,10 +24,11 @@ fn object(id: impl ToString, expected_version: u64) -> wire::Object {
     wire::Object { id: id.to_string(), expected_version }
 }
 
-impl From<Command> for wire::Command {
-    fn from(command: Command) -> Self {
+impl Command {
+    /// Converts the next command of an entry, whose task specs so far are in `specs`.
+    pub(super) fn into_wire(self, specs: &mut RevisionSpecs) -> wire::Command {
         use wire::command::Command as Wire;
-        let command = match command {
+        let command = match self {
             Command::Bootstrap { cluster, bridge } => {
                 Wire::Bootstrap(wire::Bootstrap { cluster: cluster.to_string(), bridge: bridge.to_string() })
             }
@@ -56,7 +58,7 @@ impl From<Command> for wire::Command {
                 Wire::ReportStatuses(wire::ReportStatuses { node: node.to_string(), reports })
             }
             Command::CreateTask { task, expected_version } => {
-                Wire::CreateTask(wire::CreateTask { task: Some((*task).into()), expected_version })
+                Wire::CreateTask(wire::CreateTask { task: Some(specs.encode(*task)), expected_version })
             }
             Command::SetDesired { task, desired, expected_version } => Wire::SetDesired(wire::SetDesired {
                 task: Some(object(task, expected_version)),
@@ -215,7 +217,7 @@ impl From<Command> for wire::Command {
             }
             Command::SetUnlockKey { key } => Wire::SetUnlockKey(key.reveal().to_vec()),
         };
-        Self { command: Some(command) }
+        wire::Command { command: Some(command) }
     }
 }
 
@@ -330,6 +332,7 @@ impl From<State> for wire::State {
             unused: approval.unused,
             imported_by: approval.imported_by.map(|node| node.to_string()).unwrap_or_default(),
         };
+        let mut specs = RevisionSpecs::default();
         let releases = releases.into_iter().flat_map(|(_, releases)| releases);
         Self {
             format: FORMAT,
@@ -337,7 +340,7 @@ impl From<State> for wire::State {
             cluster: cluster.as_deref().cloned().map(Into::into),
             nodes: nodes.values().cloned().map(Into::into).collect(),
             services: services.into_iter().map(|(_, service)| service.into()).collect(),
-            tasks: tasks.in_order().map(|task| Task::clone(task).into()).collect(),
+            tasks: tasks.in_order().map(|task| specs.encode(Task::clone(task))).collect(),
             networks: networks.into_iter().map(|(_, network)| network.into()).collect(),
             secrets: secrets.into_iter().map(|(_, secret)| Arc::unwrap_or_clone(secret).into()).collect(),
             configs: configs.into_iter().map(|(_, config)| Arc::unwrap_or_clone(config).into()).collect(),
