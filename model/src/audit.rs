@@ -44,6 +44,8 @@ pub struct Release {
     pub networks: Vec<NetworkSpec>,
     /// The keys of services whose replica count is managed by scaling, not by the stack file.
     pub keep_replicas: Vec<String>,
+    /// Whether all services have served this release. For the current release, it is recorded before the next change.
+    pub converged: bool,
 }
 
 impl Release {

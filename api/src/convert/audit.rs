@@ -23,9 +23,10 @@ impl TryFrom<types::AuditEvent> for model::AuditEvent {
 
 impl From<model::Release> for types::Release {
     fn from(release: model::Release) -> Self {
-        let model::Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas } = release;
+        let model::Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas, converged } =
+            release;
         let (services, networks) = (to_wire_list(services), to_wire_list(networks));
-        Self { stack, number, at: at.0, actor, rollback_of, services, networks, keep_replicas }
+        Self { stack, number, at: at.0, actor, rollback_of, services, networks, keep_replicas, converged }
     }
 }
 
@@ -33,8 +34,9 @@ impl TryFrom<types::Release> for model::Release {
     type Error = Error;
 
     fn try_from(release: types::Release) -> Result<Self, Error> {
-        let types::Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas } = release;
+        let types::Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas, converged } =
+            release;
         let (services, networks) = (from_wire_list(services)?, from_wire_list(networks)?);
-        Ok(Self { stack, number, at: Timestamp(at), actor, rollback_of, services, networks, keep_replicas })
+        Ok(Self { stack, number, at: Timestamp(at), actor, rollback_of, services, networks, keep_replicas, converged })
     }
 }

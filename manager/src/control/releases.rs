@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::control::{
     ListReleasesResponse, PlanAction, ReleaseSummary, RollbackStackRequest, RollbackStackResponse, ServicePlan,
 };
-use model::{AuditEvent, FieldDiff, Release, ServiceSpec, UpdateState};
+use model::{FieldDiff, Release, ServiceSpec};
 use tonic::Status;
 
 use super::plan::diff_to_proto;
@@ -63,7 +63,7 @@ fn changes(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ServicePlan> {
     changes
 }
 
-/// Returns the default rollback target: the newest earlier release that converged.
+/// Returns the default rollback target: the newest earlier release that converged and was not rolled back.
 ///
 /// Fails if the current release is itself a rollback, so that the second of two concurrent rollbacks does not undo the
 /// first. Returns 0 if there is no earlier release, which the state machine then rejects.
@@ -78,37 +78,9 @@ pub fn last_good(state: &State, stack: &str) -> Result<u64, Status> {
     let good = releases
         .windows(2)
         .rev()
-        .find(|pair| !pair[0].is_equivalent_to(present) && !has_failed(state, pair[0], pair[1]));
+        .find(|pair| pair[0].converged && pair[1].rollback_of == 0 && !pair[0].is_equivalent_to(present));
     let message = || format!("no earlier release of stack {stack} converged; {hint}");
     good.map(|pair| pair[0].number).ok_or_else(|| Status::failed_precondition(message()))
-}
-
-/// Returns whether `release` failed. It failed if it was rolled back, or if one of its service updates was in progress,
-/// paused or rolled back when the following release, `next`, was deployed.
-fn has_failed(state: &State, release: &Release, next: &Release) -> bool {
-    // Compare state versions rather than times, because clocks may have been set back.
-    let version_of =
-        |release: &Release| state.audit_log.events().find(|event| event.at == release.at).map(|event| event.version);
-    let (start, end) = (version_of(release).unwrap_or_default(), version_of(next).unwrap_or_default());
-    let events: Vec<&AuditEvent> = state.audit_log.events().filter(|event| event.version < end).collect();
-    // The audit log may drop the managers' events sooner than users' events. The outcome of an update that is older
-    // than the oldest manager event is unknown.
-    let known_since = events.iter().find(|event| event.actor.is_empty()).map(|oldest| oldest.version);
-    let failed = |spec: &ServiceSpec| {
-        let update = |event: &&AuditEvent| {
-            let is_same_service = event.kind == "service" && event.name == spec.name;
-            let state = event.attributes.get("updatestate.new").filter(|_| is_same_service)?;
-            Some((event.version, state.parse::<UpdateState>().ok()?))
-        };
-        match events.iter().rev().find_map(update) {
-            None | Some((_, UpdateState::Completed)) => false,
-            // A completed rollback is not a failure if the release itself was a rollback, or if it happened during an
-            // earlier release.
-            Some((version, UpdateState::RollbackCompleted)) => release.rollback_of == 0 && version >= start,
-            Some((version, _)) => known_since.is_some_and(|since| since <= version),
-        }
-    };
-    next.rollback_of > 0 || release.services.iter().any(failed)
 }
 
 /// Rolls a stack back to the given release, or to the last good one if `release` is 0.

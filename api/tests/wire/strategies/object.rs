@@ -482,9 +482,10 @@ prop_compose! {
 
 prop_compose! {
     pub fn release()(
-        stack in text(), (number, rollback_of) in any::<(u64, u64)>(), at in timestamp(), actor in text(),
+        stack in text(), (number, rollback_of, converged) in any::<(u64, u64, bool)>(),
+        at in timestamp(), actor in text(),
         services in few(service_spec()), networks in few(network_spec()), keep_replicas in few(text()),
     ) -> Release {
-        Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas }
+        Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas, converged }
     }
 }

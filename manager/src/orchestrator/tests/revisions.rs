@@ -419,3 +419,15 @@ fn drain_does_not_forget_that_the_candidate_of_a_global_service_has_written_its_
     }
     assert_eq!(images(&world), ["bad"]);
 }
+
+#[test]
+fn release_whose_migration_failed_has_not_converged() {
+    for replicas in [0, 2] {
+        let mut world = migrating(web(2, UpdateOrder::StopFirst), web(replicas, UpdateOrder::StopFirst));
+        end_migration(&mut world, 1);
+        deploy(&mut world, release("v3", web(2, UpdateOrder::StopFirst)));
+
+        let releases = world.state.releases.values().flatten();
+        assert_eq!(Vec::from_iter(releases.map(|release| release.converged)), [true, false, false]);
+    }
+}

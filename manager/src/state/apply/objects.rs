@@ -168,6 +168,10 @@ impl Draft<'_> {
     }
 
     pub(super) fn put_service(&mut self, mut service: Service) {
+        if let Some(member) = &service.spec.stack {
+            self.record_convergence(&member.stack);
+        }
+
         self.sync_schedule(&mut service);
         service.meta = self.updated_meta(service.meta);
         self.events.insert(Event::Service(service.id));

@@ -16,6 +16,8 @@ impl Draft<'_> {
     /// Records the stack's current specs as a new release, unless they equal the last release. Projects created by
     /// `orca up` have no releases, because their Compose files are the source of truth.
     pub(super) fn record_release(&mut self, stack: &str, rollback_of: u64, keep_replicas: &[String]) {
+        self.record_convergence(stack);
+
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing && !service.retiring);
         let services: Vec<ServiceSpec> = members.map(|service| service.spec.clone()).collect();
         if !services.iter().any(ServiceSpec::uses_rolling_updates) {
@@ -27,8 +29,17 @@ impl Draft<'_> {
         let number = releases.back().map_or(1, |last| last.number + 1);
         let (stack, at, actor, keep_replicas) =
             (stack.to_owned(), self.now, self.actor.to_owned(), keep_replicas.to_vec());
-        let release =
-            Release { stack: stack.clone(), number, at, actor, rollback_of, services, networks, keep_replicas };
+        let release = Release {
+            stack: stack.clone(),
+            number,
+            at,
+            actor,
+            rollback_of,
+            services,
+            networks,
+            keep_replicas,
+            converged: false,
+        };
         let is_same =
             |last: &Arc<Release>| last.keep_replicas == release.keep_replicas && last.is_equivalent_to(&release);
         if releases.back().is_some_and(is_same) {
@@ -39,6 +50,32 @@ impl Draft<'_> {
             releases.pop_front();
         }
         self.state.releases.insert(stack, releases);
+    }
+
+    /// Marks the stack's current release as converged if all of its services serve it now.
+    pub(super) fn record_convergence(&mut self, stack: &str) {
+        let current = self.state.releases.get(stack).and_then(|releases| releases.back());
+        let Some(release) = current.filter(|release| !release.converged) else { return };
+
+        let serves = |spec: &ServiceSpec| {
+            let service = self.state.service_named(&spec.name).filter(|service| self.has_succeeded(service));
+            service.is_some_and(|service| service.spec == ServiceSpec { mode: service.spec.mode, ..spec.clone() })
+        };
+        if release.services.iter().all(serves)
+            && let Some(release) = self.state.releases.get_mut(stack).and_then(|releases| releases.back_mut())
+        {
+            Arc::make_mut(release).converged = true;
+        }
+    }
+
+    /// Returns whether the newest spec of the service has been rolled out or, for a one-off, has completed.
+    fn has_succeeded(&self, service: &Service) -> bool {
+        if service.has_candidate() || service.update.as_ref().is_some_and(|update| !update.state.is_finished()) {
+            return false;
+        }
+
+        let must_complete = self.is_one_off(service) && !service.is_scheduled() && service.spec.mode.slots() != Some(0);
+        !must_complete || self.is_completed_one_off(service)
     }
 
     /// Deletes a stack's releases once it has no services left.
@@ -97,16 +134,20 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns whether the service is a one-off (a job or a migration) that has completed. `pre_start` steps are
-    /// excluded, because they run again for each version of the service that declares them.
+    /// Returns whether the service is a job or a migration. `pre_start` steps are excluded, because they run again for
+    /// each version of the service that declares them.
+    fn is_one_off(&self, service: &Service) -> bool {
+        service.spec.mode.is_job() || self.state.has_completion_dependents(service) && service.spec.step_of.is_none()
+    }
+
     fn is_completed_one_off(&self, service: &Service) -> bool {
         let is_present = |task: &&model::Task| task.is_live() && task.spec_version == service.spec_version;
         let tasks: Vec<_> = self.state.tasks_of(service.id).filter(is_present).collect();
-        let ends = service.spec.mode.is_job()
-            || self.state.has_completion_dependents(service) && service.spec.step_of.is_none();
         // A job may not have created all of its tasks yet.
         let least = service.spec.mode.slots().unwrap_or(1).max(1) as usize;
-        ends && tasks.len() >= least && tasks.iter().all(|task| task.status.state == TaskState::Complete)
+        self.is_one_off(service)
+            && tasks.len() >= least
+            && tasks.iter().all(|task| task.status.state == TaskState::Complete)
     }
 
     /// Restores a service from a release, with the configs of that release and the current secrets of the same names.

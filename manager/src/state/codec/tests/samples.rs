@@ -546,6 +546,7 @@ pub fn audit_log_state() -> State {
         at: Timestamp(27),
         actor: "root@host1".into(),
         rollback_of: 1,
+        converged: true,
         services: vec![rolling_spec()],
         networks: vec![model::NetworkSpec { name: "shop_default".into(), ..Default::default() }],
         keep_replicas: Vec::new(),
