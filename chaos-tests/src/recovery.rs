@@ -135,7 +135,7 @@ fn release(stack: &Stack, number: u16) -> Stack {
     next
 }
 
-/// Returns a release in which each service may crash, stay unhealthy or fit on no node.
+/// Returns a release in which each service may crash, stay unhealthy or fit on no node. It may stop the web service.
 fn random_release(stack: &Stack, number: u16, random: &mut Random) -> Stack {
     let mut next = release(stack, number);
     for service in &mut next.services {
@@ -143,6 +143,7 @@ fn random_release(stack: &Stack, number: u16, random: &mut Random) -> Stack {
             0 if !service.mode.is_job() => service.container.command = Some(Behaviour::Unhealthy.command()),
             0 | 1 => service.container.command = Some(Behaviour::Fails.command()),
             2 if !service.mode.is_global() => service.placement.constraints.extend("node.labels.typo==1".parse().ok()),
+            3 if !service.routes.is_empty() => service.mode = ServiceMode::Replicated { replicas: 0 },
             _ => {}
         }
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AttachmentSpec, RouteSpec, Service, ServiceSpec};
+use crate::{AttachmentSpec, Placement, RouteSpec, Service, ServiceSpec};
 
 /// An earlier definition of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +49,7 @@ impl Service {
         let serving = self.serving()?;
         let spec = ServiceSpec {
             mode: self.spec.mode,
+            placement: self.placement_for(serving.spec_version).clone(),
             schedule: self.spec.schedule.clone(),
             update: self.spec.update,
             min_available: self.spec.min_available,
@@ -69,6 +70,12 @@ impl Service {
     /// Returns the spec that governs the tasks of `spec_version`.
     pub fn spec_for(&self, spec_version: u64) -> &ServiceSpec {
         if spec_version == self.serving_version() { self.serving_spec() } else { &self.spec }
+    }
+
+    /// Returns the placement that governs the tasks of `spec_version`. For a global service it says how many tasks run,
+    /// so it is always the newest.
+    pub fn placement_for(&self, spec_version: u64) -> &Placement {
+        if self.spec.mode.is_global() { &self.spec.placement } else { &self.spec_for(spec_version).placement }
     }
 
     /// Returns the networks of the candidate, followed by those that only the serving revision uses.

@@ -37,7 +37,8 @@ pub fn check(
     let awaited = awaited_services(state, service);
     // A dependency that is being updated has its own deadline, or waits for a user to promote it.
     let is_updated = |other: &&Service| update::running(other).is_some() || other.stable().is_some();
-    if stalled.is_empty() || config.failure_action == FailureAction::Continue || awaited.iter().any(is_updated) {
+    let waits = !stalled.is_empty() || !awaited.is_empty();
+    if !waits || config.failure_action == FailureAction::Continue || awaited.iter().any(is_updated) {
         return;
     }
 

@@ -46,7 +46,9 @@ pub fn reconcile_slots(
     let Some(turns) = update::advance(service, slots, dependencies, now, plan) else { return };
     let misfit = exclusive_misfit(state, service, slots, now);
 
-    let serving = service.without_candidate();
+    // A service that was scaled to zero for a migration starts its serving revision only once the update has failed.
+    let was_stopped = service.serving_spec().mode.slots() == Some(0);
+    let serving = service.without_candidate().filter(|_| !was_stopped || update::running(service).is_none());
     let budget = Budget::new(service, slots);
     let mut rollout = Rollout {
         service,

@@ -172,7 +172,7 @@ pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
 pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
-    let placement = &service.spec_for(task.spec_version).placement;
+    let placement = service.placement_for(task.spec_version);
     let is_governed = [service.spec_version, service.serving_version()].contains(&task.spec_version);
     let is_ineligible = |node: &model::Node| match placement.availability(node) {
         Availability::Drain => true,

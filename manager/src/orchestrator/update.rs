@@ -67,7 +67,9 @@ pub fn advance(
 
     let mut busy = Vec::from_iter(slots.iter().filter(|slot| is_in_progress(service, slot, now, plan)));
     let is_replaced = busy.is_empty() && !slots.iter().any(|slot| slot.is_outdated(service));
-    if is_replaced && is_monitored(service, slots, update, now, plan) {
+    // Without replicas, only its dependencies can prove a candidate.
+    let is_proven = dependencies.is_met() || !service.has_candidate();
+    if is_replaced && is_proven && is_monitored(service, slots, update, now, plan) {
         plan.commands.push(complete(service, update, now));
         return None;
     }
@@ -95,7 +97,7 @@ fn failure(service: &Service, slots: &[Slot<'_>], dependencies: &DependencyStatu
         (Some(task), _) if failed.len() as u128 * RATIO_SCALE > tolerated => {
             Some(format!("failure or early termination of task {}: {}", task.id, failure_reason(task)))
         }
-        (_, DependencyStatus::Failed(reason)) if !slots.is_empty() => Some(reason.clone()),
+        (_, DependencyStatus::Failed(reason)) if !slots.is_empty() || service.has_candidate() => Some(reason.clone()),
         _ => None,
     }
 }

@@ -32,7 +32,7 @@ pub fn rejection_reason(
     service_tasks: usize,
 ) -> Option<String> {
     let service = state.services.get(&task.service);
-    let placement = service.map(|service| &service.spec_for(task.spec_version).placement);
+    let placement = service.map(|service| service.placement_for(task.spec_version));
     let (Some(node), Some(free)) = (state.nodes.get(&node), free) else { return Some("unknown node".into()) };
     if placement.and_then(|placement| placement.node).is_some_and(|pinned| pinned != node.id) {
         return Some("project is pinned to another node".into());

@@ -77,7 +77,7 @@ impl Budget {
 fn must_leave(state: &State, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     node.zip(state.services.get(&task.service)).is_some_and(|(node, service)| {
-        let placement = &service.spec_for(task.spec_version).placement;
+        let placement = service.placement_for(task.spec_version);
         node.spec.availability == Availability::Drain || placement.unmet(node).is_some()
     })
 }

@@ -76,7 +76,7 @@ fn awaits_volume(world: &World, task: &Task) -> bool {
 /// Returns whether the update is shown as paused, the task's release cannot work, and the serving revision was not the
 /// last to write to the slot's volume.
 fn awaits_rollback(world: &World, service: &Service, task: &Task) -> bool {
-    let placement = &service.spec_for(task.spec_version).placement;
+    let placement = service.placement_for(task.spec_version);
     let fits_nowhere = world.state().nodes.values().all(|node| placement.unmet(node).is_some());
     let is_broken = fits_nowhere || !works(&task.spec.container);
 

@@ -431,3 +431,57 @@ fn release_whose_migration_failed_has_not_converged() {
         assert_eq!(Vec::from_iter(releases.map(|release| release.converged)), [true, false, false]);
     }
 }
+
+#[test]
+fn service_that_was_stopped_for_a_migration_comes_back_with_the_revision_that_works() {
+    for (code, image) in [(0, "v2"), (1, "v1")] {
+        for replicas in [0, 2] {
+            let mut world = TestCluster::new(2);
+            deploy(&mut world, release("v1", web(2, UpdateOrder::StopFirst)));
+            end_migration(&mut world, 0);
+            world.update("web", |spec| spec.mode = ServiceMode::Replicated { replicas: 0 });
+            world.finish();
+
+            deploy(&mut world, release("v2", web(replicas, UpdateOrder::StopFirst)));
+            wait_briefly(&mut world);
+            assert_eq!(images(&world), [""; 0]);
+
+            end_migration(&mut world, code);
+            world.finish();
+            assert_eq!(images(&world), vec![image; replicas as usize]);
+
+            world.update("web", |spec| spec.mode = ServiceMode::Replicated { replicas: 3 });
+            world.finish();
+            assert_eq!(images(&world), [image; 3]);
+        }
+    }
+}
+
+fn global_on(number: u128) -> ServiceSpec {
+    let mut spec = ServiceSpec { mode: ServiceMode::Global, ..web(1, UpdateOrder::StopFirst) };
+    spec.placement.constraints = vec![format!("node.id=={}", node(number)).parse().unwrap()];
+    spec
+}
+
+#[test]
+fn global_service_that_a_failed_release_has_moved_serves_on_its_new_nodes() {
+    let mut world = migrating(global_on(1), global_on(2));
+    end_migration(&mut world, 1);
+    world.finish();
+
+    assert_eq!(images(&world), ["v1"]);
+    assert_eq!(serving(&world)[0].node, Some(node(2)));
+}
+
+#[test]
+fn constraints_that_would_stop_a_global_service_everywhere_need_an_override() {
+    let mut world = running(2, global_on(1));
+    let error = world.up(stack([global_on(9)])).unwrap_err();
+    assert!(error.to_string().contains("--min-available 0"), "{error}");
+    world.finish();
+    assert_eq!(serving(&world).len(), 1);
+
+    world.up(stack([ServiceSpec { min_available: Some(0), ..global_on(9) }])).unwrap();
+    world.finish();
+    assert_eq!(serving(&world), []);
+}

@@ -20,7 +20,8 @@ impl Draft<'_> {
             update.canary = update.canary.take().or_else(|| before.unfinished_canary().cloned().map(Box::new));
             return after;
         }
-        let has_stable = after.is_candidate && (before.stable().is_some() || after.spec.mode.slots() != Some(0));
+        let has_replicas = before.wants_containers() && after.spec.mode.slots() != Some(0);
+        let has_stable = after.is_candidate && (before.stable().is_some() || has_replicas);
         if after.spec.canary().is_none() || !has_stable {
             if update.canary.take().is_some() {
                 update.message = "update in progress".into();

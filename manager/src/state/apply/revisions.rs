@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use model::{Revision, Service, ServiceId, ServiceSpec, Task, UpdateState, UpdateStatus};
+use model::{
+    Availability, Node, NodeState, Revision, Service, ServiceId, ServiceMode, ServiceSpec, Task, UpdateState,
+    UpdateStatus,
+};
 
-use super::Draft;
 use super::scale_down::slots_after;
+use super::{ApplyError, Draft};
 use crate::state::{Event, Recreate};
 
 impl Draft<'_> {
@@ -78,9 +81,7 @@ impl Draft<'_> {
         }
 
         let ends = service.spec.mode.is_job() || next.mode.is_job() || self.state.has_completion_dependents(service);
-        // A service that was scaled to zero for a migration must not start its old revision meanwhile.
-        let is_wanted = service.wants_containers() || service.has_candidate() && !service.removing;
-        has_revision && is_wanted && !ends
+        has_revision && !service.removing && !ends
     }
 
     /// Returns whether the constraints of `spec` exclude a node that has a replica.
@@ -89,6 +90,29 @@ impl Draft<'_> {
         !spec.mode.is_job()
             && before.spec.placement.constraints != spec.placement.constraints
             && replicas.any(|task| self.is_displaced(task, spec))
+    }
+
+    /// Rejects constraints that would stop every task of a global service, and start none.
+    pub(super) fn check_global_placement(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let is_guarded =
+            spec.mode == ServiceMode::Global && spec.uses_rolling_updates() && spec.min_available != Some(0);
+        let is_changed =
+            |before: &&Service| is_guarded && before.spec.placement.constraints != spec.placement.constraints;
+        let Some(before) = self.state.service_named(&spec.name).filter(is_changed) else { return Ok(()) };
+
+        let is_eligible = |node: &Node| {
+            node.state != NodeState::Down
+                && node.spec.availability != Availability::Drain
+                && spec.placement.unmet(node).is_none()
+        };
+        let serves = self.state.tasks_of(before.id).any(|task| task.is_live() && task.status.is_serving());
+        if !serves || self.state.nodes.values().any(is_eligible) {
+            return Ok(());
+        }
+
+        let reason = "no available node meets the new constraints, so every task would stop. Correct them, or allow \
+                      this with `--min-available 0` (`deploy.x-orca-min-available: 0` in a stack file)";
+        Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason: reason.into() })
     }
 
     fn is_displaced(&self, task: &Task, spec: &ServiceSpec) -> bool {

@@ -134,8 +134,12 @@ impl Draft<'_> {
     ) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
         if service.update.as_ref() != Some(status) {
-            let is_candidate = service.is_candidate && !status.state.is_finished();
-            self.put_service(Service { update: Some(status.clone()), is_candidate, ..service });
+            let mut service = Service { update: Some(status.clone()), ..service };
+            if service.is_candidate && status.state.is_finished() {
+                service.is_candidate = false;
+                service.started_version = service.spec_version;
+            }
+            self.put_service(service);
         }
         Ok(())
     }
