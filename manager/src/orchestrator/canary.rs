@@ -16,9 +16,6 @@ use crate::state::{Command, IdSource, State};
 
 /// Reconciles a service with rolling updates, including its canary release if it has one.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    if service.removing {
-        return rolling::reconcile(state, service, now, ids, plan);
-    }
     let slots = canary_slots(state, service, plan);
     let status = service.stable().and(service.canary()).filter(|status| !status.phase.is_rejected());
     if let Some((config, status)) = service.spec.canary().zip(status) {

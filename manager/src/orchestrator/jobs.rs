@@ -9,22 +9,20 @@ use super::slots::DesiredSlots;
 use super::task::{
     create, is_on_drained_node, is_running_migration, may_run, must_evict, new_task, reconcile_task, remove, shut_down,
 };
-use super::{Plan, dependencies, progress, update};
+use super::{Plan, progress, update};
 use crate::state::{IdSource, State};
 
 /// Reconciles one job.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let desired = DesiredSlots::new(state, service);
-    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
     let mut current: BTreeMap<SlotKey, &Task> = BTreeMap::new();
     let mut migration = None;
     for task in state.tasks_of(service.id) {
         let done = task.status.state == TaskState::Complete;
         // Keep a completed task of a global job, even if its node is no longer eligible.
-        let stays = done && !service.removing && task.pinned_node.is_some();
+        let stays = done && task.pinned_node.is_some();
         if !(stays || desired.keeps(task.slot_key())) {
-            let should_remove = task.desired < TaskState::Remove && may_stop;
-            plan.commands.extend(should_remove.then(|| remove(task)));
+            plan.commands.extend((task.desired < TaskState::Remove).then(|| remove(task)));
         } else if task.spec_version != service.spec_version && is_running_migration(state, service, task) {
             migration = Some(task);
         } else if task.is_live() && (task.spec_version != service.spec_version || must_move(state, service, task)) {
@@ -47,11 +45,25 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     // A task that will be retried keeps its share of the concurrency limit.
     let is_active = |task: &Task| !task.status.state.is_terminal() || replacement_delay(state, service, task).is_some();
     let active = current.values().filter(|task| is_active(task)).count();
+    fill(state, service, desired.iter().filter(|slot| !current.contains_key(slot)), active, now, ids, plan);
+}
+
+/// Creates tasks in the `free` slots of a job that has `active` tasks, up to its concurrency limit.
+pub(super) fn fill(
+    state: &State,
+    service: &Service,
+    free: impl Iterator<Item = SlotKey>,
+    active: usize,
+    now: Timestamp,
+    ids: &mut IdSource,
+    plan: &mut Plan,
+) {
     let limit = match service.spec.mode {
-        ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent as usize,
+        // A scheduled run must end.
+        ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent.max(service.is_scheduled().into()) as usize,
         _ => usize::MAX,
     };
-    let free = desired.iter().filter(|slot| !current.contains_key(slot));
+
     for slot in free.take(limit.saturating_sub(active)) {
         if plan.is_full() {
             return;

@@ -154,13 +154,14 @@ fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut
     }
 
     match (service.spec.uses_rolling_updates(), service.spec.mode.is_job()) {
+        _ if service.removing => return retire::remove_service(state, service, plan),
         _ if service.is_scheduled() => scheduled::reconcile(state, service, now, ids, plan),
         (false, _) => recreate::reconcile(state, service, now, ids, plan),
         (true, true) => jobs::reconcile(state, service, now, ids, plan),
         (true, false) => canary::reconcile(state, service, now, ids, plan),
     }
     retire::reconcile(state, service, plan);
-    reaper::reap(state, service, plan);
+    reaper::reap_tasks(state, service, state.tasks_of(service.id), plan);
 }
 
 /// The maximum expected clock skew between managers.

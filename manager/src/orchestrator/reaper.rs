@@ -1,4 +1,4 @@
-//! Garbage collection of terminated tasks, removed services without tasks, and stack objects that are no longer used.
+//! Garbage collection of terminated tasks, and of stack objects that are no longer used.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,15 +7,6 @@ use model::{ConfigId, ContainerSpec, NetworkMode, SecretId, Service, SlotKey, Ta
 use super::Plan;
 use super::task::{is_terminated, last_writer};
 use crate::state::{Command, State};
-
-/// Deletes a service's removed tasks and excess task history. Deletes the service itself once it is being removed and
-/// has no tasks.
-pub fn reap(state: &State, service: &Service, plan: &mut Plan) {
-    reap_tasks(state, service, state.tasks_of(service.id), plan);
-    if service.removing && state.tasks_of(service.id).next().is_none() {
-        plan.commands.push(Command::RemoveService { service: service.id, expected_version: service.meta.version });
-    }
-}
 
 /// Deletes the removed tasks and the excess history among `tasks`, which must be all tasks of their slots.
 pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Item = &'a Task>, plan: &mut Plan) {

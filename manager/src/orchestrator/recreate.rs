@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use model::{Service, SlotKey, Task, TaskState, Timestamp};
 
+use super::Plan;
 use super::slots::DesiredSlots;
 use super::task::{create, must_evict, new_task, reconcile_task, remove};
-use super::{Plan, dependencies};
 use crate::state::{IdSource, State};
 
 /// Reconciles one service.
@@ -17,7 +17,8 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     for task in state.tasks_of(service.id) {
         slots.entry(task.slot_key()).or_default().push(task);
     }
-    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
+
+    let is_outdated = |task: &Task| task.spec_version != service.spec_version || must_evict(state, service, task);
     for (slot, tasks) in slots {
         if plan.is_full() {
             return;
@@ -31,10 +32,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         );
         let current = tasks.iter().find(|task| task.is_live());
         match current {
-            Some(task) if !desired.keeps(slot) => plan.commands.extend(may_stop.then(|| remove(task))),
-            Some(task) if task.spec_version != service.spec_version || must_evict(state, service, task) => {
-                plan.commands.push(remove(task));
-            }
+            Some(task) if !desired.keeps(slot) || is_outdated(task) => plan.commands.push(remove(task)),
             Some(task) => reconcile_task(state, service, task, now, ids, plan),
             // The old container must be gone before the new one takes its name, volumes and ports.
             None if desired.contains(slot) && tasks.is_empty() => {

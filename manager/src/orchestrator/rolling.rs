@@ -20,10 +20,6 @@ use crate::state::{IdSource, State};
 /// Reconciles the replicas of one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let slots = slots::replicas(state, service, plan);
-    if service.removing {
-        return;
-    }
-
     let dependencies = dependencies::check_start(state, service);
     if dependencies.is_met() {
         plan.open_slots = Some(open_slots::select(service, &slots, now, plan.limits));

@@ -6,15 +6,14 @@
 use std::collections::BTreeMap;
 
 use model::{
-    ContainerPhase, JobRun, NodeState, RunState, RunStatus, Schedule, Service, ServiceMode, SlotKey, Task, TaskState,
-    Timestamp,
+    ContainerPhase, JobRun, NodeState, RunState, RunStatus, Schedule, Service, SlotKey, Task, TaskState, Timestamp,
 };
 
 use super::dependencies::{DependencyStatus, check_start};
 use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
-use super::task::{create, is_terminated, new_task, reconcile_task, remove, shut_down};
-use super::{Plan, dependencies, occurrences, time_after};
+use super::task::{is_terminated, reconcile_task, remove, shut_down};
+use super::{Plan, dependencies, jobs, occurrences, time_after};
 use crate::state::{Command, IdSource, State};
 
 /// Reconciles one scheduled job. Changes the schedule state at most once, and leaves further steps to the next round.
@@ -32,9 +31,8 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     let Some(schedule) = &service.spec.schedule else { return };
     let running = service.runs.in_state(RunState::Running);
     let (desired, mut current) = (DesiredSlots::new(state, service), BTreeMap::new());
-    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
-    for task in state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove && may_stop) {
-        match task.run.and_then(|number| service.runs.get(number)).filter(|_| !service.removing) {
+    for task in state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove) {
+        match task.run.and_then(|number| service.runs.get(number)) {
             None => plan.commands.push(remove(task)),
             Some(_) if !task.is_live() => {}
             Some(run) if run.status.state.is_finished() => plan.commands.push(shut_down(task)),
@@ -79,7 +77,7 @@ impl Job<'_> {
         Command::SetRunStatus { service, run: run.number, status, revision }
     }
 
-    /// Returns the command that handles the due occurrences, or else waits for the next one.
+    /// Returns the command that handles the due jobs, occurrences, or else waits for the next one.
     fn advance(&self, plan: &mut Plan) -> Option<Command> {
         let timetable = self.schedule.timetable().ok().filter(|_| self.service.has_active_schedule())?;
         let runs = &self.service.runs;
@@ -173,16 +171,6 @@ impl Job<'_> {
     fn reconcile_tasks(&self, ids: &mut IdSource, plan: &mut Plan) {
         let Self { state, service, now, .. } = *self;
         self.active_tasks().for_each(|task| reconcile_task(state, service, task, now, ids, plan));
-        let limit = match service.spec.mode {
-            ServiceMode::ReplicatedJob { max_concurrent, .. } => max_concurrent.max(1) as usize,
-            _ => usize::MAX,
-        };
-        for slot in self.free_slots().take(limit.saturating_sub(self.active_tasks().count())) {
-            if plan.is_full() {
-                return;
-            }
-            let task = new_task(state, service, slot, ids, now, TaskState::Running, plan);
-            plan.commands.push(create(service, task));
-        }
+        jobs::fill(state, service, self.free_slots(), self.active_tasks().count(), now, ids, plan);
     }
 }

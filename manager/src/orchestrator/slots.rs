@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey, Task, TaskState};
 
+use super::Plan;
 use super::task::{is_available, is_failing, is_terminated, may_run, must_evict, set_desired};
-use super::{Plan, dependencies};
 use crate::state::State;
 
 /// The slots of a service that should have a task.
@@ -29,9 +29,6 @@ impl<'a> DesiredSlots<'a> {
 
     /// Like [`new`](Self::new), but considers only `nodes` for a global service.
     pub fn on_nodes<'n>(service: &'a Service, nodes: impl Iterator<Item = &'n Node>) -> Self {
-        if service.removing {
-            return Self::PerNode { active: BTreeSet::new(), keep_only: BTreeSet::new() };
-        }
         if let Some(slots) = service.spec.mode.slots() {
             return Self::Numbered(slots, &service.slots);
         }
@@ -138,13 +135,12 @@ pub fn replicas_among<'a>(
     tasks: impl Iterator<Item = &'a Task>,
     plan: &mut Plan,
 ) -> Vec<Slot<'a>> {
-    let may_stop = !service.removing || dependencies::dependents_are_removed(state, service);
     let mut tasks_by_slot: BTreeMap<SlotKey, Vec<&Task>> =
         keys.filter(|key| desired.contains(*key)).map(|key| (key, Vec::new())).collect();
-    for task in tasks.filter(|task| !task.is_canary() || service.removing) {
+    for task in tasks.filter(|task| !task.is_canary()) {
         if !desired.keeps(task.slot_key()) {
             let end = if must_remember(state, service, task) { TaskState::Shutdown } else { TaskState::Remove };
-            plan.commands.extend((task.desired < end && may_stop).then(|| set_desired(task, end)));
+            plan.commands.extend((task.desired < end).then(|| set_desired(task, end)));
         } else if desired.contains(task.slot_key()) {
             tasks_by_slot.entry(task.slot_key()).or_default().push(task);
         }
@@ -156,6 +152,6 @@ pub fn replicas_among<'a>(
 /// Returns whether a task of a global service must stay in the history when its node loses its slot. If the node gets
 /// the slot back, the history shows which revision wrote its volumes last.
 fn must_remember(state: &State, service: &Service, task: &Task) -> bool {
-    let may_return = !service.removing && task.pinned_node.is_some_and(|node| state.nodes.contains_key(&node));
+    let may_return = task.pinned_node.is_some_and(|node| state.nodes.contains_key(&node));
     may_return && service.serving().is_some_and(|serving| serving.spec.has_exclusive_volume())
 }

@@ -168,7 +168,7 @@ pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
 
 /// Returns whether the task must leave its node, because the node is drained, no longer satisfies the placement
 /// constraints, or has lost reserved resources. As in SwarmKit's constraint enforcer, changes to a paused node evict
-/// nothing. A task is held only to the constraints of its own revision.
+/// nothing. A task is held only to the constraints of its revision.
 pub fn must_evict(state: &State, service: &Service, task: &Task) -> bool {
     let node = task.node.and_then(|node| state.nodes.get(&node));
     let runs = task.is_live() && !task.status.state.is_terminal();
