@@ -128,7 +128,7 @@ impl ClientPipes {
     /// Returns the exec's input and output, or `None` if the shim did not accept the pipes. Call this after the exec
     /// has started.
     pub async fn into_streams(mut self) -> Option<(OwnedFd, Output)> {
-        // Disconnecting makes the broker close unredeemed ends. A shim without fast path support closes its ends too.
+        // Disconnecting makes the broker close unredeemed ends.
         drop(self.broker);
         self.output.read_exact(&mut [0; HEADER_LEN]).await.ok()?;
         Some((self.input, Output(self.output)))
@@ -195,15 +195,6 @@ mod tests {
         assert!(broker.redeem(&[]).is_none() && broker.redeem(&[0; 32]).is_none());
         assert!(offer.into_streams().await.is_none());
         assert!(broker.0.lock().is_empty());
-    }
-
-    #[tokio::test]
-    async fn older_shim_declines_pipes_by_ignoring_them() {
-        let (broker, offer) = offered().await;
-        let (mut daemon, mut shim) = UnixStream::pair().unwrap();
-        send(&mut daemon, b"h", broker.redeem(&offer.ticket).unwrap()).await.unwrap();
-        assert_eq!(shim.read_u8().await.unwrap(), b'h');
-        assert!(offer.into_streams().await.is_none());
     }
 
     #[tokio::test]

@@ -65,8 +65,7 @@ pub fn raft_channel(address: SocketAddr, config: watch::Receiver<Option<Arc<Clie
         async move {
             let config = config.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
             let mut config = Arc::unwrap_or_clone(config);
-            // Older releases choose plain HTTP/2.
-            config.alpn_protocols = vec![ALPN_RAFT.to_vec(), ALPN_H2.to_vec()];
+            config.alpn_protocols = vec![ALPN_RAFT.to_vec()];
             let server = ServerName::try_from(MANAGER_NAME).map_err(io::Error::other)?;
             let stream = dial(&[address], &Arc::new(config), &server, MANAGER_TIMEOUT).await?;
             Ok::<_, io::Error>(TokioIo::new(stream))

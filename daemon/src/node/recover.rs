@@ -236,7 +236,7 @@ impl ClusterNode {
         let before = self.check_force_new_cluster(&running).await?;
         let later = AddressSpec::new(request.listen_address, request.advertise_address, String::new())
             .merge_daemon_flags(&self.flags)?;
-        let mut address_flags = before.address_flags().overridden_by(&later);
+        let mut address_flags = before.address_flags.clone().overridden_by(&later);
         let mut addresses = address_flags.resolve(&[], Some(before.address.ip()))?;
         // No advertise address was given, and the previous one no longer belongs to this machine.
         if later.advertise.is_empty() && !address::is_local_address(addresses.advertised.ip()) {

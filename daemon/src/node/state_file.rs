@@ -69,11 +69,9 @@ pub struct MembershipState {
     /// The address for container traffic from other nodes, if it differs from the advertised address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_path: Option<IpAddr>,
-    /// The address flags as the user specified them. Files written by the first releases contain only the resolved
-    /// addresses.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    address_flags: Option<AddressSpec>,
-    /// The address that the managers have on record for this node. Absent in files written by the first releases.
+    /// The address flags as the user specified them.
+    pub(super) address_flags: AddressSpec,
+    /// The address that the managers have on record for this node. `None` until it requests a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registered_address: Option<IpAddr>,
     /// A worker certificate that the agent uses while the manager is locked.
@@ -104,20 +102,11 @@ impl MembershipState {
             address,
             managers,
             data_path,
-            address_flags: Some(flags),
+            address_flags: flags,
             registered_address: None,
             for_agent: None,
             removed: false,
         }
-    }
-
-    /// Returns the address flags that the user specified, or the resolved addresses if the file has no flags.
-    pub fn address_flags(&self) -> AddressSpec {
-        self.address_flags.clone().unwrap_or_else(|| AddressSpec {
-            listen: self.listen.to_string(),
-            advertise: self.address.to_string(),
-            data_path: self.data_path.map(|ip| ip.to_string()).unwrap_or_default(),
-        })
     }
 
     /// Returns a copy of this membership with new addresses.
@@ -137,7 +126,7 @@ impl MembershipState {
             address,
             data_path,
             managers: managers.collect(),
-            address_flags: Some(flags),
+            address_flags: flags,
             registered_address,
             ..self.clone()
         }
@@ -305,16 +294,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_membership_file_of_first_release() {
+    fn reads_membership_file_of_version_1() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join(DIR)).unwrap();
         let text = r#"{"format": 1, "cluster": "0000000000000000000000001", "role": "manager", "ca": "CA", "certificate": "OWN",
-            "issued_at": 1, "expires_at": 2, "listen": "0.0.0.0:2377", "address": "10.0.0.1:2377", "managers": ["10.0.0.1:2377"]}"#;
+            "issued_at": 1, "expires_at": 2, "listen": "0.0.0.0:2377", "address": "10.0.0.1:2377", "managers": ["10.0.0.1:2377"],
+            "address_flags": {"listen": "", "advertise": "10.0.0.1:2377", "data_path": ""}}"#;
         fs::write(dir.path().join(DIR).join(FILE), text).unwrap();
         let membership = StateFiles::new(dir.path()).load().unwrap().unwrap();
         assert_eq!((membership.role, membership.cluster), (NodeRole::Manager, ClusterId::from_random(1)));
         assert_eq!(
-            (membership.address_flags().advertise.as_str(), membership.registered_address),
+            (membership.address_flags.advertise.as_str(), membership.registered_address),
             ("10.0.0.1:2377", None)
         );
     }

@@ -39,12 +39,10 @@ pub struct ImageRecord {
     pub tags: BTreeSet<String>,
     /// Repository digests in canonical `domain/path@digest` form.
     pub digests: BTreeSet<String>,
-    /// Uncompressed size of each layer in bytes, bottom first. Empty in records written before this field existed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// Uncompressed size of each layer in bytes, bottom first.
     pub layer_sizes: Vec<u64>,
     /// When the image was last pulled, loaded or tagged, in seconds since the Unix epoch.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tagged: Option<i64>,
+    pub tagged: i64,
     /// When each tag was last assigned, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tag_times: BTreeMap<String, i64>,
@@ -129,13 +127,12 @@ impl Catalog {
             added: now,
             tags: BTreeSet::new(),
             digests: BTreeSet::new(),
-            layer_sizes: Vec::new(),
-            tagged: None,
+            layer_sizes,
+            tagged: now,
             tag_times: BTreeMap::new(),
             whole: BTreeMap::new(),
         });
-        record.layer_sizes = layer_sizes;
-        record.touch(now);
+        record.tagged = now;
     }
 
     /// Replaces the manifest of `id` with a manifest for the same layers in another compression. The old manifest
@@ -186,7 +183,7 @@ impl Catalog {
         }
         self.withdrawn.remove(&name);
         if let Some(record) = self.images.get_mut(id) {
-            record.touch(now);
+            record.tagged = now;
             record.tag_times.insert(name.clone(), now);
             record.tags.insert(name);
         }
@@ -280,15 +277,7 @@ impl ImageRecord {
 
     /// Returns when the canonical `tag` was assigned to the image.
     pub fn tagged_at(&self, tag: &str) -> i64 {
-        self.tag_times.get(tag).copied().or(self.tagged).unwrap_or(self.added)
-    }
-
-    /// Records that the image was received or tagged at `now`.
-    fn touch(&mut self, now: i64) {
-        // Tags in older records have no entry in `tag_times` and fall back to `self.tagged`. Copy that time to each tag
-        // before overwriting it.
-        self.tag_times = self.tags.iter().map(|tag| (tag.clone(), self.tagged_at(tag))).collect();
-        self.tagged = Some(now);
+        self.tag_times.get(tag).copied().unwrap_or(self.tagged)
     }
 
     /// Removes the canonical `tag`. Returns whether the image had it.

@@ -173,13 +173,7 @@ fn tagging_moves_tag_between_images() {
 fn version_1_golden_file_round_trips() {
     let golden = include_bytes!("../../tests/golden/index-v1.json");
     let path = std::path::Path::new("index.json");
-    let mut expected = catalog();
-    // The golden file predates these fields.
-    for record in expected.images.values_mut() {
-        record.layer_sizes.clear();
-        record.tag_times.clear();
-        record.tagged = None;
-    }
+    let expected = catalog();
     assert_eq!(Catalog::parse(path, golden).unwrap(), expected);
     assert_eq!(expected.to_bytes().unwrap(), golden.trim_ascii_end());
     // Existing tags keep their time when another tag is added.

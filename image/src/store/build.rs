@@ -109,7 +109,7 @@ impl Store {
     /// Returns the layers of an image, bottom first.
     pub fn layers_of(&self, image: &Image) -> Vec<BuiltLayer> {
         let record = self.find(&image.id.to_string()).ok();
-        let sizes = record.map(|(_, record)| self.layer_sizes(&record, image)).unwrap_or_default();
+        let sizes = record.map(|(_, record)| record.layer_sizes).unwrap_or_default();
         // Layers that were pulled only for a build are recorded in the build cache, keyed by digest.
         let cached_size = |digest: &Digest| Some(self.cache_get(digest)?.0.layer?.size);
         let layers = image.manifest.layers.iter().zip(&image.config.rootfs.diff_ids).enumerate();

@@ -58,8 +58,7 @@ impl Store {
             empty_layer: layer.is_none().then_some(true),
         });
         let config = ImageConfig { created: Some(created), author, comment: message, config: run, ..config };
-        let below = self.find(&parent.id.to_string()).map(|(_, record)| self.layer_sizes(&record, parent));
-        let mut sizes = below.unwrap_or_default();
+        let mut sizes = Vec::from_iter(self.layers_of(parent).iter().map(|layer| layer.size));
         sizes.extend(layer.as_ref().and_then(|layer| layer.diff.as_ref().ok()).map(|(_, size)| *size));
         let _shared = self.gc_lock.read();
         let id = self.add_commit(layer, &config, layers, sizes, now)?;

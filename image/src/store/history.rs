@@ -1,7 +1,7 @@
 //! `image history`: lists the steps that built an image.
 
-use super::{Image, Store};
-use crate::catalog::{ImageRecord, familiar};
+use super::Store;
+use crate::catalog::familiar;
 use crate::digest::Digest;
 use crate::error::Result;
 use crate::manifest::History;
@@ -30,7 +30,7 @@ impl Store {
     pub fn history(&self, text: &str) -> Result<Vec<HistoryEntry>> {
         let (id, record) = self.find(text)?;
         let image = self.read_image(id, &record)?;
-        let mut sizes = self.layer_sizes(&record, &image).into_iter();
+        let mut sizes = record.layer_sizes.iter().copied();
         let mut steps: Vec<HistoryEntry> = Vec::new();
         for step in &image.config.history {
             let size = if step.empty_layer == Some(true) { 0 } else { sizes.next().unwrap_or_default() };
@@ -43,15 +43,6 @@ impl Store {
         }
         steps.reverse();
         Ok(steps)
-    }
-
-    /// Returns the uncompressed size of each layer, bottom first. Falls back to the blob sizes for old records that
-    /// lack this information.
-    pub(super) fn layer_sizes(&self, record: &ImageRecord, image: &Image) -> Vec<u64> {
-        if record.layer_sizes.len() == image.manifest.layers.len() {
-            return record.layer_sizes.clone();
-        }
-        image.manifest.layers.iter().map(|layer| layer.size).collect()
     }
 }
 

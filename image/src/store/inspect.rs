@@ -106,7 +106,6 @@ impl Store {
     pub fn inspect(&self, text: &str) -> Result<ImageDetails> {
         let (id, record) = self.find(text)?;
         let image = self.read_image(id, &record)?;
-        let layer_sizes = self.layer_sizes(&record, &image);
         let ImageConfig { created, author, comment, architecture, os, variant, config, rootfs, history } = image.config;
         Ok(ImageDetails {
             id,
@@ -120,9 +119,9 @@ impl Store {
             variant,
             os,
             size: record.size,
-            layer_sizes,
+            layer_sizes: record.layer_sizes,
             root_fs: RootFsDetails { kind: rootfs.kind, layers: rootfs.diff_ids },
-            metadata: ImageMetadata { last_tag_time: rfc3339::format_utc(record.tagged.unwrap_or(record.added), 0) },
+            metadata: ImageMetadata { last_tag_time: rfc3339::format_utc(record.tagged, 0) },
             history,
         })
     }

@@ -105,9 +105,8 @@ impl Store {
         let info = |(id, record): (Digest, ImageRecord)| {
             let image = self.read_image(id, &record)?;
             let chain = chain_ids(&image.config.rootfs.diff_ids);
-            let sizes = self.layer_sizes(&record, &image);
             let created = image.config.created.as_deref().and_then(rfc3339::parse_utc).unwrap_or_default();
-            let layers = chain.into_iter().zip(sizes).collect();
+            let layers = chain.into_iter().zip(record.layer_sizes).collect();
             Ok((id, PruneInfo { created, labels: image.config.config.labels, layers }))
         };
         records.into_iter().map(info).collect()

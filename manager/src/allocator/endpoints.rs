@@ -117,11 +117,7 @@ pub fn network_missing_vip<'a>(state: &'a State, service: &Service) -> Option<&'
 fn vip_blocks(network: &Network, is_ipv4: bool) -> impl Iterator<Item = IpSubnet> {
     let of_family =
         network.subnets.iter().filter(move |subnet| subnet.is_ipv4() == is_ipv4 && !network.spec.is_shared_link());
-    // Skip an IPv6 VIP block that overlaps a node's block. Nodes keep the blocks that they leased before IPv6 VIPs were
-    // introduced.
-    let is_ours =
-        move |part: &IpSubnet| is_ipv4 || !network.leases.values().flatten().any(|block| block.overlaps(part));
-    of_family.filter_map(|subnet| vip_block(&network.spec.ipam.range_of(*subnet))).filter(is_ours)
+    of_family.filter_map(|subnet| vip_block(&network.spec.ipam.range_of(*subnet)))
 }
 
 /// Returns the service's current VIP for this network and address family if it is still valid. Otherwise allocates a

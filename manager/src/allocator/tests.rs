@@ -374,6 +374,13 @@ fn retried_job_is_not_assigned_before_its_worker_has_a_lease() {
     world.reconcile();
 
     world.exit(&world.task("migrate"), model::TaskState::Failed, 1);
+
+    // A retry overtakes the release of the lease.
+    let mut raced = world.clone();
+    let release = super::allocate(&raced.state, &crate::dirty_set::DirtySet::everything());
+    raced.up_with(stack([job.clone()]), |apply| apply.start_stopped = true).unwrap();
+    assert!(matches!(raced.try_apply(release), Err(crate::state::ApplyError::Stale { .. })));
+
     world.reconcile();
     assert!(!net(&world, NET).leases.contains_key(&node(9)));
 

@@ -167,22 +167,16 @@ fn recover(database: &Database, path: &Path) -> Result<Wal, Error> {
     let known = || {
         let transaction = database.begin_write()?;
         let generation = transaction.open_table(WAL_GENERATION)?.get(())?.map(|generation| generation.value());
-        let last = transaction.open_table(LOG)?.last()?.map(|(index, _)| index.value());
         let is_registered = transaction.open_table(WAL_REGISTERED)?.get(())?.is_some();
-        Ok::<_, redb::Error>((generation, last, is_registered))
+        Ok::<_, redb::Error>((generation, is_registered))
     };
-    let (generation, last, is_registered) = known().map_err(|error| Error::database(path, error))?;
+    let (generation, is_registered) = known().map_err(|error| Error::database(path, error))?;
     let file = path.with_extension("intake");
     let mut pending = Pending::default();
     generation
         .map_or(Ok(Vec::new()), |generation| wal::read(&file, generation, is_registered))?
         .into_iter()
         .for_each(|record| pending.add(record));
-    // Discard stale WAL entries: an older release without WAL support has since written the same indexes to the
-    // database.
-    if pending.entries.first().is_some_and(|(first, _)| Some(*first) <= last) {
-        pending = Pending::default();
-    }
     let generation = generation.unwrap_or(0) + 1;
     commit(database, &pending, Some(generation), &[]).map_err(|error| Error::database(path, error))?;
     if is_registered {
