@@ -193,10 +193,7 @@ impl AuthProxyLayer {
                 Some(leader) if authz::needs_dedicated_connection(&path) => {
                     self.forward_dedicated(&leader, add_forwarding_headers(request, &origin)?).await
                 }
-                Some(leader) => self
-                    .forward(&leader, add_forwarding_headers(request, &origin)?)
-                    .await
-                    .map_err(LeaderUnavailable::into_status),
+                Some(leader) => self.forward_stream(leader, add_forwarding_headers(request, &origin)?).await,
             }?;
             return Ok(match permit.filter(|_| authz::counts_until_closed(&path)) {
                 Some(permit) => response.map(|body| node_proxy::until(body, permit.hold())),

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use tokio::sync::watch;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::AuthProxyLayer;
+use super::{AuthProxyLayer, Body, LeaderUnavailable, Leadership, Request, Response, node_proxy};
 use crate::liveness::Timing;
 
 /// The connect and keepalive timeout in a small cluster.
@@ -22,7 +23,33 @@ pub(super) struct LeaderChannel {
     attempt: Shared<Connecting>,
 }
 
+/// Waits until a manager other than `leader` leads, and returns the error for the streams to the former one.
+async fn wait_for_successor(mut leadership: watch::Receiver<Leadership>, leader: String) -> Status {
+    let is_replaced = |now: &Leadership| match now {
+        Leadership::Follower { leader: now } => now.as_ref().is_some_and(|now| *now != leader),
+        Leadership::Leader { .. } | Leadership::Stopped { .. } => true,
+    };
+    // An error means that Raft has stopped.
+    let _ = leadership.wait_for(is_replaced).await;
+    Status::unavailable("the leader changed")
+}
+
 impl AuthProxyLayer {
+    /// Forwards a stream until another leader is elected. A leader that loses power closes no connection, and a node's
+    /// lease could expire before the keepalive ends its session.
+    pub(super) async fn forward_stream(
+        &self,
+        leader: String,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Status> {
+        let mut replaced = Box::pin(wait_for_successor(self.shared.store.leadership(), leader.clone()));
+        let reply = tokio::select! {
+            reply = self.forward(&leader, request) => reply.map_err(LeaderUnavailable::into_status)?,
+            status = &mut replaced => return Err(status),
+        };
+        Ok(reply.map(|body| node_proxy::until(body, replaced)))
+    }
+
     pub(super) fn clear_leader_channel(&self) {
         *self.shared.leader.lock() = None;
     }
@@ -48,5 +75,24 @@ impl AuthProxyLayer {
 
     fn timeout(&self) -> Duration {
         Timing::of(&self.shared.store.snapshot()).reconnect_window.max(CONNECT_TIMEOUT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forwarded_stream_ends_only_when_another_manager_leads() {
+        let follows = |leader: Option<&str>| Leadership::Follower { leader: leader.map(Into::into) };
+        for (now, ends) in [
+            (follows(Some("old")), false),
+            (follows(None), false),
+            (follows(Some("new")), true),
+            (Leadership::Leader { term: 2 }, true),
+        ] {
+            let leadership = watch::Sender::new(now);
+            assert_eq!(wait_for_successor(leadership.subscribe(), "old".into()).now_or_never().is_some(), ends);
+        }
     }
 }
