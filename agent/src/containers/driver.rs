@@ -275,7 +275,7 @@ impl ContainerManagerInner {
             }
         };
         let volumes = self.share_volumes(id).await;
-        let attach = self.take_attach_hook(id);
+        let attach = self.unless_shut_down(id, self.take_attach_hook(id));
         let started = match self.namespace_owners(&record) {
             Ok(peers) => self.executor.start(&record, peers, generation, self.db.checkpoint(), attach).await,
             Err(error) => Err(error.into()),

@@ -1,13 +1,15 @@
 //! Stops tasks while the disk has failed. Their shims may then be unable to send a signal or record an exit (ADR 82).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 
 use model::ContainerId;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::ContainerManager;
 use super::index::IndexKey;
+use super::{AttachHook, ContainerManager, ContainerManagerInner};
+use crate::Error;
 use crate::task::{DesiredState, Event};
 
 /// The progress of stopping one container without its shim.
@@ -35,12 +37,17 @@ impl ContainerManager {
         for record in stopping {
             let stop =
                 stops.entry(record.id).or_insert_with(|| ForcedStop { since: Instant::now(), killed: BTreeSet::new() });
-            let processes = self.shared.executor.cgroup(&record).processes();
 
-            if processes.is_subset(&stop.killed) {
-                if let Some(entry) = self.shared.state.lock().entries.get_mut(&record.id) {
-                    entry.machine.confirm_shutdown();
-                }
+            // Under the lock, a start either has its process in the cgroup, or has yet to pass `unless_shut_down`.
+            let mut state = self.shared.state.lock();
+            let processes = self.shared.executor.cgroup(&record).processes();
+            let is_gone = processes.is_subset(&stop.killed);
+            if is_gone && let Some(entry) = state.entries.get_mut(&record.id) {
+                entry.machine.confirm_shutdown();
+            }
+            drop(state);
+
+            if is_gone {
                 self.shared.dispatch(record.id, Event::Tick);
             } else if stop.since.elapsed() >= record.spec.stop_grace() {
                 for pid in processes.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
@@ -50,5 +57,20 @@ impl ContainerManager {
                 stop.killed = processes;
             }
         }
+    }
+}
+
+impl ContainerManagerInner {
+    /// Extends the hook that runs between the creation of a container's process and the start of its command. A start
+    /// that was blocked on the disk fails there if its task has been reported as shut down.
+    pub(super) fn unless_shut_down(self: &Arc<Self>, id: ContainerId, hook: AttachHook) -> AttachHook {
+        let shared = self.clone();
+        Box::new(move |bundle| {
+            if shared.state.lock().entries.get(&id).is_some_and(|entry| entry.machine.is_shut_down()) {
+                let what = "was not ready until after the task had been shut down".into();
+                return Box::pin(std::future::ready(Err(Error::Shim { container: id.short(), what })));
+            }
+            hook(bundle)
+        })
     }
 }

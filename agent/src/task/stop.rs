@@ -38,11 +38,19 @@ impl StateMachine {
     }
 
     /// Ends a task that should stop and whose processes are gone, although its exit cannot be recorded. A start in
-    /// progress could still run the container, so such a task does not end.
+    /// progress must then check [`is_shut_down`](Self::is_shut_down).
     pub fn confirm_shutdown(&mut self) {
-        let is_ending = matches!(self.desired_state, DesiredState::Shutdown | DesiredState::Remove { .. });
-        if is_ending && self.state != ContainerState::Starting {
+        if self.is_ending() {
             self.advance(TaskState::Shutdown);
         }
+    }
+
+    /// Returns whether the task has ended as ordered, so that its replacement may be running.
+    pub fn is_shut_down(&self) -> bool {
+        self.is_ending() && self.task_state == TaskState::Shutdown
+    }
+
+    fn is_ending(&self) -> bool {
+        matches!(self.desired_state, DesiredState::Shutdown | DesiredState::Remove { .. })
     }
 }

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use crate::cluster::{deploy, node_ls, start, task_nodes, with_busybox};
 use crate::hosts::Cluster;
+use crate::volume_moves::ok;
 
 /// Waits until the three hosts have these conditions. Memory pressure is ignored, because it depends on the machine.
 fn wait_for_conditions(cluster: &Cluster, expected: [&str; 3]) {
@@ -93,6 +94,38 @@ fn singleton_leaves_a_drained_node_whose_disk_rejects_writes() {
 
     cluster.host(3).run(&["umount", "--lazy", &probed]);
     wait_for_conditions(&cluster, [""; 3]);
+}
+
+#[test]
+fn writer_whose_start_hangs_on_a_failed_disk_moves_and_never_runs() {
+    let mut cluster = start(3);
+    with_busybox(&cluster);
+    cluster.form(1, 2);
+    let (first, third) = (cluster.host(1), cluster.host(3));
+    let create = "service create -q --name db --label io.orca.volume.cache=true --mount src=data,dst=/d \
+                  --constraint node.role==worker --restart-delay 1s --stop-grace-period 0s busybox sh -c";
+    let script = "echo started >>/d/log; until rm /d/stop; do sleep 0.1; done";
+    ok(first, "node update --availability pause host2");
+    first.ok(&Vec::from_iter(create.split(' ').chain([script])));
+    ok(first, "node update --availability active host2");
+
+    // The restart hangs while another process has the shim's lock.
+    let id = ok(third, "ps -q --no-trunc").trim().to_owned();
+    let data = third.data_dir().join("volumes/data/_data");
+    let lock = third.data_dir().join("containers").join(&id).join(model::shim::LOCK_FILE);
+    let lock = std::fs::File::options().write(true).open(lock).unwrap();
+    std::fs::write(data.join("stop"), "").unwrap();
+    rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::LockExclusive).unwrap();
+
+    let probed = third.data_dir().join("daemon.lock").display().to_string();
+    third.run(&["mount", "-o", "bind,ro", &probed, &probed]);
+    cluster.wait_for("the disk has failed", || ok(first, "node ls --format {{.Conditions}}").contains("DiskFailed"));
+    ok(first, "node drain --timeout 40s host3");
+
+    drop(lock);
+    cluster.wait_for("the start has failed", || third.ok(&["inspect", &id]).contains("had been shut down"));
+    assert_eq!(std::fs::read_to_string(data.join("log")).unwrap(), "started\n");
+    third.run(&["umount", "--lazy", &probed]);
 }
 
 #[test]

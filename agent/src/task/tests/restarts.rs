@@ -159,3 +159,17 @@ fn stopping_the_container_of_a_swarm_task_ends_the_task() {
     assert_eq!(harness.exited(143), []);
     assert_eq!(harness.machine.task_state(), TaskState::Shutdown);
 }
+
+#[test]
+fn task_that_hangs_in_its_start_can_be_shut_down_and_is_not_restarted() {
+    let mut harness = Harness::new(policy(RestartCondition::Always), DesiredState::Run);
+    harness.step(Event::Tick);
+    assert_eq!(harness.step(Event::Prepared), [Action::Start { generation: 1 }]);
+    harness.machine.confirm_shutdown();
+    assert_eq!(harness.machine.task_state(), TaskState::Starting);
+
+    harness.step(Event::SetDesiredState(DesiredState::Shutdown));
+    harness.machine.confirm_shutdown();
+    assert!(harness.machine.is_shut_down());
+    assert_eq!(harness.step(Event::StartFailed { generation: 1, code: 128, error: String::new() }), []);
+}
