@@ -1,12 +1,12 @@
 //! Starts and follows volume moves, for `orca volume move` and `orca node drain`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::control::{ListServicesRequest, ListTasksRequest, MoveVolumeRequest};
 use explain::volumes::ClusterVolumes;
-use model::{ClusterVolume, MovePhase, NodeId, NodeState, Task, TaskState, VolumeMove};
+use model::{ClusterVolume, Health, MovePhase, NodeId, NodeState, ServiceId, Task, TaskState, VolumeMove};
 use tonic::{Code, Status};
 
 use crate::client::Client;
@@ -17,6 +17,9 @@ use crate::output::progress;
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the command waits for the tasks to run after their volume has moved.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Replicas, by service and slot number.
+pub type Slots = BTreeSet<(ServiceId, u32)>;
 
 /// Repeats an idempotent request during leader elections and daemon restarts, and after a conflicting change.
 pub async fn persistently<T>(mut request: impl AsyncFnMut() -> Result<T, Status>) -> Result<T> {
@@ -47,8 +50,8 @@ pub async fn start(client: &mut Client, copy: &ClusterVolume, target: Option<Nod
     Ok(persistently(async || client.control.move_volume(request.clone()).await).await?.into_inner().try_into()?)
 }
 
-/// Shows the progress of a move until its tasks run on the target.
-pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<()> {
+/// Shows the progress of a move until it ends, and returns the volumes of its two nodes.
+pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<ClusterVolumes> {
     let (names, mut shown) = (started.names(), String::new());
     let lost =
         |error| Error::NotConverged(format!("{error}\nThe move of {names} continues: see `orca volume ls --cluster`"));
@@ -79,15 +82,44 @@ pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<()> {
         tokio::time::sleep(POLL_INTERVAL).await;
     };
     progress::done("Volume", &names, &format!("Moved to {}", cluster.node_name(started.target)));
-    wait_for_tasks(client, &cluster, started).await
+    Ok(cluster)
 }
 
 /// Returns whether a task has reached the state that its service wants.
-pub fn is_settled(task: &Task) -> bool {
+fn is_settled(task: &Task) -> bool {
     task.status.is_serving() || task.status.state == TaskState::Complete || task.intent.stopped
 }
 
-async fn wait_for_tasks(client: &mut Client, cluster: &ClusterVolumes, moved: &VolumeMove) -> Result<()> {
+/// Returns whether a task has settled. In a slot that was `failing` before, having a node is enough.
+pub fn has_arrived(task: &Task, failing: &Slots) -> bool {
+    is_settled(task) || task.node.is_some() && failing.contains(&(task.service, task.slot))
+}
+
+fn is_failing(task: &Task) -> bool {
+    let container = task.status.container.as_ref();
+    let has_failed = task.failed_attempts > 0
+        || task.status.state.is_terminal()
+        || container.is_some_and(|it| it.restart_count > 0 || it.health == Health::Unhealthy);
+    has_failed && !is_settled(task) || task.status.is_crash_looping(crate::clock::now())
+}
+
+/// Returns the slots on `node` whose tasks all fail. Moving them is not expected to repair them.
+pub async fn failing_slots(client: &mut Client, node: NodeId) -> Result<Slots> {
+    let request = ListTasksRequest { nodes: vec![node.to_string()], whole_slots: true, ..Default::default() };
+    let (tasks, _) = list_tasks(client, &request).await?;
+
+    let (failing, working): (Vec<Task>, Vec<Task>) = tasks.into_iter().filter(Task::is_live).partition(is_failing);
+    let slots = |tasks: &[Task]| Slots::from_iter(tasks.iter().map(|task| (task.service, task.slot)));
+    Ok(&slots(&failing) - &slots(&working))
+}
+
+/// Waits until the tasks of a finished move have [arrived](has_arrived) on the target.
+pub async fn wait_for_tasks(
+    client: &mut Client,
+    cluster: &ClusterVolumes,
+    moved: &VolumeMove,
+    failing: &Slots,
+) -> Result<()> {
     let copies =
         cluster.copies.iter().filter(|copy| copy.node == moved.target && moved.volumes.contains_key(&copy.name));
     let names = copies.clone().flat_map(|copy| &copy.users).map(|user| user.service.clone()).collect();
@@ -106,8 +138,9 @@ async fn wait_for_tasks(client: &mut Client, cluster: &ClusterVolumes, moved: &V
         let (tasks, waiting) = list_tasks(client, &request).await?;
         let users = || tasks.iter().filter(is_user).filter(|task| task.is_live());
         // The slot of a paused update also has a failed task.
-        let is_served =
-            |task: &Task| users().any(|it| (it.service, it.slot) == (task.service, task.slot) && is_settled(it));
+        let is_served = |task: &Task| {
+            users().any(|it| (it.service, it.slot) == (task.service, task.slot) && has_arrived(it, failing))
+        };
         let Some(task) = users().find(|task| !is_served(task)) else { return Ok(()) };
         let reason = task.status.error.as_ref().or(waiting.get(&task.id.to_string()));
         let reason = reason.map_or_else(String::new, |reason| format!(" ({reason})"));

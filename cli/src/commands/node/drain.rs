@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use api::control::ListTasksRequest;
 use explain::volumes::ClusterVolumes;
-use model::{Availability, ClusterVolume, Node, NodeSpec, ServiceId, Task};
+use model::{Availability, ClusterVolume, Node, NodeSpec, Task};
 
 use super::update::update_spec;
 use crate::client::{Client, DaemonTarget};
-use crate::commands::volume_move::{self, POLL_INTERVAL, is_settled, list_tasks, persistently};
+use crate::commands::volume_move::{self, POLL_INTERVAL, Slots, has_arrived, list_tasks, persistently};
 use crate::error::{Error, Result};
 use crate::opts::flags;
 use crate::output::{format, progress};
@@ -38,7 +38,8 @@ pub async fn drain(host: &DaemonTarget, args: Args) -> Result<()> {
         .await?
         .find(&args.node)?
         .clone();
-    let mut drain = Drain { client, node, slots: BTreeSet::new(), waiting: BTreeMap::new() };
+    let failing = volume_move::failing_slots(&mut client, node.id).await?;
+    let mut drain = Drain { client, node, failing, slots: BTreeSet::new(), waiting: BTreeMap::new() };
     let timeout = args.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(Duration::MAX);
     match tokio::time::timeout(timeout, drain.run(args.move_volumes)).await {
         Ok(done) => done?,
@@ -52,7 +53,9 @@ struct Drain {
     client: Client,
     node: Node,
     /// The slots that have to leave the node.
-    slots: BTreeSet<(ServiceId, u32)>,
+    slots: Slots,
+    /// The slots that were failing before the drain.
+    failing: Slots,
     /// The state of everything that the command waits for, by kind and name.
     waiting: BTreeMap<(&'static str, String), String>,
 }
@@ -124,7 +127,10 @@ impl Drain {
             }
             let moving = volume_move::start(&mut self.client, &copy, None).await?;
             self.waiting = [(("Volume", moving.names()), "Moving, which continues in the background".into())].into();
-            volume_move::follow(&mut self.client, &moving).await?;
+            let cluster = volume_move::follow(&mut self.client, &moving).await?;
+
+            self.waiting = [(("Volume", moving.names()), "Moved, but its tasks are not running yet".into())].into();
+            volume_move::wait_for_tasks(&mut self.client, &cluster, &moving, &self.failing).await?;
             moved.extend(moving.volumes.into_keys());
         }
         self.waiting.clear();
@@ -149,7 +155,8 @@ impl Drain {
             let (tasks, reasons) = self.tasks().await?;
             self.note_slots(&tasks);
             let is_here = |task: &Task| task.node == Some(self.node.id);
-            let served = tasks.iter().filter(|task| task.is_live() && !is_here(task) && is_settled(task));
+            let served =
+                tasks.iter().filter(|task| task.is_live() && !is_here(task) && has_arrived(task, &self.failing));
             let served: BTreeSet<_> = served.map(|task| (task.service, task.slot)).collect();
             let mut waiting = BTreeMap::new();
             for task in tasks.iter().filter(|task| !task.is_compose_container()) {

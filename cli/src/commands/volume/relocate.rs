@@ -6,7 +6,7 @@ use explain::volumes::ClusterVolumes;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::cluster_volumes::find_copy;
 use crate::commands::node;
-use crate::commands::volume_move::{follow, persistently, start};
+use crate::commands::volume_move::{failing_slots, follow, persistently, start, wait_for_tasks};
 use crate::error::{Error, Result};
 use crate::output::{format, progress};
 
@@ -48,9 +48,11 @@ pub async fn run(host: &DaemonTarget, args: MoveArgs) -> Result<()> {
             progress::done("Volume", &copy.name, &format!("Already on {}", copy.hostname))
         }
         (Some(_), _) => {
+            let failing = failing_slots(&mut client, copy.node).await?;
             let moving = start(&mut client, copy, target).await?;
             if !args.detach {
-                follow(&mut client, &moving).await?;
+                let moved = follow(&mut client, &moving).await?;
+                wait_for_tasks(&mut client, &moved, &moving, &failing).await?;
             }
         }
     }
