@@ -52,6 +52,7 @@ impl Draft<'_> {
         let mut ids = apply.ids;
         model::check_project_name(&apply.stack.name)?;
         super::validate_stack::check_members(&apply.stack)?;
+        self.check_same_kind(&apply.stack)?;
         if let Some(expected_version) = apply.expected_version {
             self.check_unchanged(&apply.stack, expected_version)?;
         }

@@ -42,6 +42,25 @@ fn check_unique<'a>(kind: &'static str, names: impl Iterator<Item = &'a str>) ->
 }
 
 impl Draft<'_> {
+    /// Rejects a stack that declares a service of the Compose project with the same name, and the reverse.
+    pub(super) fn check_same_kind(&self, stack: &Stack) -> Result<(), ApplyError> {
+        let name = &stack.name;
+        let clash = stack.services.iter().find(|spec| {
+            let held = self.state.service_of_stack(name, spec.key()).map(|service| &service.spec);
+            held.is_some_and(|it| it.name != spec.name && it.uses_rolling_updates() != spec.uses_rolling_updates())
+        });
+        let Some(spec) = clash else { return Ok(()) };
+
+        let (kind, holder, removal) = if spec.uses_rolling_updates() {
+            ("stack", "Compose project", "down -p")
+        } else {
+            ("project", "stack", "stack rm")
+        };
+        let reason =
+            format!("a {holder} has the same name; remove it with `orca {removal} {name}`, or choose another name");
+        Err(ApplyError::Invalid { kind, name: name.clone(), reason })
+    }
+
     /// Rejects dependency cycles, because services in a cycle would wait for each other forever when starting or being
     /// removed.
     pub(super) fn check_dependencies(&self, stack: &str) -> Result<(), ApplyError> {
@@ -87,7 +106,7 @@ fn find_cycle_edge<'a>(blocked: &BTreeMap<&'a str, String>) -> Option<(&'a str, 
 mod tests {
     use model::{DependencyCondition, ServiceSpec, Stack, StackMember};
 
-    use crate::test_fixture::{TestCluster, config, dependency, network, secret, service, stack};
+    use crate::test_fixture::{TestCluster, config, dependency, network, rolling, secret, service, stack};
 
     fn deploy_error(stack: Stack) -> String {
         TestCluster::new(1).up(stack).unwrap_err().to_string()
@@ -98,6 +117,20 @@ mod tests {
         let on = |other: &&str| ((*other).to_owned(), dependency(DependencyCondition::ServiceStarted));
         spec.depends_on = others.iter().map(on).collect();
         spec
+    }
+
+    #[test]
+    fn stack_and_project_cannot_share_a_name() {
+        let of_stack = || ServiceSpec { name: "shop_db".into(), ..rolling("db", |_| ()) };
+        for (first, second, advice) in
+            [(service("db"), of_stack(), "`orca down -p shop`"), (of_stack(), service("db"), "`orca stack rm shop`")]
+        {
+            let mut world = TestCluster::new(1);
+            world.up(stack([first])).unwrap();
+
+            let error = world.up(stack([second])).unwrap_err().to_string();
+            assert!(error.contains(advice), "{error}");
+        }
     }
 
     #[test]
