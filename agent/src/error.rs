@@ -104,7 +104,7 @@ pub enum Error {
     #[error("volume {0} is being moved between nodes: try again when the move has finished")]
     VolumeMoving(String),
     #[error(
-        "volume {name} is in use by service {services}: remove the service, or first give up its data with `orca volume rm --cluster --accept-data-loss {name}` on a manager"
+        "volume {name} is in use by service {services}: remove the service first. For a global service, removing the mount is enough. For any other, you can give up its data with `orca volume rm --cluster --accept-data-loss {name}` on a manager"
     )]
     VolumeBound { name: String, services: String },
     #[error("volume {volume} has no snapshot named {name}: see `orca volume snapshot ls {volume}`")]

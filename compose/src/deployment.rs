@@ -64,7 +64,11 @@ impl Deployment {
         // Close the progress display, which would otherwise overwrite the URLs.
         drop(self.progress);
         let routed = self.stack.services.iter().filter(|spec| !spec.routes.is_empty());
-        routes::report_urls(session, routed.map(|spec| spec.name.clone()).collect()).await;
+        let routed = Vec::from_iter(routed.map(|spec| spec.name.clone()));
+        if until_serving {
+            routes::wait_for_proxies(session, routed.clone()).await;
+        }
+        routes::report_urls(session, routed).await;
         Ok(())
     }
 

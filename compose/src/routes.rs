@@ -68,7 +68,8 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
 impl RouteTable {
     /// Fetches the routes of the services with these full names, or all routes if there are no names.
     pub async fn fetch(session: &Session, services: Vec<String>) -> Result<Self> {
-        Ok(session.control().list_routes(ListRoutesRequest { services }).await?.into_inner().try_into()?)
+        let request = ListRoutesRequest { services, wait_for_proxies: false };
+        Ok(session.control().list_routes(request).await?.into_inner().try_into()?)
     }
 
     /// Describes each certificate and proxy that has failed, as a phrase that follows the word "the".
@@ -114,6 +115,17 @@ pub(crate) async fn check_conflicts(session: &Session, project: &Project, reques
     match session.control().plan(PlanRequest { change: Some(Change::ApplyStack(request)), save: false }).await {
         Err(status) if RejectedSetting::from_status(&status).is_some() => Err(locate_rejection(project, status.into())),
         _ => Ok(()),
+    }
+}
+
+/// Waits until the proxy of every responsive node has the current routes and tasks of the services with these full
+/// names. A failed request is only a warning, because the deployment has already succeeded.
+pub async fn wait_for_proxies(session: &Session, services: Vec<String>) {
+    if services.is_empty() {
+        return;
+    }
+    if let Err(status) = session.control().list_routes(ListRoutesRequest { services, wait_for_proxies: true }).await {
+        session.reporter().warn(&format!("cannot wait for the proxies: {}", status.message()));
     }
 }
 

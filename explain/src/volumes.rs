@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::client::Connection;
 use api::control::ListClusterVolumesRequest;
 use docker_api::convert::human::{self, natural_key};
-use model::{ClusterVolume, MoveOutcome, MovePhase, Node, NodeId, NodeState, VolumeMove};
+use model::{ClusterVolume, MoveOutcome, MovePhase, Node, NodeId, NodeState, VolumeMove, VolumeUser};
 
 /// The named local volumes of a cluster, whether or not a service uses them.
 pub struct ClusterVolumes {
@@ -14,6 +14,10 @@ pub struct ClusterVolumes {
     pub copies: Vec<ClusterVolume>,
     /// The moves in progress and the most recently finished ones.
     pub moves: Vec<VolumeMove>,
+    /// The global services that use each copy. They are not bound to it, so it does not move with them.
+    global_users: BTreeMap<(NodeId, String), Vec<VolumeUser>>,
+    /// The volumes that may have a newer copy than the one in use.
+    conflicts: Vec<String>,
 }
 
 impl ClusterVolumes {
@@ -46,7 +50,20 @@ impl ClusterVolumes {
             }));
         }
         copies.sort_by(|a, b| (natural_key(&a.name), &a.hostname).cmp(&(natural_key(&b.name), &b.hostname)));
-        Ok(Self { nodes: nodes.into_iter().map(|node| (node.id, node)).collect(), copies, moves })
+
+        let mut global_users: BTreeMap<_, Vec<VolumeUser>> = BTreeMap::new();
+        for copy in records.global {
+            let copy = ClusterVolume::try_from(copy)?;
+            global_users.entry((copy.node, copy.name)).or_default().extend(copy.users);
+        }
+
+        let nodes = nodes.into_iter().map(|node| (node.id, node)).collect();
+        Ok(Self { nodes, copies, moves, global_users, conflicts: records.conflicts })
+    }
+
+    /// Returns the slots that are bound to a copy, followed by the global services that use it.
+    pub fn users<'a>(&'a self, copy: &'a ClusterVolume) -> impl Iterator<Item = &'a VolumeUser> {
+        copy.users.iter().chain(self.global_users.get(&(copy.node, copy.name.clone())).into_iter().flatten())
     }
 
     /// Returns the name of a node, or its ID if it has been removed.
@@ -59,7 +76,7 @@ impl ClusterVolumes {
         self.moves.iter().find(|it| it.involves(copy.node) && it.volumes.contains_key(&copy.name))
     }
 
-    /// Returns `available`, `missing`, `disk failed`, `node down` or `node removed`.
+    /// Returns `available`, `conflict`, `missing`, `disk failed`, `node down` or `node removed`.
     pub fn status(&self, copy: &ClusterVolume) -> &'static str {
         match self.nodes.get(&copy.node) {
             None => "node removed",
@@ -68,6 +85,7 @@ impl ClusterVolumes {
             Some(node) if copy.id.is_some() && node.description.volume_ids.get(&copy.name) != copy.id.as_ref() => {
                 "missing"
             }
+            Some(_) if self.conflicts.contains(&copy.name) => "conflict",
             Some(_) => "available",
         }
     }

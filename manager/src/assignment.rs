@@ -7,7 +7,7 @@ mod retarget;
 mod routes;
 mod shared;
 mod tracker;
-mod volumes;
+pub(crate) mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -263,10 +263,12 @@ fn static_addresses(state: &State, network: &Network) -> Vec<IpAddr> {
 
 /// Returns an endpoint with only the service's metadata: no networks, ports or backends.
 fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
+    let serving = service.serving().filter(|serving| serving.spec.labels != service.spec.labels);
     ServiceEndpoint {
         service: service.id,
         name: service.spec.name.clone(),
         labels: service.spec.labels.clone(),
+        serving_labels: serving.map(|serving| (serving.spec_version, serving.spec.labels.clone())),
         stack: service.spec.stack.clone(),
         mode: service.spec.endpoint_mode,
         networks: Vec::new(),

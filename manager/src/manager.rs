@@ -198,6 +198,7 @@ impl Manager {
         ControlServer::new(ControlApi::new(
             self.store.clone(),
             self.nodes.clone(),
+            self.acks.clone(),
             self.signers.clone(),
             self.imports.clone(),
         ))

@@ -83,6 +83,9 @@ pub struct ServiceEndpoint {
     /// The service's labels, used to expand templates in its task specs.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    /// The spec version and the labels of the serving revision, while a candidate has other labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serving_labels: Option<(u64, BTreeMap<String, String>)>,
     /// The stack that the service belongs to, and the service's key in that stack. The key is also the service's short
     /// name.
     pub stack: Option<StackMember>,
@@ -113,9 +116,17 @@ pub struct ServiceEndpoint {
 }
 
 impl ServiceEndpoint {
+    /// Returns the service labels that apply to the tasks of `spec_version`.
+    pub fn labels_for(&self, spec_version: u64) -> &BTreeMap<String, String> {
+        match &self.serving_labels {
+            Some((version, labels)) if *version == spec_version => labels,
+            _ => &self.labels,
+        }
+    }
+
     /// Returns the TCP ports of the service's containers to which the HTTP proxies connect.
     pub fn route_targets(&self) -> BTreeSet<u16> {
-        self.routes.iter().filter(|route| route.redirect.is_none()).map(|route| route.target).collect()
+        crate::route::targets(&self.routes)
     }
 
     /// Returns whether both endpoints route clients identically, that is, whether they are equal except for `version`.
@@ -124,6 +135,7 @@ impl ServiceEndpoint {
             service,
             name,
             labels,
+            serving_labels,
             stack,
             mode,
             networks,
@@ -136,6 +148,7 @@ impl ServiceEndpoint {
             version: _,
         } = self;
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
+            && *serving_labels == other.serving_labels
             && (routes, *canary) == (&other.routes, other.canary)
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)
             && (backends, orphaned_addresses) == (&other.backends, &other.orphaned_addresses)

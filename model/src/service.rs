@@ -82,7 +82,7 @@ impl ServiceSpec {
     }
 
     /// Returns whether changing the spec to `after` requires recreating the containers, because their configuration or
-    /// node would differ.
+    /// node would differ, or because they must listen on another port.
     pub fn needs_recreate(&self, after: &Self) -> bool {
         self.container != after.container
             || self.network != after.network
@@ -91,6 +91,7 @@ impl ServiceSpec {
             || self.force_update != after.force_update
             || self.singleton != after.singleton
             || self.container_ports() != after.container_ports()
+            || !after.required_ports().is_subset(&self.required_ports())
     }
 
     /// Returns the ports that each container publishes for itself, or `None` if the ports belong to the service.

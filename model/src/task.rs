@@ -1,6 +1,6 @@
 //! Tasks. A task assigns one version of a service's spec to one slot on one node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -204,6 +204,8 @@ pub struct TaskSpec {
     pub has_own_endpoint: bool,
     /// The ports that the container publishes. Empty unless it has its own endpoint.
     pub ports: Vec<PortSpec>,
+    /// The TCP ports on which the container must listen before it serves.
+    pub required_ports: BTreeSet<u16>,
 }
 
 impl From<&ServiceSpec> for TaskSpec {
@@ -213,6 +215,7 @@ impl From<&ServiceSpec> for TaskSpec {
             network: service.network.clone(),
             has_own_endpoint: service.endpoint_mode == EndpointMode::Container,
             ports: service.container_ports().unwrap_or_default().to_vec(),
+            required_ports: service.required_ports(),
         }
     }
 }

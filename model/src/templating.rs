@@ -37,7 +37,7 @@ impl TemplateContext {
             node_hostname: hostname.to_owned(),
             service_id: task.service.to_string(),
             service_name: service.map(|service| service.name.clone()).unwrap_or_default(),
-            service_labels: service.map(|service| service.labels.clone()).unwrap_or_default(),
+            service_labels: service.map(|service| service.labels_for(task.spec_version).clone()).unwrap_or_default(),
             task_id: task.id.to_string(),
             task_name: task.name.clone(),
             task_slot: task

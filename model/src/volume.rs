@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::volume_access::is_per_task;
-use crate::{ContainerSpec, MountSource, NodeId, Service, TemplateContext, VolumeId, has_shared_label};
+use crate::{
+    ContainerSpec, MountSource, NodeId, Service, ServiceSpec, Task, TemplateContext, VolumeId, has_shared_label,
+};
 
 /// The label that marks a volume, or all volumes of a service, as disposable if it is `true`. Such a volume does not
 /// affect placement, so a task may find it empty.
@@ -100,6 +102,8 @@ impl std::fmt::Display for VolumeUser {
 #[derive(Debug, Clone, Copy)]
 pub struct SlotVolume<'a> {
     service: &'a Service,
+    /// The revision that has the mount.
+    revision: &'a ServiceSpec,
     slot: u32,
     /// The volume's name before its templates are expanded.
     template: &'a str,
@@ -107,19 +111,40 @@ pub struct SlotVolume<'a> {
 }
 
 impl<'a> SlotVolume<'a> {
-    /// Returns the volumes of `container` that tie `slot` to a node.
+    /// Returns the volumes that tie the task's slot to a node, according to the task's own revision.
     ///
     /// Global services and Compose projects have none, because their tasks cannot change nodes. Caches, volumes that
     /// are not local and volumes that are named after a single task are also excluded.
-    pub fn all(service: &'a Service, container: &'a ContainerSpec, slot: u32) -> impl Iterator<Item = Self> {
+    pub fn of_task(service: &'a Service, task: &'a Task) -> impl Iterator<Item = Self> {
+        Self::mounted(service, service.spec_for(task.spec_version), &task.spec.container, task.slot)
+    }
+
+    /// Like [`of_task`](Self::of_task), for both revisions. A volume that both mount is returned twice.
+    pub fn of_slot(service: &'a Service, slot: u32) -> impl Iterator<Item = Self> {
+        let revisions = [&service.spec].into_iter().chain(service.serving().map(|serving| &serving.spec));
+        revisions.flat_map(move |revision| Self::mounted(service, revision, &revision.container, slot))
+    }
+
+    fn mounted(
+        service: &'a Service,
+        revision: &'a ServiceSpec,
+        container: &'a ContainerSpec,
+        slot: u32,
+    ) -> impl Iterator<Item = Self> {
         let is_cache =
             |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
         container.mounts.iter().filter_map(move |mount| {
             let MountSource::Volume { name: Some(template), spec, .. } = &mount.source else { return None };
-            let can_move = !service.spec.mode.is_global() && service.spec.placement.node.is_none();
-            let is_disposable = is_per_task(template) || is_cache(&spec.labels) || is_cache(&service.spec.labels);
-            let is_exclusive = mount.exclusive_volume().is_some() && !has_shared_label(&service.spec.labels);
-            (can_move && spec.is_local() && !is_disposable).then_some(Self { service, slot, template, is_exclusive })
+            let can_move = !service.spec.mode.is_global() && revision.placement.node.is_none();
+            let is_disposable = is_per_task(template) || is_cache(&spec.labels) || is_cache(&revision.labels);
+            let is_exclusive = mount.exclusive_volume().is_some() && !has_shared_label(&revision.labels);
+            (can_move && spec.is_local() && !is_disposable).then_some(Self {
+                service,
+                revision,
+                slot,
+                template,
+                is_exclusive,
+            })
         })
     }
 
@@ -168,7 +193,7 @@ impl<'a> SlotVolume<'a> {
             node_hostname,
             service_id: self.service.id.to_string(),
             service_name: self.service.spec.name.clone(),
-            service_labels: self.service.spec.labels.clone(),
+            service_labels: self.revision.labels.clone(),
             task_slot: self.slot.to_string(),
             ..TemplateContext::default()
         };

@@ -1,22 +1,49 @@
-//! Detects when a task without a health check begins to listen. It inspects the task's sockets instead of connecting,
-//! so the application sees nothing.
+//! Detects when a task begins to listen. It inspects the task's sockets instead of connecting, so the application
+//! sees nothing.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use model::{ContainerId, Protocol, Timestamp};
-use net::netlink::Connections;
+use net::netlink::{Connections, netns, read_netns_state};
 
 use super::ContainerManagerInner;
 use crate::offload::blocking;
 use crate::record::ContainerRecord;
-use crate::task::{Event, awaited_ports};
+use crate::task::{Event, LISTEN_TIMEOUT, awaited_ports};
 use crate::{Result, clock};
 
 /// The first interval between polls. It doubles up to [`MAX_POLL_INTERVAL`].
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The interval between polls after [`LISTEN_TIMEOUT`].
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The ports on which a run must listen.
+enum AwaitedPorts {
+    /// The TCP targets of its routes.
+    All(BTreeSet<u16>),
+    /// The targets of its published ports.
+    Any(Protocol, BTreeSet<u16>),
+}
+
+impl AwaitedPorts {
+    fn protocol(&self) -> Protocol {
+        match self {
+            Self::All(_) => Protocol::Tcp,
+            Self::Any(protocol, _) => *protocol,
+        }
+    }
+
+    fn are_in(&self, open: &BTreeSet<u16>) -> bool {
+        match self {
+            Self::All(ports) => ports.is_subset(open),
+            Self::Any(_, ports) => !ports.is_disjoint(open),
+        }
+    }
+}
 
 impl ContainerManagerInner {
     /// Reports a new or adopted run to the container's state machine, and later reports that the run listens.
@@ -28,49 +55,74 @@ impl ContainerManagerInner {
         started_at: Timestamp,
     ) {
         let id = record.id;
-        // A daemon restart must not take a serving task out of the load balancers.
-        let task = record.task.filter(|_| record.drains() && !record.status.is_serving());
-        let ports =
-            task.and_then(|task| awaited_ports(self.executor.networks().assignments().endpoints.get(&task.service)?));
-        let ports = ports
-            .filter(|_| self.state.lock().get_mut(id).is_ok_and(|entry| entry.machine.await_listener(clock::now())));
+        let ports = self.begin_listen_wait(record);
         self.dispatch(id, Event::Started { generation, pid, started_at });
-        let Some((protocol, ports)) = ports else { return };
+        let Some(ports) = ports else { return };
         let shared = self.clone();
         self.spawn(async move {
-            if let Err(error) = shared.poll_listeners(id, generation, protocol, &ports).await {
+            if let Err(error) = shared.poll_listeners(id, generation, &ports).await {
                 tracing::debug!(container = %id.short(), %error, "failed to list listening ports; not waiting for them");
             }
             shared.dispatch(id, Event::Listening { generation });
         });
     }
 
-    /// Returns once the run listens on one of `ports`, or its state machine has stopped waiting.
-    async fn poll_listeners(
-        &self,
-        id: ContainerId,
-        generation: u64,
-        protocol: Protocol,
-        ports: &BTreeSet<u16>,
-    ) -> Result<()> {
+    /// Makes the next run wait until it listens, if it has to. Returns the ports to wait for.
+    fn begin_listen_wait(&self, record: &ContainerRecord) -> Option<AwaitedPorts> {
+        // A daemon restart must not take a serving task out of the load balancers.
+        let task = record.task.filter(|_| record.drains() && !record.status.is_serving())?;
+        let published = self.executor.networks().assignments().endpoints.get(&task.service).and_then(awaited_ports);
+
+        let mut state = self.state.lock();
+        let machine = &mut state.get_mut(record.id).ok()?.machine;
+        if !record.required_ports.is_empty() {
+            machine.require_listener();
+            return Some(AwaitedPorts::All(record.required_ports.clone()));
+        }
+
+        let (protocol, ports) = published?;
+        machine.await_listener(clock::now()).then_some(AwaitedPorts::Any(protocol, ports))
+    }
+
+    /// Returns once the run listens on `ports`, or its state machine has stopped waiting.
+    async fn poll_listeners(&self, id: ContainerId, generation: u64, ports: &AwaitedPorts) -> Result<()> {
         let is_waiting = || {
             self.state
                 .lock()
                 .get(id)
                 .is_ok_and(|it| it.machine.generation() == generation && it.machine.is_awaiting_listener())
         };
+        let protocol = ports.protocol();
+        let started = Instant::now();
+
         let netns = self.executor.paths().netns(id, generation);
         let mut sockets = blocking("listing sockets", move || Ok(Connections::open(&netns)?)).await?;
         let mut interval = MIN_POLL_INTERVAL;
-        while is_waiting() {
+        while is_waiting() && started.elapsed() < LISTEN_TIMEOUT {
             let (open, same) =
                 blocking("listing sockets", move || Ok((sockets.listening_ports(protocol)?, sockets))).await?;
-            if !open.is_disjoint(ports) {
-                break;
+            if ports.are_in(&open) {
+                return Ok(());
             }
             tokio::time::sleep(interval).await;
             (sockets, interval) = (same, (interval * 2).min(MAX_POLL_INTERVAL));
         }
+        drop(sockets);
+
+        while is_waiting() {
+            let netns = self.executor.paths().netns(id, generation);
+            if ports.are_in(&blocking("listing sockets", move || ports_in_proc(&netns, protocol)).await?) {
+                break;
+            }
+            tokio::time::sleep(SLOW_POLL_INTERVAL).await;
+        }
         Ok(())
     }
+}
+
+/// Returns the same ports as [`Connections::listening_ports`]. It is slower, but needs no kernel module.
+fn ports_in_proc(namespace: &Path, protocol: Protocol) -> Result<BTreeSet<u16>> {
+    let listeners = netns::within(namespace, read_netns_state)?.listeners.into_iter();
+    let reachable = listeners.filter(|(found, at)| *found == protocol && !at.ip().to_canonical().is_loopback());
+    Ok(reachable.map(|(_, at)| at.port()).collect())
 }

@@ -63,6 +63,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         spec,
         network,
         ports,
+        required_ports,
         auto_remove,
         publish_all,
         address_version,
@@ -86,6 +87,7 @@ pub fn container(record: &ContainerRecord) -> Vec<u8> {
         spec: Some(spec.into()),
         network: Some(network.into()),
         ports: ports.into_iter().map(Into::into).collect(),
+        required_ports: required_ports.into_iter().map(Into::into).collect(),
         auto_remove,
         task: task.map(
             |TaskRef { task, service, slot, spec_version, volumes_since, fence: fencing_token, has_own_endpoint }| {
@@ -129,6 +131,7 @@ pub fn read_container(wire: wire::ContainerRecord) -> DecodeResult<ContainerReco
         spec: wire.spec.ok_or_else(|| missing("spec"))?.try_into()?,
         network: wire.network.ok_or_else(|| missing("network"))?.try_into()?,
         ports: all(wire.ports)?,
+        required_ports: wire.required_ports.into_iter().filter_map(|port| port.try_into().ok()).collect(),
         auto_remove: wire.auto_remove,
         publish_all: wire.publish_all,
         address_version: wire.address_version,

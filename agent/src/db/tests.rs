@@ -35,6 +35,7 @@ pub(crate) fn record() -> ContainerRecord {
             name: None,
             snat: false,
         }],
+        required_ports: Default::default(),
         auto_remove: true,
         publish_all: false,
         address_version: 0,

@@ -59,8 +59,9 @@ fn is_listening(listener: &TcpListener) -> bool {
     sockopt::socket_acceptconn(listener) == Ok(true)
 }
 
-/// Listens on `port` of all IPv4 addresses and, if the kernel has IPv6, all IPv6 addresses.
-pub fn listen(port: u16) -> io::Result<TcpListener> {
+/// Binds `port` of all IPv4 addresses and, if the kernel has IPv6, all IPv6 addresses. Until the socket listens, it
+/// does not keep the proxy from using the port.
+pub fn bind(port: u16) -> io::Result<OwnedFd> {
     let open = |family| socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None);
     let (socket, address) = match open(AddressFamily::INET6) {
         Err(Errno::AFNOSUPPORT) => (open(AddressFamily::INET)?, IpAddr::from(Ipv4Addr::UNSPECIFIED)),
@@ -71,12 +72,17 @@ pub fn listen(port: u16) -> io::Result<TcpListener> {
     }
     sockopt::set_socket_reuseaddr(&socket, true)?;
     rustix::net::bind(&socket, &SocketAddr::new(address, port))?;
+    Ok(socket)
+}
+
+fn listen(port: u16) -> io::Result<TcpListener> {
+    let socket = bind(port)?;
     // The kernel limits the backlog to `net.core.somaxconn`.
     rustix::net::listen(&socket, i32::MAX)?;
     Ok(socket.into())
 }
 
-/// Describes an error of [`listen`].
+/// Describes a failure to bind `port` or to listen on it.
 pub fn listen_error(port: u16, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!("cannot listen on port {port}: the port is already in use"),
@@ -87,6 +93,15 @@ pub fn listen_error(port: u16, error: &io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn testing_a_port_detects_a_listener_but_does_not_block_one() {
+        let probe = TcpListener::from(bind(0).unwrap());
+        let port = probe.local_addr().unwrap().port();
+
+        let _listener = listen(port).unwrap();
+        assert_eq!(bind(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
 
     #[test]
     fn only_tcp_listeners_on_all_addresses_are_adopted() {

@@ -119,6 +119,8 @@ impl Reconciler {
         if desired.has_routes() {
             let has_changed;
             (has_changed, errors) = self.listeners.update(desired.config.ports);
+            // Starting a proxy takes time, during which a preflight check must know who holds the ports.
+            self.supervisor.observed.send_modify(|observed| observed.ports = self.listeners.ports());
             self.instances.iter_mut().for_each(|instance| instance.has_listeners &= !has_changed);
         }
         self.update_instances(desired).await;

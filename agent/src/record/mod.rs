@@ -2,7 +2,7 @@
 
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::compose_label::{self, ONE_OFF, PROJECT, SERVICE};
 use model::{
@@ -28,6 +28,8 @@ pub struct ContainerRecord {
     pub network: NetworkMode,
     /// The container's published ports. Empty if it [is balanced](Self::is_balanced).
     pub ports: Vec<PortSpec>,
+    /// The TCP ports on which the container must listen before its task serves.
+    pub required_ports: BTreeSet<u16>,
     /// Whether to remove the container when it exits.
     pub auto_remove: bool,
     /// Whether the user asked to publish all exposed ports. They are included in `ports`.
@@ -198,6 +200,13 @@ pub fn container_status(record: &ContainerRecord, machine: &StateMachine) -> Con
     }
 }
 
+/// Describes the wait for a container to listen.
+fn listen_message(required_ports: &BTreeSet<u16>) -> String {
+    let addresses = Vec::from_iter(required_ports.iter().map(|port| format!("0.0.0.0:{port}")));
+    let target = if addresses.is_empty() { "its target port".into() } else { addresses.join(" and ") };
+    format!("waiting for the container to listen on {target}")
+}
+
 /// Builds the task status to report. The caller sets its revision and timestamp.
 pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStatus {
     let container = ContainerStatus { health: machine.task_health(), ..container_status(record, machine) };
@@ -217,7 +226,7 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
         (ContainerState::Running { .. }, _) => match machine.hook() {
             Some((HookPhase::PreStop, index)) if index as usize >= record.spec.pre_stop.len() => "running".into(),
             Some((turn, index)) => format!("running, with {turn} hook {}", index + 1),
-            None if machine.is_awaiting_listener() => "waiting for the container to listen on its target port".into(),
+            None if machine.is_awaiting_listener() => listen_message(&record.required_ports),
             None => "running".into(),
         },
         (ContainerState::Waiting { .. }, _) => {

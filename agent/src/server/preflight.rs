@@ -101,13 +101,13 @@ fn route_problems(
     let problem = |(port, flag): (u16, &str)| {
         let has_port = |it: &&PublishedPorts| it.ports.iter().any(|other| ports_conflict(&tcp_port(port), other));
         // A concurrent deploy may be starting the proxy.
-        let listen = || if proxy.ports().contains(&port) { Ok(()) } else { listeners::listen(port).map(drop) };
+        let bind = || if proxy.ports().contains(&port) { Ok(()) } else { listeners::bind(port).map(drop) };
         let reason = match published.iter().find(has_port) {
             Some(it) if standalone.contains(&it.holder) => {
                 format!("cannot listen on port {port}: container {} publishes it", it.holder)
             }
             Some(_) => return None,
-            None => listeners::listen_error(port, &bind_with_retry(listen).err()?),
+            None => listeners::listen_error(port, &bind_with_retry(bind).err()?),
         };
         let reason = format!("the HTTP proxy {reason}; free the port, or run `orca swarm update {flag} PORT`");
         Some(findings::of_service(spec, error_finding(Setting::Routes, "", reason)))

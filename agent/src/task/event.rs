@@ -60,7 +60,7 @@ pub enum Event {
     },
     /// The container was paused (`true`) or unpaused (`false`).
     Paused(bool),
-    /// A run listens on a port that its service publishes.
+    /// A run listens on its required ports, or else on a port that its service publishes.
     Listening {
         /// The number of the run.
         generation: u64,

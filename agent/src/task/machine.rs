@@ -54,8 +54,8 @@ pub struct StateMachine {
     pub(super) last_exit: Option<Exit>,
     pub(super) error: Option<String>,
     pub(super) monitor: Option<Monitor>,
-    /// The monotonic time at which the current run gets traffic even if it does not listen yet.
-    pub(super) listen_deadline: Option<Duration>,
+    /// Set while the current run gets no traffic because it does not listen yet.
+    pub(super) listen_wait: Option<super::readiness::ListenWait>,
     /// The monotonic time at which the current run started.
     pub(super) run_started_at: Option<Duration>,
     /// The health status that was saved before the daemon restarted, for a container that kept running.
@@ -142,7 +142,7 @@ impl StateMachine {
             last_exit,
             error,
             monitor: None,
-            listen_deadline: None,
+            listen_wait: None,
             run_started_at: None,
             restored_health: health,
             remove_retry_at: None,
@@ -188,7 +188,7 @@ impl StateMachine {
             return Vec::new();
         }
         self.adjust_for_clock_change(now);
-        self.listen_deadline.take_if(|at| *at <= now.monotonic);
+        self.listen_wait.take_if(|wait| wait.deadline.is_some_and(|at| at <= now.monotonic));
         self.apply_event(event, now);
         self.reconcile(now)
     }
@@ -227,7 +227,7 @@ impl StateMachine {
             }
             Event::Exited { generation, exit } if generation == self.generation => self.exited(exit, now),
             Event::Paused(paused) => self.paused = paused && matches!(self.state, ContainerState::Running { .. }),
-            Event::Listening { generation } if generation == self.generation => self.listen_deadline = None,
+            Event::Listening { generation } if generation == self.generation => self.listen_wait = None,
             Event::Probed(probe) => self.probed(probe, now),
             Event::HookFinished { generation, phase, index, result } if generation == self.generation => {
                 self.on_hook_finished(phase, index, result);
@@ -374,7 +374,7 @@ impl StateMachine {
         self.paused = false;
         self.options = StopOptions::default();
         self.stopped_unhealthy = self.must_stop_unhealthy();
-        (self.monitor, self.restored_health, self.listen_deadline) = (None, Health::None, None);
+        (self.monitor, self.restored_health, self.listen_wait) = (None, Health::None, None);
         self.state = ContainerState::Exited;
         let (run_start, post_start_done, post_start_failed) =
             (self.run_started_at.take(), self.is_post_start_done(), self.post_start_failed);

@@ -17,7 +17,7 @@ impl StateMachine {
                 None if self.must_stop_unhealthy() => self.pre_stop_deadline,
                 // No health probes run in these states.
                 None if self.paused || matches!(self.hook, Some((HookPhase::PreStop, _))) => None,
-                None => self.monitor.as_ref().and_then(Monitor::deadline).or(self.listen_deadline),
+                None => self.monitor.as_ref().and_then(Monitor::deadline).or_else(|| self.listen_wait?.deadline),
             },
             _ => self.remove_retry_at,
         }

@@ -232,6 +232,20 @@ fn readers_shared_volumes_and_stopped_writers_cause_no_wait() {
 }
 
 #[test]
+fn shared_label_of_a_candidate_does_not_apply_to_the_serving_revision() {
+    let mut service = crate::network::tests::endpoint(model::EndpointMode::Vip, Vec::new());
+    service.labels.insert(model::SHARED_VOLUME_LABEL.into(), "true".into());
+    service.serving_labels = Some((1, BTreeMap::new()));
+    let now = observed([1, 2].map(|n| mounting(n, 1, 1, data_mount(false, false), n == 2)));
+
+    for (spec_version, expected) in [(1, DesiredState::AwaitVolumes { writer: Some(id(2)) }), (2, DesiredState::Run)] {
+        let mut assigned = desired([Task { spec_version, ..task(1, "1", TaskState::Running) }]);
+        assigned.endpoints.insert(ServiceId::from_random(1), service.clone());
+        assert_eq!(reconcile(&assigned, &now).last(), Some(&set(1, expected)));
+    }
+}
+
+#[test]
 fn one_pass_admits_one_writer_of_a_slot() {
     let tasks = desired([task(1, "1", TaskState::Running), task(2, "2", TaskState::Running)]);
     let now = observed([1, 2].map(|n| mounting(n, 1, 1, data_mount(false, false), false)));

@@ -49,7 +49,8 @@ impl<'a> Writers<'a> {
         let Some(writer) = container.writer.as_ref().filter(|writer| !writer.may_run) else { return Ok(()) };
 
         let service = self.desired.endpoints.get(&writer.service);
-        let is_shared = service.is_some_and(|service| has_shared_label(&service.labels));
+        let task = container.task.and_then(|task| self.desired.tasks.get(&task));
+        let is_shared = service.zip(task).is_some_and(|(it, task)| has_shared_label(it.labels_for(task.spec_version)));
         if !is_shared && let Some((other, _)) = self.admitted.iter().find(|(_, other)| self.precedes(other, writer)) {
             return Err(*other);
         }

@@ -1,5 +1,5 @@
-//! Conversions between model and wire types. Both sides are destructured field by field, so that a forgotten field does
-//! not compile.
+//! Conversions between model and wire types. Both sides are built field by field, so that a forgotten field does not
+//! compile.
 //!
 //! Model to wire uses `From` and cannot fail. Wire to model uses `TryFrom` with [`crate::Error`], which names the
 //! message, the field and its value. An absent submessage gets its default only if an empty one would mean the same. An

@@ -199,27 +199,15 @@ impl TryFrom<types::Placement> for model::Placement {
 
 impl From<model::UpdateConfig> for types::UpdateConfig {
     fn from(config: model::UpdateConfig) -> Self {
-        let model::UpdateConfig {
-            parallelism,
-            delay,
-            failure_action,
-            monitor,
-            max_failure_ratio,
-            order,
-            progress_deadline,
-            canary,
-        } = config;
-        let (delay, monitor) = (nanos(delay), nanos(monitor));
-        let (failure_action, order) = (failure_action.number(), order.number());
         Self {
-            parallelism,
-            delay,
-            failure_action,
-            monitor,
-            max_failure_ratio,
-            order,
-            progress_deadline: nanos(progress_deadline),
-            canary: canary.map(Into::into),
+            parallelism: config.parallelism,
+            delay: nanos(config.delay),
+            failure_action: config.failure_action.number(),
+            monitor: nanos(config.monitor),
+            max_failure_ratio: config.max_failure_ratio,
+            order: config.order.number(),
+            progress_deadline: nanos(config.progress_deadline),
+            canary: config.canary.map(Into::into),
         }
     }
 }
@@ -228,25 +216,15 @@ impl TryFrom<types::UpdateConfig> for model::UpdateConfig {
     type Error = Error;
 
     fn try_from(config: types::UpdateConfig) -> Result<Self, Error> {
-        let types::UpdateConfig {
-            parallelism,
-            delay,
-            failure_action,
-            monitor,
-            max_failure_ratio,
-            order,
-            progress_deadline,
-            canary,
-        } = config;
         Ok(Self {
-            parallelism,
-            delay: Duration::from_nanos(delay),
-            failure_action: WireEnum::from_number("update_config.failure_action", failure_action)?,
-            monitor: Duration::from_nanos(monitor),
-            max_failure_ratio,
-            order: WireEnum::from_number("update_config.order", order)?,
-            progress_deadline: Duration::from_nanos(progress_deadline),
-            canary: canary.map(TryInto::try_into).transpose()?,
+            parallelism: config.parallelism,
+            delay: Duration::from_nanos(config.delay),
+            failure_action: WireEnum::from_number("update_config.failure_action", config.failure_action)?,
+            monitor: Duration::from_nanos(config.monitor),
+            max_failure_ratio: config.max_failure_ratio,
+            order: WireEnum::from_number("update_config.order", config.order)?,
+            progress_deadline: Duration::from_nanos(config.progress_deadline),
+            canary: config.canary.map(TryInto::try_into).transpose()?,
         })
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::{ServiceId, TaskSpec, TaskState, Timestamp};
 
 use super::volume::{claims_from_wire, claims_to_wire, ids_from_wire, ids_to_wire};
-use super::{WireEnum, from_wire_list, or_default, parse_field, parse_optional, required, to_wire_list};
+use super::{WireEnum, from_wire_list, or_default, parse_field, parse_optional, port, required, to_wire_list};
 use crate::{Error, types};
 
 fn state(field: &'static str, number: u32) -> Result<TaskState, Error> {
@@ -145,12 +145,13 @@ impl RevisionSpecs {
 }
 
 impl From<TaskSpec> for types::TaskSpec {
-    fn from(TaskSpec { container, network, has_own_endpoint, ports }: TaskSpec) -> Self {
+    fn from(TaskSpec { container, network, has_own_endpoint, ports, required_ports }: TaskSpec) -> Self {
         Self {
             container: Some(container.into()),
             network: Some(network.into()),
             has_own_endpoint,
             ports: to_wire_list(ports),
+            required_ports: to_wire_list(required_ports),
         }
     }
 }
@@ -159,14 +160,16 @@ impl TryFrom<types::TaskSpec> for TaskSpec {
     type Error = Error;
 
     fn try_from(
-        types::TaskSpec { container, network, has_own_endpoint, ports }: types::TaskSpec,
+        types::TaskSpec { container, network, has_own_endpoint, ports, required_ports }: types::TaskSpec,
     ) -> Result<Self, Error> {
         let container = required(container, "task_spec.container")?;
+        let required_ports = required_ports.into_iter().map(|number| port("task_spec.required_ports", number));
         Ok(Self {
             container,
             network: required(network, "task_spec.network")?,
             has_own_endpoint,
             ports: from_wire_list(ports)?,
+            required_ports: required_ports.collect::<Result<_, _>>()?,
         })
     }
 }

@@ -303,6 +303,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         ports: vec![port()],
         backends: vec![backend],
         orphaned_addresses: Vec::new(),
+        serving_labels: None,
         balancing: Default::default(),
         version: 0,
     };

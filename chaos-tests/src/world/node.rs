@@ -79,6 +79,8 @@ pub struct ContainerRecord {
     pub addresses: Vec<IpAddr>,
     /// The host ports that the container publishes.
     pub ports: Vec<u16>,
+    /// Whether the container must listen on the targets of its routes before it serves.
+    pub must_listen: bool,
     /// Whether the container belongs to a Compose project.
     pub is_compose: bool,
     /// Whether the container belongs to a service with rolling updates.
@@ -492,6 +494,7 @@ impl World {
             networks: task.spec.network.attachments().to_vec(),
             addresses: Vec::new(),
             ports: service.map(|service| ports::host_ports(service, task)).unwrap_or_default(),
+            must_listen: !task.spec.required_ports.is_empty(),
             is_compose: task.is_compose_container(),
             is_swarm: service.is_some_and(|service| service.spec.uses_rolling_updates()),
             is_job: service.is_some_and(|service| service.spec.mode.is_job()),

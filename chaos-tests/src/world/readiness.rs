@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent::clock::Now;
-use agent::task::{Event as TaskEvent, awaited_ports};
+use agent::task::{Event as TaskEvent, LISTEN_TIMEOUT, awaited_ports};
 use model::ContainerId;
 
 use super::invariants::Observation;
@@ -13,25 +13,34 @@ use crate::mutant::Mutant;
 
 impl Shim {
     /// Returns the virtual time at which the process listens, or `None` if it never does. The random PID decides.
-    pub fn listens_at(&self) -> Option<Duration> {
-        (!self.pid.is_multiple_of(10)).then(|| self.since + Duration::from_millis((self.pid % 3000).into()))
+    /// A process that `must_listen` is late instead.
+    pub fn listens_at(&self, must_listen: bool) -> Option<Duration> {
+        let at = self.since + Duration::from_millis((self.pid % 3000).into());
+        if self.pid.is_multiple_of(10) { must_listen.then_some(at + LISTEN_TIMEOUT) } else { Some(at) }
     }
 }
 
 impl World {
-    /// Makes a run that is about to be reported as started wait for its port, if its service publishes one.
+    /// Makes a run that is about to be reported as started wait for its port, if it is published or routed.
     pub(super) fn await_listener(&mut self, node: usize, container: ContainerId, now: Now) {
         let agent = &mut self.nodes[node];
         let (Some(record), Some(shim)) = (agent.containers.get(&container), agent.shims.get(&container)) else {
             return;
         };
         let service = agent.saved_assignments.as_ref().and_then(|assigned| assigned.endpoints.get(&record.service));
-        if record.status.is_serving() || service.and_then(awaited_ports).is_none() {
+        if record.status.is_serving() || !record.must_listen && service.and_then(awaited_ports).is_none() {
             return;
         }
-        if agent.daemon.machines.get_mut(&container).is_some_and(|machine| machine.await_listener(now)) {
-            let at =
-                if self.mutant == Some(Mutant::ServesBeforeListening) { Some(shim.since) } else { shim.listens_at() };
+        let Some(machine) = agent.daemon.machines.get_mut(&container) else { return };
+        if record.must_listen {
+            machine.require_listener();
+        }
+        if record.must_listen || machine.await_listener(now) {
+            let at = if self.mutant == Some(Mutant::ServesBeforeListening) {
+                Some(shim.since)
+            } else {
+                shim.listens_at(record.must_listen)
+            };
             if let Some(at) = at {
                 let event = TaskEvent::Listening { generation: shim.generation };
                 self.queue.at(at, Event::Container { node, incarnation: agent.incarnation, container, event });

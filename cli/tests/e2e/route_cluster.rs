@@ -44,6 +44,21 @@ fn get(mut curl: Command, address: &str, name: &str) -> String {
     String::from_utf8(curl.arg(format!("http://{address}/cgi-bin/who")).output().unwrap().stdout).unwrap()
 }
 
+/// Returns the start of a Compose file, whose service runs [`WHOAMI`] with `name` as its hostname and route.
+fn whoami_service(name: &str) -> String {
+    let command = serde_json::to_string(WHOAMI).unwrap();
+    format!(
+        "
+services:
+  web:
+    image: busybox
+    hostname: {name}
+    command: [sh, -c, {command}]
+    stop_grace_period: 0s
+    x-orca-routes: [{{host: {name}, target: 80, tls: off}}]"
+    )
+}
+
 fn wait_for_route(cluster: &Cluster, name: &str) {
     for host in &cluster.hosts {
         cluster.wait_for(&format!("{} serves {name}", host.name()), || {
@@ -90,10 +105,12 @@ fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
     run(first, "firewall allow --port 80", CLIENT);
     wait_for_route(&cluster, "plain");
 
-    run(first, "service update -d --route-add host=wrong,target=82,tls=off", "dnsrr");
-    cluster.wait_for("the doctor reports the wrong target on every node", || {
+    run(first, "service update -q --update-monitor 0s --route-add host=second,target=81,tls=off", "dnsrr");
+    // The server on port 80 is PID 1, which ignores the signal.
+    third.ok(&["exec", &inspect("dnsrr", "{{.Id}}"), "killall", "httpd"]);
+    cluster.wait_for("the doctor reports the closed target on every node", || {
         let found = String::from_utf8(first.orca(&["network", "doctor", "dnsrr"]).stdout).unwrap();
-        ["responds on port 80", "1 of 1 tasks on port 80", "port 82: Connection refused"]
+        ["responds on port 80", "1 of 1 tasks on port 80", "port 81: Connection refused"]
             .iter()
             .all(|finding| found.matches(finding).count() >= 3)
     });
@@ -102,19 +119,12 @@ fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
 #[test]
 fn compose_containers_with_the_same_address_get_their_own_requests_while_healthy() {
     let cluster = start(2);
-    let command = serde_json::to_string(WHOAMI).unwrap();
     // The subnet has room for one container, so both containers get the same address.
     for (number, name, internal) in [(1, "one", false), (2, "two", true)] {
+        let service = whoami_service(name);
         let text = format!(
-            "
-services:
-  web:
-    image: busybox
-    hostname: {name}
-    command: [sh, -c, {command}]
-    stop_grace_period: 0s
+            "{service}
     healthcheck: {{test: 'test ! -e /sick', interval: 500ms, retries: 1}}
-    x-orca-routes: [{{host: {name}, target: 80, tls: off}}]
 networks:
   default: {{internal: {internal}, ipam: {{config: [{{subnet: 172.30.0.0/30}}]}}}}
 "
@@ -180,18 +190,11 @@ fn node_without_a_daemon_reaches_no_other_service_at_a_reused_address() {
     let mut cluster = start(1);
     run(cluster.host(1), "network create -d overlay --subnet 10.66.0.0/24", "front");
     let deploy = |host: &Host, name: &str| {
-        let command = serde_json::to_string(WHOAMI).unwrap();
+        let service = whoami_service(name);
         let text = format!(
-            "
-services:
-  web:
-    image: busybox
-    hostname: {name}
-    command: [sh, -c, {command}]
-    stop_grace_period: 0s
+            "{service}
     ports: ['8080:80']
     networks: {{front: {{ipv4_address: 10.66.0.200}}}}
-    x-orca-routes: [{{host: {name}, target: 80, tls: off}}]
     deploy: {{placement: {{constraints: [node.hostname==host1]}}}}
 networks:
   front: {{external: true}}

@@ -25,11 +25,13 @@ fn write(node: &Node, name: &str, text: &str) -> String {
     node.file(name, text).to_str().unwrap().to_owned()
 }
 
+fn status_of(node: &Node, url: &str) -> String {
+    let args = ["-skm5", "--noproxy", "*", "-o/dev/null", "-w%{http_code}", url];
+    String::from_utf8(node.host_command("curl").args(args).output().unwrap().stdout).unwrap()
+}
+
 fn wait_for_status(node: &Node, url: &str, status: &str) {
-    node.wait_for(&format!("{url} responds with {status}"), || {
-        let args = ["-skm5", "--noproxy", "*", "-o/dev/null", "-w%{http_code}", url];
-        node.host_command("curl").args(args).output().unwrap().stdout == status.as_bytes()
-    });
+    node.wait_for(&format!("{url} responds with {status}"), || status_of(node, url) == status);
 }
 
 /// Runs a command that must succeed, and returns its stderr.
@@ -106,7 +108,7 @@ fn service_flags_add_and_remove_routes() {
     let node = Node::start_with_demo();
     let route = "--route=host=a.localhost,target=80,tls=off";
     node.ok(&["service", "create", "--name=web", "--stop-grace-period=0s", route, "orca/demo", "whoami"]);
-    wait_for_status(&node, "http://a.localhost", "200");
+    assert_eq!(status_of(&node, "http://a.localhost"), "200");
     let route = "--route-add=host=b.localhost,path=/x,strip-path,target=80,tls=off";
     node.ok(&["service", "update", "--route-rm=a.localhost", route, "web"]);
     wait_for_status(&node, "http://b.localhost/x", "200");
@@ -158,4 +160,58 @@ fn last_good_release_serves_and_heals_after_failed_releases() {
     assert_eq!(deploy_release(&node, "renamed", 8000), Some(0));
     node.wait_for("the old service is removed", || !node.ok(&["service", "ls"]).contains("shop_web"));
     wait_for_status(&node, URL, "200");
+}
+
+#[test]
+fn scaling_succeeds_after_a_failed_migration() {
+    let node = Node::start().with_busybox();
+    assert_eq!(deploy_release(&node, "web", 8000), Some(0));
+    assert_ne!(deploy_release(&node, "web", 3000), Some(0));
+
+    assert_contains(&progress(&node, &["service", "scale", "shop_web=2"]), &["previous revision", "migrate"]);
+    assert_eq!(node.ok(&["route", "ls", "--format={{.Backends}}"]), "2/2\n");
+}
+
+#[test]
+fn release_that_does_not_listen_on_its_target_fails_while_the_old_one_serves() {
+    const URL: &str = "http://shop.localhost/hosts";
+    let node = Node::start().with_busybox();
+    let release = |address: &str, target: u16, deadline: &str| {
+        let text = format!(
+            "services:
+  web:
+    image: busybox
+    command: httpd -f -p {address} -h /etc
+    stop_grace_period: 0s
+    x-orca-routes: [{{host: shop.localhost, target: {target}, tls: off}}]
+    deploy:
+      update_config: {{order: start-first, monitor: 0s, x-orca-progress-deadline: {deadline}}}
+"
+        );
+        write(&node, "stack.yml", &text)
+    };
+    node.ok(&["stack", "deploy", "-qc", &release("80", 80, "5m"), "shop"]);
+    assert_eq!(status_of(&node, URL), "200");
+
+    // The deadline is longer than the wait for a published port.
+    for (address, target) in [("80", 81), ("127.0.0.1:80", 80)] {
+        let error = node.fails(122, &["stack", "deploy", "-qc", &release(address, target, "12s"), "shop"]);
+        assert_contains(&error, &[&format!("listen on 0.0.0.0:{target}")]);
+        assert_eq!(status_of(&node, URL), "200");
+    }
+
+    node.ok(&["stack", "deploy", "-qc", &release("81", 81, "5m"), "shop"]);
+    assert_eq!(status_of(&node, URL), "200");
+}
+
+#[test]
+fn name_and_route_of_a_removed_service_can_be_reused_immediately() {
+    let node = Node::start().with_busybox();
+    let route = "--route=host=a.localhost,target=80,tls=off";
+    let create = ["service", "create", "--name=web", "--stop-grace-period=2s", route, "busybox", "httpd", "-fh/etc"];
+    node.ok(&create);
+
+    node.ok(&["service", "rm", "web"]);
+    node.ok(&create);
+    assert_eq!(status_of(&node, "http://a.localhost/hosts"), "200");
 }

@@ -120,3 +120,20 @@ fn full_target_changes_nothing_and_full_source_can_be_emptied() {
     ok(first, "volume move data --to host1");
     assert_eq!(files(&cluster), before);
 }
+
+#[test]
+fn drain_waits_for_no_failing_service_and_leaves_the_volumes_of_global_ones() {
+    let cluster = with_database(start(2));
+    let first = cluster.host(1);
+    let create = "service create -d --network none --stop-grace-period 0s";
+    ok(first, &format!("{create} --name logs --mode global --mount src=logs,dst=/d busybox sleep 600"));
+    ok(first, &format!("{create} --name broken --restart-condition none --mount src=data,dst=/d busybox false"));
+    cluster.wait_for("the task has failed", || ok(first, "service ps broken").contains("Failed"));
+    cluster.wait_for("the global service is listed", || volumes(first).contains("logs host2 available logs"));
+
+    ok(first, &format!("{create} --name loop --restart-delay 1s --mount src=data,dst=/d busybox false"));
+    cluster.wait_for("the task restarts", || ok(cluster.host(2), "ps").contains("Restarting"));
+
+    ok(first, "node drain --move-volumes --timeout 40s host2");
+    assert_eq!(on_disk(cluster.host(2)), "logs\n");
+}

@@ -91,7 +91,7 @@ fn copy_row(snapshot: &Snapshot, volumes: &ClusterVolumes, copy: &ClusterVolume)
         node: copy.hostname.clone(),
         status: volumes.status(copy),
         moving: volumes.move_of(copy).is_some(),
-        users: copy.users.iter().map(user).collect(),
+        users: volumes.users(copy).map(user).collect(),
     }
 }
 

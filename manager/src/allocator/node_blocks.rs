@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::{IpSubnet, Network, NetworkId, NetworkMode, NodeId, Service, Task};
+use model::{IpSubnet, Network, NetworkId, NodeId, Task};
 
 use super::endpoints::fixed_addresses;
 use crate::dirty_set::DirtySet;
-use crate::state::{BRIDGE, Command, State};
+use crate::state::{Command, State};
 
 /// Prefix length of a node's IPv4 block: 16 addresses, so a default subnet fits 900 nodes.
 const BLOCK_PREFIX: u8 = 28;
@@ -47,7 +47,7 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
             }
         }
     }
-    needs.retain(|(network, node), _| state.networks.get(network).is_some_and(|it| may_hold_lease(state, it, *node)));
+    needs.retain(|(network, node), _| state.networks.get(network).is_some_and(|it| state.may_hold_lease(it, *node)));
     release(state, scope, commands);
     if needs.is_empty() {
         return;
@@ -89,36 +89,16 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     }
 }
 
-/// Releases the address blocks of workers that no longer qualify for a lease in a network (see [`may_hold_lease`]).
+/// Releases the address blocks of workers that no longer qualify for a lease (see [`State::may_hold_lease`]).
 fn release(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
     for node in scope.nodes(state).filter(|node| state.is_worker(*node)) {
         for network in state.networks.values().filter(|network| network.leases.contains_key(&node)) {
-            if !may_hold_lease(state, network, node) {
+            if !state.may_hold_lease(network, node) {
                 let expected_version = network.meta.version;
                 commands.push(Command::SetLease { network: network.id, node, blocks: Vec::new(), expected_version });
             }
         }
     }
-}
-
-/// Returns whether `node` may have a lease in `network`.
-///
-/// A lease gives access to the whole network. A worker therefore has one only while it runs a task on the network, has
-/// a pinned service there, or may attach containers to it. Managers are trusted and keep their leases.
-fn may_hold_lease(state: &State, network: &Network, node: NodeId) -> bool {
-    // Each node chooses the addresses on its own default bridge.
-    if network.spec.name == BRIDGE {
-        return false;
-    }
-    let is_attached =
-        |mode: &NetworkMode| mode.attachments().iter().any(|on| !on.local && on.network == network.spec.name);
-    let is_pinned = |service: &Service| {
-        !service.removing && service.spec.placement.node == Some(node) && is_attached(&service.spec.network)
-    };
-    !state.is_worker(node)
-        || state.may_attach(network, node)
-        || state.tasks_on(node).any(|task| task.needs_networks() && is_attached(&task.spec.network))
-        || state.services_on(&network.spec.name).any(is_pinned)
 }
 
 fn task_networks<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = NetworkId> + 'a {
@@ -217,8 +197,7 @@ fn network_vip_block(network: &Network, range: &IpSubnet) -> Option<IpSubnet> {
 /// Returns the block of an address range that is reserved for VIPs.
 ///
 /// For IPv4 this is the first sixteenth of the range, but at least 64 addresses or a quarter of the range, whichever is
-/// smaller. For IPv6 it is the last block, because nodes leased the first one before IPv6 VIPs existed. A small IPv6
-/// range has no VIP block.
+/// smaller. For IPv6 it is the last block. A small IPv6 range has no VIP block.
 pub fn vip_block(subnet: &IpSubnet) -> Option<IpSubnet> {
     let block = block_prefix(subnet);
     if subnet.is_ipv4() {

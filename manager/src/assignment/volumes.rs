@@ -46,22 +46,22 @@ pub(super) fn global_users(state: &State, node: NodeId) -> BTreeMap<String, BTre
 
 /// Returns the names on `node` of the volumes in which either revision of a global service keeps data. Compose projects
 /// have none, because their volumes follow Docker's rules.
-pub(super) fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
+pub(crate) fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
     if !service.spec.mode.is_global() || !service.spec.uses_rolling_updates() || service.removing {
         return BTreeSet::new();
     }
 
-    let context = TemplateContext {
+    let context = |revision: &ServiceSpec| TemplateContext {
         node_id: node.id.to_string(),
         node_hostname: node.description.hostname.clone(),
         service_id: service.id.to_string(),
         service_name: service.spec.name.clone(),
-        service_labels: service.spec.labels.clone(),
+        service_labels: revision.labels.clone(),
         task_slot: node.id.to_string(),
         ..TemplateContext::default()
     };
-    let templates = data_volumes(&service.spec).chain(data_volumes(service.serving_spec()));
-    templates.map(|template| context.expand(template)).collect()
+    let revisions = [&service.spec, service.serving_spec()].into_iter();
+    revisions.flat_map(|revision| data_volumes(revision).map(move |name| context(revision).expand(name))).collect()
 }
 
 /// Returns the unexpanded names of the local volumes of `service` that are not caches.

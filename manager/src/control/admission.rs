@@ -100,7 +100,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let manager = start(&dir).await;
         let store = manager.store();
-        let control = ControlApi::new(store.clone(), Default::default(), None, Default::default());
+        let control = ControlApi::new(store.clone(), Default::default(), Default::default(), None, Default::default());
         let create = |number: usize| {
             let spec = model::SecretSpec { stack: None, ..secret(&format!("key{number}"), "tiger") };
             Box::pin(

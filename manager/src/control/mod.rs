@@ -31,6 +31,7 @@ mod watch;
 mod write_budget;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::control::control_server::Control;
 use api::control::{
@@ -68,6 +69,7 @@ use tonic::{Request, Response, Status};
 
 use crate::ca::external::OptionalSigner;
 use crate::deployer::Scope;
+use crate::dispatcher::AckTracker;
 use crate::error::Error;
 use crate::import::PendingImports;
 use crate::leader::NodeMonitor;
@@ -87,6 +89,7 @@ use write_budget::WriteBudget;
 pub struct ControlApi {
     store: Arc<Store>,
     nodes: Arc<NodeMonitor>,
+    acks: Arc<AckTracker>,
     request_meta: RequestMeta,
     request_bytes: usize,
     admin_writes: WriteBudget,
@@ -106,9 +109,10 @@ pub struct ControlApi {
 impl ControlApi {
     /// Creates the service. `nodes` is used to report why tasks on down nodes have not been rescheduled. `signers` is
     /// the client for an external CA.
-    pub fn new(
+    pub(crate) fn new(
         store: Arc<Store>,
         nodes: Arc<NodeMonitor>,
+        acks: Arc<AckTracker>,
         signers: OptionalSigner,
         imports: Arc<PendingImports>,
     ) -> Self {
@@ -118,6 +122,7 @@ impl ControlApi {
         Self {
             store,
             nodes,
+            acks,
             request_meta,
             request_bytes,
             admin_writes,
@@ -158,6 +163,14 @@ impl ControlApi {
     fn is_already_applied(&self) -> bool {
         self.store.snapshot().requests.contains(self.request_meta.request_id)
     }
+}
+
+/// Waits until the state satisfies the condition or the timeout expires.
+async fn wait_until(api: &ControlApi, limit: Duration, condition: impl Fn(&State) -> bool) {
+    let mut changes = api.store.watch();
+    let reached = async { while !condition(&api.store.snapshot()) && changes.changed().await.is_ok() {} };
+    // On timeout, the request proceeds with the state as it is.
+    let _ = tokio::time::timeout(limit, reached).await;
 }
 
 fn parse<T: std::str::FromStr<Err = model::ParseIdError>>(text: &str) -> Result<T, Status> {
@@ -239,6 +252,9 @@ impl Control for ControlApi {
     }
 
     async fn list_routes(&self, request: Request<ListRoutesRequest>) -> Result<Response<ListRoutesResponse>, Status> {
+        if request.get_ref().wait_for_proxies {
+            routes::wait_for_proxies(self).await;
+        }
         self.read(move |state| Ok(routes::list(state, request.into_inner()))).await
     }
 

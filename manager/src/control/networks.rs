@@ -6,7 +6,7 @@ use api::control::{CreateNetworkRequest, CreateNetworkResponse, RemoveNetworkReq
 use model::{IpSubnet, NetworkId, NetworkSpec};
 use tonic::Status;
 
-use super::{ControlApi, parse, to_status};
+use super::{ControlApi, parse, to_status, wait_until};
 use crate::allocator::exhausted_pools;
 use crate::state::{Command, State};
 use crate::store::id_source;
@@ -73,12 +73,4 @@ fn has_only_removing_services(state: &State, id: NetworkId) -> bool {
 fn has_containers(state: &State, id: NetworkId) -> bool {
     let mut attached = state.nodes.values().flat_map(|node| &node.description.attached);
     attached.any(|attached| attached.network == id)
-}
-
-/// Waits until the state satisfies the condition or the timeout expires.
-async fn wait_until(api: &ControlApi, limit: Duration, condition: impl Fn(&State) -> bool) {
-    let mut changes = api.store.watch();
-    let reached = async { while !condition(&api.store.snapshot()) && changes.changed().await.is_ok() {} };
-    // On timeout, the request proceeds with the state as it is.
-    let _ = tokio::time::timeout(limit, reached).await;
 }

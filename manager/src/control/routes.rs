@@ -1,11 +1,22 @@
 //! Lists the HTTP routes and their status.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, ServiceRoutes};
 use model::Service;
 
+use super::ControlApi;
 use crate::state::State;
+
+/// How long a deployment waits for a node that does not respond, but is not down yet.
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Waits until the proxy of every node has the current routes and tasks, or [`ACK_TIMEOUT`] has passed.
+pub async fn wait_for_proxies(api: &ControlApi) {
+    let applied = api.acks.wait_until_applied(&api.store, api.store.snapshot().version);
+    let _ = tokio::time::timeout(ACK_TIMEOUT, applied).await;
+}
 
 pub fn list(state: &State, request: ListRoutesRequest) -> ListRoutesResponse {
     let names = BTreeSet::from_iter(request.services);

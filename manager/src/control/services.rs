@@ -1,5 +1,7 @@
 //! Creates, updates and removes individual services.
 
+use std::time::Duration;
+
 use api::control::{
     CreateServiceRequest, CreateServiceResponse, RemoveServiceRequest, RemoveServiceResponse, UpdateServiceRequest,
     UpdateServiceResponse,
@@ -7,10 +9,13 @@ use api::control::{
 use model::{ContainerSpec, MountSource, ServiceSpec};
 use tonic::Status;
 
-use super::{ControlApi, parse, to_status};
-use crate::state::Command;
+use super::{ControlApi, parse, to_status, wait_until};
+use crate::state::{Command, State};
 use crate::store::id_source;
 use crate::volume_warnings;
+
+/// How long a new service waits for a removed service to release its name.
+const NAME_TIMEOUT: Duration = Duration::from_secs(45);
 
 fn parse_spec(spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>, Status> {
     let spec =
@@ -49,9 +54,23 @@ fn duplicate_target<'a>(kind: &str, mut targets: impl Iterator<Item = &'a String
     Some(format!("two {kind} have the target {target}: remove one, or change its target"))
 }
 
+/// Waits until no service that is being removed holds `name`. Swarm releases a name immediately, so clients reuse it
+/// right after a removal.
+async fn wait_for_name(api: &ControlApi, name: &str) -> Result<(), Status> {
+    let is_released = |state: &State| state.service_named(name).is_none_or(|service| !service.removing);
+    wait_until(api, NAME_TIMEOUT, is_released).await;
+
+    if is_released(&api.store.snapshot()) {
+        return Ok(());
+    }
+    Err(Status::already_exists(format!("service {name} is still being removed: retry when its tasks have stopped")))
+}
+
 pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<CreateServiceResponse, Status> {
     let spec = parse_spec(request.spec)?;
     let name = spec.name.clone();
+    wait_for_name(api, &name).await?;
+
     let ids = id_source().map_err(|error| to_status(&error))?;
     let applied = api.propose(Command::CreateService { spec, ids }).await?;
     let service = applied.after.service_named(&name);

@@ -4,10 +4,11 @@ use api::control::{
     AbandonVolumeRequest, AbandonVolumeResponse, CancelVolumeMoveRequest, CancelVolumeMoveResponse,
     ListClusterVolumesResponse, MoveVolumeRequest,
 };
-use model::{ClusterVolume, MoveId, MovePhase, VolumeMove};
+use model::{ClusterVolume, MoveId, MovePhase, VolumeMove, VolumeUser};
 use tonic::Status;
 
 use super::{ControlApi, parse};
+use crate::assignment::volumes::global_volumes;
 use crate::grpc_status::to_status;
 use crate::scheduler::volume_move::prepare;
 use crate::state::{Command, State};
@@ -25,7 +26,24 @@ pub fn list(state: &State) -> ListClusterVolumesResponse {
     ListClusterVolumesResponse {
         volumes: state.volumes.values().cloned().map(current).collect(),
         moves: state.moves.iter().map(|it| VolumeMove::clone(it).into()).collect(),
+        global: global_copies(state),
+        conflicts: state.volume_conflicts().into_iter().cloned().collect(),
     }
+}
+
+/// Lists the copies that global services use, once for each service.
+fn global_copies(state: &State) -> Vec<api::types::ClusterVolume> {
+    let mut copies = Vec::new();
+    for service in state.services.values().filter(|service| service.spec.mode.is_global()) {
+        for node in state.nodes.values() {
+            for name in global_volumes(service, node).intersection(&node.description.volumes) {
+                let mut copy = ClusterVolume::new(name.clone(), node.id, node.name());
+                copy.users.insert(VolumeUser { service: service.spec.name.clone(), slot: 0 });
+                copies.push(copy.into());
+            }
+        }
+    }
+    copies
 }
 
 pub async fn abandon(api: &ControlApi, request: AbandonVolumeRequest) -> Result<AbandonVolumeResponse, Status> {

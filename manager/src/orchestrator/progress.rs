@@ -103,7 +103,15 @@ fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {
     let reasons = Vec::from_iter(unplaced.into_iter().chain(held));
     match new.next() {
         _ if !reasons.is_empty() => reasons.join("; "),
-        Some(task) => format!("task {} is {}, but does not serve", task.name, task.status.state),
+        Some(task) => not_serving_reason(task),
         None => "the old task has not stopped".into(),
     }
+}
+
+/// Explains that `task` does not serve, with its node's message if that says more than its state.
+fn not_serving_reason(task: &Task) -> String {
+    let status = &task.status;
+    let reason = format!("task {} is {}, but does not serve", task.name, status.state);
+    let has_detail = !status.message.is_empty() && status.message != status.state.to_string();
+    if has_detail { format!("{reason}: {}", status.message) } else { reason }
 }

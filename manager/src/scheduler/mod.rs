@@ -424,7 +424,7 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
             self.nodes.resources.entry(node).or_insert_with(|| AvailableResources::new(state, known)).reserve(task);
         }
         if let (Some(service), Some(node)) = (state.services.get(&task.service), state.nodes.get(&node)) {
-            for wanted in SlotVolume::all(service, &task.spec.container, task.slot) {
+            for wanted in SlotVolume::of_task(service, task) {
                 self.nodes.volumes.bind(&wanted, node);
             }
         }
@@ -510,7 +510,7 @@ fn check_prerequisites(state: &State, volumes: &Volumes, task: &Task) -> Result<
             network.spec.name
         ));
     }
-    let wanted = service.into_iter().flat_map(|service| SlotVolume::all(service, &task.spec.container, task.slot));
+    let wanted = service.into_iter().flat_map(|service| SlotVolume::of_task(service, task));
     match wanted.filter_map(|it| volumes.bound(&it)).find_map(|volume| state.blocking_move(task, volume.node)) {
         Some(moving) => Err(format!("volume {} is being moved: see `orca volume ls --cluster`", moving.names())),
         None => Ok(()),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Availability, ClusterVolume, Node, NodeId, Service, SlotVolume, Task, VolumeUser};
+use model::{Availability, ClusterVolume, Node, NodeId, Placement, Service, SlotVolume, Task, VolumeUser};
 
 use crate::state::{State, Volumes};
 
@@ -23,10 +23,10 @@ const CHOICES: &str = "make that node available to the task, move the data with 
 /// Returns the nodes that the task's volumes allow, or `None` if they allow all nodes. `volumes` includes the bindings
 /// of the current scheduling pass.
 pub fn required(state: &State, volumes: &Volumes, service: &Service, task: &Task) -> Option<VolumeAffinity> {
-    let wanted = SlotVolume::all(service, &task.spec.container, task.slot);
+    let wanted = SlotVolume::of_task(service, task);
     let each = wanted.filter_map(|wanted| match volumes.bound(&wanted) {
         Some(volume) => Some(later_use(state, volumes, volume, &wanted)),
-        None => first_use(state, volumes, service, &wanted),
+        None => first_use(state, volumes, service, service.placement_for(task.spec_version), &wanted),
     });
     each.reduce(|one, other| VolumeAffinity {
         nodes: &one.nodes & &other.nodes,
@@ -54,7 +54,13 @@ fn later_use(state: &State, volumes: &Volumes, volume: &ClusterVolume, wanted: &
 }
 
 /// Chooses among the copies of a volume for a slot that has never used it, or whose copy was given up.
-fn first_use(state: &State, volumes: &Volumes, service: &Service, wanted: &SlotVolume<'_>) -> Option<VolumeAffinity> {
+fn first_use(
+    state: &State,
+    volumes: &Volumes,
+    service: &Service,
+    placement: &Placement,
+    wanted: &SlotVolume<'_>,
+) -> Option<VolumeAffinity> {
     let name = wanted.name();
     let lost = volumes.all_abandoned().find(|copy| wanted.matches(copy) && copy.users.contains(&wanted.user()));
     let taken = lost.map(|lost| sibling_nodes(volumes, wanted, lost)).unwrap_or_default();
@@ -64,7 +70,7 @@ fn first_use(state: &State, volumes: &Volumes, service: &Service, wanted: &SlotV
     let is_shared = state.services_sharing(&wanted.sharing_key()).any(|other| other.id != service.id);
     // As in Swarm, further replicas get a separate copy on each node. Services that share the volume must see the same
     // files, unless a per-node limit asks for the replicas to be spread.
-    let may_spread = !is_shared || service.spec.placement.max_replicas > 0;
+    let may_spread = !is_shared || placement.max_replicas > 0;
     let may_add_copy = uses_all && may_spread;
     if !recorded.is_empty() && !may_add_copy {
         return Some(affinity(state, &name, &recorded, &[]));
@@ -83,7 +89,7 @@ fn first_use(state: &State, volumes: &Volumes, service: &Service, wanted: &SlotV
         None if may_spread && !wanted.is_per_slot() => service.spec.mode.slots().unwrap_or(1) as usize,
         None => 1,
     };
-    let allowed = spare.iter().filter(|node| service.spec.placement.unmet(node).is_none());
+    let allowed = spare.iter().filter(|node| placement.unmet(node).is_none());
     let allowed: Vec<String> = allowed.map(|node| node.name()).collect();
     if recorded.is_empty() && allowed.len() > needed.max(1) {
         return Some(undecided(&name, &allowed));
@@ -160,20 +166,19 @@ fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: 
 /// Returns the nodes on which the task's new volumes would also suit the services that share them, directly or through
 /// other volumes. Without such services, returns the nodes with abandoned files, which are better than none.
 pub fn preferred(state: &State, volumes: &Volumes, service: &Service, task: &Task) -> Option<BTreeSet<NodeId>> {
-    let mut keys: Vec<String> =
-        SlotVolume::all(service, &task.spec.container, task.slot).map(|wanted| wanted.sharing_key()).collect();
+    let mut keys: Vec<String> = SlotVolume::of_task(service, task).map(|wanted| wanted.sharing_key()).collect();
     let (mut group, mut names) = (BTreeMap::new(), BTreeSet::new());
     while let Some(key) = keys.pop() {
         for other in state.services_sharing(&key).filter(|other| other.id != service.id) {
             if group.insert(other.id, other).is_none() {
-                let new = SlotVolume::all(other, &other.spec.container, task.slot).filter(|it| names.insert(it.name()));
+                let new = SlotVolume::of_slot(other, task.slot).filter(|it| names.insert(it.name()));
                 keys.extend(new.map(|wanted| wanted.sharing_key()));
             }
         }
     }
     if group.is_empty() {
         let is_usable = |copy: &&ClusterVolume| {
-            SlotVolume::all(service, &task.spec.container, task.slot).any(|wanted| wanted.matches(copy))
+            SlotVolume::of_task(service, task).any(|wanted| wanted.matches(copy))
                 && volumes.get(&copy.name, copy.node).is_none()
                 && state.nodes.get(&copy.node).is_some_and(|node| node.description.volumes.contains(&copy.name))
         };

@@ -108,8 +108,7 @@ pub fn tasks<'a>(state: &'a State, volumes: &VolumeClaims, node: &Node) -> impl 
     let mut slots = BTreeMap::new();
     for service in services.into_iter().filter_map(|name| state.service_named(name)) {
         for task in state.tasks_of(service.id).filter(|task| task.is_live() && !task.status.state.is_terminal()) {
-            let mut bound =
-                SlotVolume::all(service, &task.spec.container, task.slot).filter_map(|it| state.volumes.bound(&it));
+            let mut bound = SlotVolume::of_task(service, task).filter_map(|it| state.volumes.bound(&it));
             if bound.any(|volume| volume.node == node.id && volumes.contains_key(&volume.name)) {
                 slots.insert((service.id, task.slot), task);
             }
@@ -136,7 +135,7 @@ fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &N
                 let [before, after] = [source, target].map(|node| wanted.name_on(node.id, &node.description.hostname));
                 before == *name && after != *name
             };
-            if SlotVolume::all(service, &service.spec.container, user.slot).any(is_renamed) {
+            if SlotVolume::of_slot(service, user.slot).any(is_renamed) {
                 return Err(format!("service {} names the volume after its node", user.service));
             }
         }

@@ -1,6 +1,7 @@
 //! Tests that each slot stays with its data.
 
 mod moves;
+mod restore;
 
 use model::{
     Attribute, CACHE_VOLUME_LABEL, Constraint, Mount, MountSource, NodeDescription, NodeId, NodeState, ServiceSpec,
@@ -298,4 +299,32 @@ fn missing_data_can_be_given_up_while_its_task_still_runs() {
     (1..=2).for_each(|number| report_volumes(&mut world, number, &["data"]));
     abandon(&mut world, 1);
     assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+}
+
+#[test]
+fn labels_of_a_failed_candidate_do_not_apply_to_the_serving_revision() {
+    let mut world = with_database();
+    world.update("db", |spec| {
+        spec.labels.insert(CACHE_VOLUME_LABEL.into(), "true".into());
+        spec.placement.constraints = vec!["node.labels.typo==1".parse().unwrap()];
+    });
+    world.finish();
+
+    let service = world.service("db").clone();
+    let assigned = crate::assignment::assignments(&world.state, node(1));
+    let is_cache = |version| assigned.endpoints[&service.id].labels_for(version).contains_key(CACHE_VOLUME_LABEL);
+    assert!(is_cache(service.spec_version));
+    assert!(!is_cache(service.serving_version()));
+    assert_eq!(world.state.services_sharing("data").count(), 1);
+
+    set_state(&mut world, 1, NodeState::Down);
+    assert_eq!(nodes(&world, "db"), [None]);
+}
+
+#[test]
+fn volume_of_a_removed_service_does_not_keep_its_node_in_the_cluster() {
+    let mut world = with_database();
+    run(&mut world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() });
+    run(&mut world, Command::RemoveNode { node: node(1), force: true, volumes: NodeVolumes::Protect });
+    assert!(world.state.volumes.get("data", node(1)).is_some(), "the data was not given up");
 }

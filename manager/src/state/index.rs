@@ -212,7 +212,7 @@ impl Index {
         for attachment in service.attachments() {
             self.services_by_network.entry(attachment.network.clone()).or_default().insert(id);
         }
-        for volume in SlotVolume::all(service, &service.spec.container, 1) {
+        for volume in SlotVolume::of_slot(service, 1) {
             self.services_by_volume.entry(volume.sharing_key()).or_default().insert(id);
         }
         for route in service.claimed_routes() {
@@ -235,7 +235,7 @@ impl Index {
         for attachment in service.attachments() {
             remove(&mut self.services_by_network, &attachment.network, &id);
         }
-        for volume in SlotVolume::all(service, &service.spec.container, 1) {
+        for volume in SlotVolume::of_slot(service, 1) {
             remove(&mut self.services_by_volume, &volume.sharing_key(), &id);
         }
         for route in service.claimed_routes() {

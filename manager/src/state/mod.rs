@@ -189,6 +189,27 @@ impl State {
         self.index.rebalancing.iter().filter_map(|id| self.services.get(id))
     }
 
+    /// Returns whether `node` may have a lease in `network`.
+    ///
+    /// A lease gives access to the whole network. A worker therefore has one only while it runs a task on the network,
+    /// has a pinned service there, or may attach containers to it. Managers are trusted and keep their leases.
+    pub fn may_hold_lease(&self, network: &Network, node: NodeId) -> bool {
+        // Each node chooses the addresses on its own default bridge.
+        if network.spec.name == BRIDGE {
+            return false;
+        }
+        let is_attached = |mode: &model::NetworkMode| {
+            mode.attachments().iter().any(|on| !on.local && on.network == network.spec.name)
+        };
+        let is_pinned = |service: &Service| {
+            !service.removing && service.spec.placement.node == Some(node) && is_attached(&service.spec.network)
+        };
+        !self.is_worker(node)
+            || self.may_attach(network, node)
+            || self.tasks_on(node).any(|task| task.needs_networks() && is_attached(&task.spec.network))
+            || self.services_on(&network.spec.name).any(is_pinned)
+    }
+
     /// Returns the services that mount the local volume with this [key](model::SlotVolume::sharing_key).
     pub fn services_sharing<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a Service> + use<'a> {
         self.index.services_by_volume.get(key).into_iter().flatten().filter_map(|id| self.services.get(id))
@@ -220,7 +241,7 @@ impl State {
             return None;
         }
         let (service, hostname) = (self.services.get(&task.service)?, &self.nodes.get(&node)?.description.hostname);
-        let mut names = SlotVolume::all(service, &task.spec.container, task.slot).map(|it| it.name_on(node, hostname));
+        let mut names = SlotVolume::of_task(service, task).map(|it| it.name_on(node, hostname));
         names.find_map(|name| self.move_of(&name, node).filter(|it| it.blocks(&name, node)))
     }
 

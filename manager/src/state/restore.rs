@@ -1,12 +1,16 @@
 //! What the managers know about the last restore from a backup (ADR 79).
 
+use std::collections::BTreeSet;
+
 use imbl::OrdSet;
-use model::{NodeId, NodeState, TaskId, Timestamp};
+use model::{Availability, ClusterVolume, Node, NodeId, NodeState, TaskId, Timestamp};
 
 use super::State;
 
 /// The maximum number of differences that are recorded.
 const DIFFERENCES_MAX: usize = 1000;
+/// The maximum number of unreported nodes that are named for each volume.
+const UNREPORTED_LISTED: usize = 5;
 
 /// The progress and the findings of the last restore. Empty if there was none.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -34,26 +38,59 @@ impl State {
         self.restore.unreported.iter().filter_map(|id| self.nodes.get(id)).any(|node| node.state == NodeState::Ready)
     }
 
+    /// Returns the volumes in use of which a node has a spare copy that may be newer than the restored records. Only a
+    /// copy on which a task has run has an identity. Any worker can claim one, so the result is for display only.
+    pub fn volume_conflicts(&self) -> BTreeSet<&String> {
+        let mut names = BTreeSet::new();
+        for node in self.nodes.values().filter(|node| self.restore.at.is_set() && !self.has_left(node)) {
+            for (name, &id) in &node.description.volume_ids {
+                let is_as_new = |copy: &ClusterVolume| copy.id.is_some_and(|own| own == id || own.supersedes(id));
+                if self.volumes.is_spare(name, node)
+                    && self.volumes.named(name).any(|copy| self.is_volume_in_use(copy))
+                    && !self.volumes.named(name).any(is_as_new)
+                {
+                    names.insert(name);
+                }
+            }
+        }
+        names
+    }
+
     /// Describes how the cluster differs from the restored backup, one line for each finding.
     pub fn restore_differences(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(self.restore.differences.iter().cloned());
 
+        let inactive = self.nodes.values().filter(|node| node.spec.availability != Availability::Active);
+        for node in inactive.filter(|node| !self.has_left(node)) {
+            let name = node.name();
+            lines.push(format!(
+                "node {name}: its availability is {}, as in the backup; to let it run tasks, run \
+                 `orca node update --availability active {name}`",
+                node.spec.availability
+            ));
+        }
+
         let silent = self.restore.unreported.iter().filter_map(|id| self.nodes.get(id));
-        for node in silent.filter(|node| !self.has_left(node)) {
+        let silent = Vec::from_iter(silent.filter(|node| !self.has_left(node)));
+        for node in &silent {
             lines.push(format!("node {}: has not reconnected, and may have newer tasks and volumes", node.name()));
         }
 
         for volume in self.volumes.values() {
             let name = &volume.name;
             let holders = self.nodes.values().filter(|node| node.description.volumes.contains(name));
-            let others = holders.filter(|node| self.volumes.get(name, node.id).is_none()).map(model::Node::name);
+            let others = holders.filter(|node| self.volumes.get(name, node.id).is_none()).map(Node::name);
             let others = Vec::from_iter(others).join(", ");
             let is_present = self.nodes.get(&volume.node).is_some_and(|node| self.holds_volume(node, volume));
+            let unseen = silent.iter().filter(|node| node.id != volume.node).take(UNREPORTED_LISTED);
+            let unseen = Vec::from_iter(unseen.map(|node| node.name())).join(", ");
 
             let finding = if !others.is_empty() {
                 format!("the copy on {others} may be newer")
             } else if volume.id.is_some() && !is_present {
                 "that copy is not available".to_owned()
+            } else if !unseen.is_empty() {
+                format!("a node that has not reconnected ({unseen}) may have a newer one")
             } else {
                 continue;
             };

@@ -5,13 +5,14 @@ mod parse;
 mod tests;
 mod validate;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::string_enum;
 use crate::proxy::ProxyPorts;
-use crate::{IpSubnet, ServiceSpec};
+use crate::{EndpointMode, IpSubnet, ServiceSpec};
 pub use validate::MAX_CLUSTER_ROUTES;
 
 /// The Compose attribute that holds a service's routes.
@@ -130,7 +131,18 @@ impl RouteSpec {
     }
 }
 
+/// Returns the container ports to which `routes` forward requests.
+pub(crate) fn targets(routes: &[RouteSpec]) -> BTreeSet<u16> {
+    routes.iter().filter(|route| route.redirect.is_none()).map(|route| route.target).collect()
+}
+
 impl ServiceSpec {
+    /// Returns the TCP ports on which a task must listen before it serves: the targets of the routes (ADR 59). A
+    /// container of a Compose project has none, because no earlier revision serves in its place.
+    pub fn required_ports(&self) -> BTreeSet<u16> {
+        if self.endpoint_mode == EndpointMode::Container { BTreeSet::new() } else { targets(&self.routes) }
+    }
+
     /// Returns the names of the secrets that the routes use. A route always uses the current secret of that name.
     pub fn route_secrets(&self) -> impl Iterator<Item = &String> {
         self.routes.iter().flat_map(RouteSpec::secrets)

@@ -30,3 +30,16 @@ fn task_that_never_listens_serves_after_the_timeout() {
     assert_eq!(harness.after(SECOND), []);
     assert_eq!(harness.machine.task_health(), Health::None);
 }
+
+#[test]
+fn task_with_required_ports_never_serves_before_it_listens() {
+    let mut harness = restarted();
+    harness.machine.require_listener();
+    assert_eq!(harness.machine.deadline(), None);
+
+    harness.after(LISTEN_TIMEOUT * 100);
+    assert_eq!(harness.machine.task_health(), Health::Starting);
+
+    harness.step(Event::Listening { generation: 2 });
+    assert_eq!(harness.machine.task_health(), Health::None);
+}

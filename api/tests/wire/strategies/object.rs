@@ -293,7 +293,10 @@ prop_compose! {
     ) -> Task {
         Task {
             id, meta, service, slot, name, spec_version, node, desired, run: fencing_token.map(|token| !token),
-            spec: TaskSpec { container, network, has_own_endpoint, ports }.into(),
+            spec: TaskSpec {
+                required_ports: ports.iter().map(|port| port.target).collect(),
+                container, network, has_own_endpoint, ports,
+            }.into(),
             intent: RunRequest { stopped, restarts }, failed_attempts, predecessor, volumes_since, pinned_node, fencing_token,
             volumes, status,
         }
@@ -360,11 +363,11 @@ prop_compose! {
         orphaned_addresses in few(any::<IpAddr>()),
         balancing in balancing(),
         version in any::<u64>(),
-        labels in labels(),
+        (labels, serving_labels) in (labels(), maybe((any::<u64>(), labels()))).boxed(),
         (canary, routes) in (maybe(super::canary::split()), few(super::route::route_spec())).boxed(),
     ) -> ServiceEndpoint {
         ServiceEndpoint {
-            canary, routes,
+            canary, routes, serving_labels,
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
         }
     }

@@ -1,5 +1,5 @@
 //! A task without a health check is reported as serving only once it listens on its published port, or the wait for it
-//! has timed out.
+//! has timed out. A task with routes must always listen first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,8 +23,10 @@ impl Invariant for Readiness {
                 let shim = &agent.shims[&container];
                 // The node's clock may run fast.
                 let timeout = shim.since + LISTEN_TIMEOUT * 3 / 4;
-                if agent.containers[&container].spec.healthcheck.is_none() {
-                    self.0.insert((node, container), (shim.listens_at().unwrap_or(timeout), agent.incarnation));
+                let record = &agent.containers[&container];
+                if record.must_listen || record.spec.healthcheck.is_none() {
+                    let earliest = shim.listens_at(record.must_listen).unwrap_or(timeout);
+                    self.0.insert((node, container), (earliest, agent.incarnation));
                 }
             }
             Observation::Started { node, container } => drop(self.0.remove(&(node, container))),

@@ -41,7 +41,7 @@ impl Invariant for Volumes {
 /// Returns whether one of the task's volumes exists, and `node` does not have the copy that its slot is bound to.
 pub fn lacks_volume(state: &State, node: &Node, task: &Task) -> bool {
     let Some(service) = state.services.get(&task.service) else { return false };
-    SlotVolume::all(service, &task.spec.container, task.slot).any(|wanted| match state.volumes.bound(&wanted) {
+    SlotVolume::of_task(service, task).any(|wanted| match state.volumes.bound(&wanted) {
         Some(volume) => volume.node != node.id || volume.id.is_some() && !state.holds_volume(node, volume),
         None => {
             let name = wanted.name();

@@ -14,6 +14,10 @@ use crate::opts::address_flags::AddressFlags;
 use crate::output::format;
 use crate::stdio::read_chunk;
 
+/// What the managers cannot compare with the backup.
+const UNCHECKED: &str = "Node labels are as in the backup. Former managers and nodes that joined after the backup were \
+    not checked for newer volumes: join them again, then look for `conflict` in `orca volume ls --cluster`.";
+
 /// Arguments of `orca swarm restore`.
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
@@ -85,7 +89,7 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
     };
 
     format::write(&format!(
-        "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{removed_notice}{differences}\n",
+        "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{removed_notice}{differences}\n{UNCHECKED}\n",
         reply.node, reply.cluster, reply.address
     ))
 }

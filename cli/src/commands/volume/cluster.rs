@@ -113,10 +113,6 @@ impl NodeArg {
     }
 }
 
-fn users(copy: &ClusterVolume) -> String {
-    copy.users.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
 /// Lists each copy of a named local volume, with its node, size and users.
 pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet: bool) -> Result<()> {
     let dangling = filters.bool_value("dangling")?;
@@ -125,7 +121,8 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
     let mut rows = Vec::new();
     for copy in &cluster.copies {
         let Volume { labels, size, used_by, .. } = details.remove(&(copy.node, copy.name.clone())).unwrap_or_default();
-        let is_selected = dangling.is_none_or(|wanted| (copy.users.is_empty() && used_by.is_empty()) == wanted)
+        let users = Vec::from_iter(cluster.users(copy).map(ToString::to_string));
+        let is_selected = dangling.is_none_or(|wanted| (users.is_empty() && used_by.is_empty()) == wanted)
             && filters.any("driver", |wanted| wanted == "local")
             && filters.matches("name", &copy.name)
             && filters.matches_labels(&labels);
@@ -142,7 +139,7 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
             "NodeID": copy.node,
             "Size": size.map_or_else(|| "N/A".to_owned(), human::total_size),
             "Status": status,
-            "Users": users(copy),
+            "Users": users.join(", "),
         });
         rows.extend(is_selected.then(|| Value::row(&row, labels)));
     }

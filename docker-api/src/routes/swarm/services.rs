@@ -8,15 +8,13 @@ use model::{EndpointMode, Network};
 use tonic::Code;
 
 use super::image::prepare_image;
-use super::state::{self, POLL_INTERVAL, REMOVE_ATTEMPTS, find_service, rejected};
+use super::state::{self, REMOVE_ATTEMPTS, find_service, rejected};
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
 use crate::objects::networks::{self, PREDEFINED};
 use crate::parse::service::generate_name;
 use crate::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
 use crate::{convert, round_trip, select};
 
-/// How long a new service waits for a removed service to release its name.
-const NAME_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the creation of a service waits for its VIPs and ports.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of networks in a request. Each may need a lookup.
@@ -62,7 +60,7 @@ pub async fn create(
     headers: HeaderMap,
     Json(mut given): Json<ServiceSpec>,
 ) -> Result<(StatusCode, Json<SwarmObjectCreated>)> {
-    let services = wait_for_name(&mut engine, &given.name).await?;
+    let services = state::all_services(&mut engine).await?;
     if given.name.is_empty() {
         given.name = generate_name(&services, &given.task_template.container_spec.image);
     }
@@ -97,24 +95,6 @@ async fn allocated(engine: &mut Engine, id: String) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Returns all services once none that is being removed holds `name`. Swarm releases names instantly, so clients reuse
-/// it right after a removal.
-async fn wait_for_name(engine: &mut Engine, name: &str) -> Result<Vec<model::Service>> {
-    let start = tokio::time::Instant::now();
-    loop {
-        let services = state::all_services(engine).await?;
-        if !services.iter().any(|service| service.removing && service.spec.name == name) {
-            return Ok(services);
-        }
-        if start.elapsed() > NAME_TIMEOUT {
-            return Err(ApiError::conflict(format!(
-                "service {name} is still being removed: retry when its tasks have stopped"
-            )));
-        }
-        tokio::time::sleep(POLL_INTERVAL + start.elapsed() / 10).await;
-    }
 }
 
 pub async fn update(

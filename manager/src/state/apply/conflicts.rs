@@ -180,13 +180,17 @@ impl Draft<'_> {
         one.spec.placement.node.or(other.spec.placement.node).is_none() && nodes(one).is_disjoint(&nodes(other))
     }
 
-    /// Returns whether another service's task on `node` holds a host-mode port of `service`.
-    pub(super) fn is_host_port_taken(&self, service: &Service, node: NodeId) -> bool {
-        service.spec.ports.iter().filter(|port| port.mode == PublishMode::Host).any(|port| {
-            let tasks =
-                self.state.tasks_on(node).filter(|it| it.service != service.id && !it.status.state.is_terminal());
-            let others = tasks.filter_map(|task| self.state.services.get(&task.service));
-            others.flat_map(|other| &other.spec.ports).any(|held| ports_conflict(held, port))
+    /// Returns whether another service's task on `node` holds a host-mode port of `task`. Each task has the ports of
+    /// its own revision.
+    pub(super) fn is_host_port_taken(&self, task: &Task, node: NodeId) -> bool {
+        let ports_of = |task: &Task| {
+            let spec = self.state.services.get(&task.service).map(|service| service.spec_for(task.spec_version));
+            spec.into_iter().flat_map(|spec| &spec.ports)
+        };
+        ports_of(task).filter(|port| port.mode == PublishMode::Host).any(|port| {
+            let mut others =
+                self.state.tasks_on(node).filter(|it| it.service != task.service && !it.status.state.is_terminal());
+            others.any(|other| ports_of(other).any(|held| ports_conflict(held, port)))
         })
     }
 

@@ -142,9 +142,7 @@ mod tests {
     fn address_blocks_never_overlap() {
         let mut world = world();
         let (first, second) = (node(1), node(2));
-        for node in [first, second] {
-            lease(&mut world, node, &[]).unwrap();
-        }
+        lease(&mut world, second, &["10.1.0.128/28"]).unwrap();
         lease(&mut world, first, &["10.1.0.64/26", "10.1.0.192/26"]).unwrap();
         let refused = |world: &mut TestCluster, blocks: &[&str]| lease(world, second, blocks).unwrap_err().to_string();
         assert!(refused(&mut world, &["10.2.0.0/26"]).ends_with(": it is outside the network's subnets"));

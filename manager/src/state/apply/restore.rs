@@ -92,6 +92,15 @@ impl Draft<'_> {
             self.note(service, &format!("{host} runs {what}, which is removed"));
         }
 
+        // A task that was pending in the backup may have started since, with addresses that the backup does not know.
+        let started = held.iter().filter_map(|task| before.tasks.get(&task.id));
+        for task in started.filter(|task| task.node.is_none() && task.is_live()) {
+            if let Some(service) = before.services.get(&task.service).filter(|it| !is_one_off(&before, it)) {
+                self.vacate_slot(service, task.id);
+                self.note(service, &format!("{host} runs a task that was pending in the backup, which is replaced"));
+            }
+        }
+
         Ok(())
     }
 

@@ -19,7 +19,9 @@ impl Draft<'_> {
             return self.with_compose_spec(before, spec, recreate != Recreate::Never);
         }
 
-        let is_new = recreate != Recreate::Never || self.displaces_tasks(&before, &spec);
+        let is_new = recreate != Recreate::Never
+            || self.displaces_tasks(&before, &spec)
+            || self.awaits_dropped_port(&before, &spec);
         // Any change to the service resumes a paused update, except that no replicas cannot prove a candidate.
         let is_unprovable = spec.mode.slots() == Some(0) && before.has_candidate() && before.stable().is_none();
         let update = if is_new || before.is_paused() && !is_unprovable {
@@ -82,6 +84,13 @@ impl Draft<'_> {
 
         let ends = service.spec.mode.is_job() || next.mode.is_job() || self.state.has_completion_dependents(service);
         has_revision && !service.removing && !ends
+    }
+
+    /// Returns whether a task may be waiting to listen on a port that the routes of `spec` no longer use.
+    fn awaits_dropped_port(&self, before: &Service, spec: &ServiceSpec) -> bool {
+        let dropped = &before.spec.required_ports() - &spec.required_ports();
+        let mut waiting = self.state.tasks_of(before.id).filter(|task| task.is_live() && !task.status.is_serving());
+        waiting.any(|task| !task.spec.required_ports.is_disjoint(&dropped))
     }
 
     /// Returns whether the constraints of `spec` exclude a node that has a replica.

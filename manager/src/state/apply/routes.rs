@@ -120,9 +120,14 @@ impl Draft<'_> {
     }
 
     fn check_leaves_proxy_ports(&self, service: &Service) -> Result<(), ApplyError> {
+        // Within a stack, a release may hand a port over to the proxy, which listens once the release has succeeded.
+        let is_handed_over =
+            || self.state.routed_services().all(|routed| routed.id == service.id || are_in_one_stack(service, routed));
+        let serving = service.serving().filter(|_| !is_handed_over()).into_iter().flat_map(|it| &it.spec.ports);
+        let held = service.spec.ports.iter().chain(serving);
+
         let proxy = self.state.proxy_ports();
-        let mut ports =
-            service.spec.ports.iter().filter(|it| it.protocol == Protocol::Tcp).filter_map(|it| it.published);
+        let mut ports = held.filter(|it| it.protocol == Protocol::Tcp).filter_map(|it| it.published);
         match ports.find(|port| [proxy.http, proxy.https].contains(port)) {
             Some(port) if self.state.has_routes() && self.needs_ports(service) => {
                 let flag = if port == proxy.http { "--proxy-http-port" } else { "--proxy-https-port" };

@@ -245,7 +245,7 @@ impl Draft<'_> {
         let Some(service) = self.state.services.get(&ended.service) else { return false };
         let is_lost = service.spec.runs_at_most_once() && ended.status.state == TaskState::Orphaned;
         is_lost
-            || ended.node.is_some_and(|node| self.is_host_port_taken(service, node) || self.lacks_network(ended, node))
+            || ended.node.is_some_and(|node| self.is_host_port_taken(ended, node) || self.lacks_network(ended, node))
     }
 
     /// Returns whether `node` has no lease in one of the task's networks. A worker loses a lease when its last task on

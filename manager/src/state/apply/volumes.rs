@@ -14,7 +14,7 @@ impl Draft<'_> {
         let service = self.state.services.get(&task.service);
         let (Some(service), Some(node)) = (service, self.state.nodes.get(&node)) else { return Ok(claims) };
         let is_moving = self.state.blocking_move(task, node.id).is_some();
-        for wanted in SlotVolume::all(service, &task.spec.container, task.slot) {
+        for wanted in SlotVolume::of_task(service, task) {
             // The volume may have changed nodes, or begun to, since the scheduler decided.
             if is_moving || self.state.volumes.bound(&wanted).is_some_and(|volume| volume.node != node.id) {
                 let (expected_version, current_version) = (task.meta.version, self.state.version);
@@ -79,7 +79,7 @@ impl Draft<'_> {
         if task.node.is_some_and(|node| self.state.blocking_move(task, node).is_some()) {
             return None;
         }
-        let wanted = SlotVolume::all(self.state.services.get(&task.service)?, &task.spec.container, task.slot);
+        let wanted = SlotVolume::of_task(self.state.services.get(&task.service)?, task);
         let renew = |wanted: SlotVolume<'_>| {
             let volume = self.state.volumes.bound(&wanted).filter(|volume| Some(volume.node) == task.node)?;
             Some((volume.name.clone(), volume.id))
@@ -241,8 +241,11 @@ impl Draft<'_> {
         self.remove_node(id, force)?;
         self.fail_moves_to(id)?;
         let volumes: Vec<String> = self.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
+        let used = self.state.volumes.on(id).filter(|volume| self.state.is_volume_in_use(volume));
+        let used: Vec<String> = used.map(|volume| volume.name.clone()).collect();
+
         match policy {
-            NodeVolumes::Protect if !volumes.is_empty() => Err(ApplyError::NodeHasVolumes { node, volumes }),
+            NodeVolumes::Protect if !used.is_empty() => Err(ApplyError::NodeHasVolumes { node, volumes: used }),
             NodeVolumes::Protect | NodeVolumes::Keep => {
                 // The machine may already have joined again.
                 self.state.volumes.clone().on(id).for_each(|volume| self.follow_data(volume));

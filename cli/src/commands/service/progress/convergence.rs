@@ -9,6 +9,7 @@ use model::{
     Availability, CanaryPhase, Node, NodeState, Service, ServiceId, SlotKey, Task, TaskState, Timestamp, UpdateState,
 };
 
+use super::Operation;
 use super::task::{TaskCriteria, TaskProgress};
 use crate::commands::service::wait::WaitError;
 
@@ -57,8 +58,8 @@ impl Convergence {
 pub struct ConvergenceTracker {
     /// The state version that includes the command's change.
     since: u64,
-    /// Whether the command requested a rollback.
-    is_rollback: bool,
+    /// The change that the command requested.
+    operation: Operation,
     /// The progress of each slot and spec version. It outlasts a task, which is replaced if it keeps crashing.
     task_progress: BTreeMap<(ServiceId, SlotKey, u64), TaskProgress>,
     /// The reason for each rollback that the managers started, by service.
@@ -72,9 +73,9 @@ pub struct ConvergenceTracker {
 
 impl ConvergenceTracker {
     /// Creates a tracker for a change that the cluster state includes from version `since` onwards.
-    pub fn new(since: u64, is_rollback: bool) -> Self {
+    pub fn new(since: u64, operation: Operation) -> Self {
         let (task_progress, rollback_reasons, finished_updates, unschedulable) = Default::default();
-        Self { since, is_rollback, task_progress, rollback_reasons, finished_updates, unschedulable }
+        Self { since, operation, task_progress, rollback_reasons, finished_updates, unschedulable }
     }
 
     /// Sets the completion times of updates that finished before the change. Their outcome is ignored.
@@ -125,12 +126,27 @@ impl ConvergenceTracker {
         if has_failed_canary { combined } else { combined.and(dependents) }
     }
 
+    /// Returns whether the command scales a service whose candidate has failed. The serving revision then fills the
+    /// slots, so the paused update is not a failure of the command.
+    pub fn scales_serving_revision(&self, service: &Service) -> bool {
+        self.operation == Operation::Scale && service.is_paused() && service.has_candidate()
+    }
+
     fn check_service(&mut self, view: &ProjectState, id: ServiceId, now: Duration) -> Convergence {
         let Some(service) = view.services.iter().find(|service| service.id == id && !service.removing) else {
             return Convergence::failed("the service was removed".into());
         };
         if service.is_scheduled() || super::canary::awaits_promotion(view, service) {
             return Convergence::Converged;
+        }
+        if self.scales_serving_revision(service) {
+            // A task of the candidate keeps its slot only if it serves, or has written the slot's volumes (ADR 83).
+            let stays = |task: &&Task| {
+                let has_written = task.desired == TaskState::Running && !task.volumes.is_empty();
+                task.spec_version == service.serving_version() || task.status.is_serving() || has_written
+            };
+            let tasks = Vec::from_iter(view.service_tasks(id).iter().filter(|task| !task.is_canary()).filter(stays));
+            return self.check_tasks(view, service, &tasks, now);
         }
         if let Some(convergence) = self.check_update(service) {
             return convergence;
@@ -164,7 +180,7 @@ impl ConvergenceTracker {
             }
             // A rollback that finished before this change is not a failure of this change.
             UpdateState::RollbackCompleted
-                if !self.is_rollback
+                if self.operation != Operation::Rollback
                     && service.meta.version > self.since
                     && self.finished_updates.get(&service.id) != Some(&update.completed_at) =>
             {
@@ -232,6 +248,7 @@ impl ConvergenceTracker {
         let criteria = TaskCriteria {
             runs_to_completion,
             monitor: service.spec.update.unwrap_or_default().monitor,
+            progress_deadline: service.active_config().progress_deadline,
             monitored_until: service.update.as_ref().map_or(Timestamp::NEVER, |update| update.completed_at),
             blocked_reason: view.blocked.contains(&task.id).then(why),
         };
@@ -294,9 +311,10 @@ pub mod tests {
     /// Returns the status of a service after two seconds without changes.
     fn convergence_of(service: Service, tasks: Vec<Task>, is_rollback: bool) -> Convergence {
         let view = ProjectState { services: vec![service], tasks, version: 5, ..ProjectState::default() };
-        let mut tracker = ConvergenceTracker::new(5, is_rollback);
+        let operation = if is_rollback { Operation::Rollback } else { Operation::Update };
+        let mut tracker = ConvergenceTracker::new(5, operation);
         assert_eq!(
-            ConvergenceTracker::new(6, is_rollback).evaluate(&view, &[ID], Duration::ZERO),
+            ConvergenceTracker::new(6, operation).evaluate(&view, &[ID], Duration::ZERO),
             Convergence::Pending(None),
             "a view that predates the change"
         );
@@ -324,6 +342,26 @@ pub mod tests {
     }
 
     #[test]
+    fn scaling_after_a_failed_release_waits_for_the_serving_revision() {
+        let mut web = service(ServiceMode::Replicated { replicas: 2 });
+        web.previous = Some(Box::new(model::Revision { spec: web.spec.clone(), spec_version: 1 }));
+        web.spec_version = 2;
+        web.is_candidate = true;
+        web.update = Some(UpdateStatus::started(UpdateState::Paused, Timestamp(1)));
+
+        let status = |operation, replicas| {
+            let tasks = (1..=replicas).map(|slot| task(slot, TaskState::Running, None)).collect();
+            let view = ProjectState { services: vec![web.clone()], tasks, version: 5, ..ProjectState::default() };
+            let mut tracker = ConvergenceTracker::new(5, operation);
+            tracker.evaluate(&view, &[ID], Duration::ZERO);
+            tracker.evaluate(&view, &[ID], Duration::from_secs(2))
+        };
+        assert_eq!(status(Operation::Scale, 1), Convergence::Pending(None));
+        assert_eq!(status(Operation::Scale, 2), Convergence::Converged);
+        assert!(matches!(status(Operation::Update, 2), Convergence::Failed(_)));
+    }
+
+    #[test]
     fn job_does_not_wait_for_lost_or_replaced_tasks() {
         let lost = task(1, TaskState::Orphaned, None);
         let once = service(ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 });
@@ -343,7 +381,7 @@ pub mod tests {
             service.spec.placement.constraints = vec!["node.labels.disk==tape".parse().unwrap()];
             let view = ProjectState { services: vec![service], version: 5, ..ProjectState::default() };
             let tracker = |nodes: &[Node]| {
-                ConvergenceTracker::new(5, false).with_nodes(&view.services, nodes).evaluate(
+                ConvergenceTracker::new(5, Operation::Update).with_nodes(&view.services, nodes).evaluate(
                     &view,
                     &[ID],
                     Duration::ZERO,
@@ -386,7 +424,7 @@ pub mod tests {
 
     #[test]
     fn rollback_error_includes_reason_from_start_of_rollback() {
-        let mut tracker = ConvergenceTracker::new(5, false);
+        let mut tracker = ConvergenceTracker::new(5, Operation::Update);
         let mut view = |state, message: &str| {
             let update = Some(UpdateStatus { message: message.into(), ..UpdateStatus::started(state, Timestamp(1)) });
             let meta = Meta { version: 6, ..Meta::default() };
@@ -419,7 +457,7 @@ pub mod tests {
             dependent.spec.depends_on.insert("web".into(), dependency);
             let ids = [dependent.id, ID];
             let view = ProjectState { services: vec![dependent, canary], version: 6, ..ProjectState::default() };
-            ConvergenceTracker::new(5, false).evaluate(&view, &ids, Duration::ZERO)
+            ConvergenceTracker::new(5, Operation::Update).evaluate(&view, &ids, Duration::ZERO)
         };
         assert_eq!(evaluate(UpdateState::RollbackStarted, CanaryPhase::Failed), Convergence::Pending(None));
         let ended = evaluate(UpdateState::RollbackCompleted, CanaryPhase::Failed);

@@ -128,9 +128,8 @@ async fn converge(
         true => nodes(client).await,
         false => Vec::new(),
     };
-    let mut tracker = ConvergenceTracker::new(since, operation == Operation::Rollback)
-        .with_finished_updates(before)
-        .with_nodes(&view.services, &nodes);
+    let mut tracker =
+        ConvergenceTracker::new(since, operation).with_finished_updates(before).with_nodes(&view.services, &nodes);
     let (mut progress, mut reported) = (Progress::new(), BTreeMap::new());
     let start = Instant::now();
     let outcome = loop {
@@ -148,6 +147,16 @@ async fn converge(
             () = tokio::time::sleep(left.unwrap_or_default()), if left.is_some() => {}
         }
     };
+    if outcome.is_none() {
+        let routed = view.services.iter().filter(|service| !service.active_routes().is_empty());
+        let routed = routed.map(|service| service.spec.name.clone()).collect();
+        compose::routes::wait_for_proxies(&reporter::session(client), routed).await;
+
+        for service in view.services.iter().filter(|service| tracker.scales_serving_revision(service)) {
+            let reason = service.update.as_ref().map_or("", |update| &update.message);
+            options::warn(&format!("service {} was scaled with its previous revision: {reason}", service.spec.name));
+        }
+    }
     if outcome.is_none() && view.services.iter().any(|service| !service.spec.ports.is_empty()) {
         let nodes = self::nodes(client).await;
         view.services
@@ -387,8 +396,11 @@ mod tests {
         ] {
             let before = earlier_rollbacks(&view, &events);
             assert_eq!(before.get(&id), is_past.then_some(&Timestamp(7)), "{events:?}");
-            let convergence =
-                ConvergenceTracker::new(5, false).with_finished_updates(before).evaluate(&view, &[id], Duration::ZERO);
+            let convergence = ConvergenceTracker::new(5, Operation::Update).with_finished_updates(before).evaluate(
+                &view,
+                &[id],
+                Duration::ZERO,
+            );
             assert_eq!(matches!(convergence, Convergence::Failed(WaitError::RolledBack(_))), !is_past, "{events:?}");
         }
     }

@@ -25,6 +25,8 @@ pub struct TaskCriteria<'a> {
     /// The update's monitoring period. A task fails the wait if it keeps failing for this long, and has recovered once
     /// it serves for this long after a failure.
     pub monitor: Duration,
+    /// How long a running task with routes may take to serve.
+    pub progress_deadline: Duration,
     /// The time at which the managers finished monitoring the service's last update. A task created earlier that has
     /// never restarted needs no further monitoring.
     pub monitored_until: Timestamp,
@@ -123,6 +125,11 @@ impl TaskProgress {
         if self.unhealthy && !criteria.runs_to_completion {
             return Some((criteria.monitor, "its health check fails".into()));
         }
+        let is_starting = task.status.container.as_ref().is_some_and(|container| container.health == Health::Starting);
+        if is_starting && !task.spec.required_ports.is_empty() && self.exits < MAX_EXITS {
+            let deadline = criteria.progress_deadline;
+            return Some((deadline, format!("does not serve after {deadline:?}: {}", task.status.message)));
+        }
         let message =
             format!("{}, {} times in a row; the container is still being restarted", exit_reason(task), self.exits);
         // If a run-to-completion task has a restart limit, the managers mark it as failed after the last attempt.
@@ -159,6 +166,7 @@ mod tests {
     const CRITERIA: TaskCriteria<'_> = TaskCriteria {
         runs_to_completion: false,
         monitor: Duration::from_secs(5),
+        progress_deadline: Duration::from_secs(600),
         monitored_until: Timestamp::NEVER,
         blocked_reason: None,
     };
@@ -182,6 +190,13 @@ mod tests {
                 Convergence::Failed(_) => "-".into(),
             });
         results.collect::<Vec<String>>().join(" ")
+    }
+
+    #[test]
+    fn routed_task_that_never_listens_fails_at_the_progress_deadline() {
+        let mut task = task_in(ContainerPhase::Running, Health::Starting, 0);
+        std::sync::Arc::make_mut(&mut task.spec).required_ports = [80].into();
+        assert_eq!(evaluate(CRITERIA, &[(0, task.clone()), (600, task)]), "600 -");
     }
 
     #[test]

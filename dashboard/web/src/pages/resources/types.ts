@@ -4,7 +4,7 @@ export interface VolumeCopy {
   name: string;
   nodeId: string;
   node: string;
-  status: "available" | "missing" | "disk failed" | "node down" | "node removed";
+  status: "available" | "conflict" | "missing" | "disk failed" | "node down" | "node removed";
   moving: boolean;
   /** The slots whose data this is. `service` is null if the service was removed. */
   users: { name: string; service: string | null }[];

@@ -240,6 +240,13 @@ fn services_share_a_host_mode_port_on_different_nodes() {
     );
     world.exit(&world.task("a"), model::TaskState::Failed, 1);
     world.finish();
+
+    // The serving revision of c holds the port, although its candidate does not.
+    let mut updating = world.clone();
+    updating.up(stack([ServiceSpec { ports: Vec::new(), force_update: 1, ..spec("c", &host) }])).unwrap();
+    updating.up_with(stack([spec("a", &host)]), |apply| apply.start_stopped = true).unwrap();
+    assert_eq!(updating.live("a")[0].node, None);
+
     world.up_with(stack([spec("a", &host)]), |apply| apply.start_stopped = true).unwrap();
     world.finish();
     assert_eq!(nodes(&world), [None, Some(node(2)), Some(node(1))]);

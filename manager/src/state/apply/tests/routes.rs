@@ -1,7 +1,7 @@
 //! Tests of host ownership, the proxy's ports and the secrets of routes.
 
 use model::proxy::ProxyPorts;
-use model::{ClusterSpec, ServiceSpec, Stack, StackMember};
+use model::{ClusterSpec, Health, ServiceSpec, Stack, StackMember};
 
 use crate::state::{ApplyError, Command, Event, IdSource};
 use crate::test_fixture::{STACK, TestCluster, port, replicas, rolling, secret, stack};
@@ -114,7 +114,7 @@ fn route_secret_is_kept_rotated_and_available_for_a_rollback() {
     world.up(shop(&users("bob"))).unwrap();
     world.up(stack([routed("web", "a.test:1")])).unwrap();
     // After this update, only the first release refers to the secret.
-    world.update("web", |spec| spec.routes.clear());
+    world.update("web", |spec| spec.routes[0].host = "b.test".into());
     world.finish();
     world.apply([rollback()]);
     assert_eq!((world.task("web").id, world.state.secrets.len()), (task, 1));
@@ -150,4 +150,46 @@ fn serving_revision_outside_a_stack_holds_its_route() {
 
     let create = Command::CreateService { spec: Box::new(solo("other")), ids: IdSource::new(77) };
     assert_rejected(world.try_apply([create]), "same route");
+}
+
+#[test]
+fn serving_revision_hands_a_port_of_the_proxy_only_to_its_own_stack() {
+    let mut world = TestCluster::new(1);
+    world.up(stack([ServiceSpec { ports: vec![port(Some(443))], ..rolling("web", |_| ()) }])).unwrap();
+    world.finish();
+
+    world.up(stack([routed("web", "a.test:1")])).unwrap();
+    assert_rejected(world.up(blog("b.test:1")), "port 443");
+
+    world.finish();
+    world.up(blog("b.test:1")).unwrap();
+}
+
+#[test]
+fn new_target_is_a_candidate() {
+    let mut world = TestCluster::new(1);
+    world.up(stack([routed("web", "a.test:1")])).unwrap();
+    world.finish();
+
+    world.up(stack([routed("web", "a.test:2")])).unwrap();
+    assert_eq!(world.service("web").active_routes()[0].target, 1);
+
+    world.finish();
+    assert_eq!(world.service("web").active_routes()[0].target, 2);
+    assert_eq!(world.live("web")[0].spec.required_ports, [2].into());
+}
+
+#[test]
+fn removing_a_route_replaces_tasks_only_if_one_waits_for_its_target() {
+    for (health, is_kept) in [(Health::None, true), (Health::Starting, false)] {
+        let mut world = TestCluster::new(1);
+        world.up(stack([routed("web", "a.test:1")])).unwrap();
+        world.finish();
+        let task = world.task("web");
+        world.run(&task, health);
+
+        world.update("web", |spec| spec.routes.clear());
+        world.finish();
+        assert_eq!(world.live("web")[0].id == task.id, is_kept);
+    }
 }

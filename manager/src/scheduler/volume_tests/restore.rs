@@ -1,0 +1,82 @@
+//! Tests of volumes and their nodes after the restore of an older backup.
+
+use api::held_task::{self, HeldTask};
+use model::{Availability, NodeSpec, RaftMember, TaskId, VolumeId};
+
+use super::*;
+use crate::assignment::assignments;
+use crate::state::{ForceNewCluster, State};
+
+/// Returns a swarm in which `db` has its volume on the first node. The ninth node is a worker.
+fn swarm() -> TestCluster {
+    let mut world = TestCluster::joined();
+    report_volumes(&mut world, 1, &[]);
+    deploy(&mut world, [with_volumes("db", 1, &["data"])]);
+    report_volumes(&mut world, 9, &[]);
+    world
+}
+
+fn set_availability(world: &mut TestCluster, number: u128, availability: Availability) {
+    let known = world.state.nodes[&node(number)].clone();
+    let spec = NodeSpec { availability, ..known.spec };
+    run(world, Command::UpdateNode { node: known.id, spec, expected_version: known.meta.version });
+}
+
+/// Restores `backup`, lets the first node report its tasks, and returns them.
+fn restore(world: &mut TestCluster, backup: &State) -> Vec<HeldTask> {
+    let tasks = held_task::report(&assignments(&world.state, node(1)), |_| false);
+    let manager = RaftMember { raft: 1, address: "10.0.0.1:2377".into() };
+    let seed = ForceNewCluster { node: node(1), key: vec![1], manager, address: "10.0.0.1".into() };
+
+    world.state = crate::state::restore(backup, seed, world.now).unwrap();
+    world.elect(0);
+    world.apply([Command::RebuildTasks { node: node(1), tasks: tasks.clone() }]);
+    tasks
+}
+
+#[test]
+fn drained_node_is_listed_and_cannot_activate_itself_by_its_report() {
+    for (was_activated, was_updated) in [(false, false), (true, false), (true, true)] {
+        let mut world = swarm();
+        set_availability(&mut world, 1, Availability::Drain);
+        set_availability(&mut world, 9, Availability::Drain);
+        let backup = world.state.clone();
+        if was_activated {
+            set_availability(&mut world, 1, Availability::Active);
+        }
+        if was_updated {
+            redeploy(&mut world);
+        }
+
+        let mut invented = restore(&mut world, &backup);
+        invented.iter_mut().for_each(|task| task.id = TaskId::from_random(7));
+        run(&mut world, Command::RebuildTasks { node: node(9), tasks: invented });
+
+        let differences = world.state.restore_differences().join("\n");
+        assert_eq!(nodes(&world, "db"), [None]);
+        assert!(differences.contains("orca node update --availability active n1"), "{differences}");
+        assert!(differences.contains("node n9: its availability is drain"), "{differences}");
+
+        set_availability(&mut world, 1, Availability::Active);
+        assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+    }
+}
+
+#[test]
+fn copy_on_a_node_that_reports_late_is_a_conflict_until_it_is_given_up() {
+    let mut world = swarm();
+    let backup = world.state.clone();
+    restore(&mut world, &backup);
+    assert!(world.state.restore_differences().concat().contains("(n9) may have a newer one"));
+
+    report_volumes(&mut world, 9, &["data"]);
+    assert!(world.state.volume_conflicts().is_empty(), "no task has used that copy");
+
+    let mut description = world.state.nodes[&node(9)].description.clone();
+    description.volume_ids.insert("data".into(), VolumeId::from_random(u128::MAX));
+    world.apply([Command::RegisterNode { node: node(9), description }]);
+    assert_eq!(Vec::from_iter(world.state.volume_conflicts()), ["data"]);
+
+    abandon(&mut world, 9);
+    assert!(world.state.volume_conflicts().is_empty());
+}
