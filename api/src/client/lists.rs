@@ -10,7 +10,6 @@ use crate::control::control_client::ControlClient;
 use crate::control::{
     self, GetClusterRequest, GetClusterResponse, ListNetworksRequest, ListServicesRequest, ListTasksRequest, NodeFilter,
 };
-use crate::convert::RevisionSpecs;
 use crate::{Error, types};
 
 /// The result of [`ControlClient::tasks`].
@@ -22,13 +21,20 @@ pub struct TaskList {
     pub waiting: BTreeMap<String, String>,
 }
 
-/// Converts tasks to the model. The tasks of a revision share their spec, which is most of their size.
+/// Converts tasks to the model. Consecutive tasks share equal specs, which are most of their size.
 ///
 /// # Errors
 /// Fails if a task is invalid.
 pub fn decode_tasks(tasks: Vec<types::Task>) -> Result<Vec<Task>, Error> {
-    let mut specs = RevisionSpecs::default();
-    tasks.into_iter().map(|task| specs.decode(task)).collect()
+    let mut decoded: Vec<Task> = Vec::with_capacity(tasks.len());
+    for task in tasks {
+        let mut task = Task::try_from(task)?;
+        if let Some(same) = decoded.iter().rev().take(8).find(|other| other.spec == task.spec) {
+            task.spec = same.spec.clone();
+        }
+        decoded.push(task);
+    }
+    Ok(decoded)
 }
 
 impl ControlClient<PolicyChannel> {
