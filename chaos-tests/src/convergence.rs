@@ -157,7 +157,7 @@ impl World {
         };
         if task.status.state == TaskState::Orphaned {
             let may_stay = task.spec.container.restart.condition == RestartCondition::No;
-            let may_stay = may_stay && !service.spec.uses_rolling_updates();
+            let may_stay = may_stay && !service.spec.uses_rolling_updates() || self.state().runs_at_most_once(service);
             return (!may_stay).then(|| "is orphaned and has not been replaced".into());
         }
         if node.membership != Membership::Member {

@@ -84,7 +84,7 @@ fn application(random: &mut Random) -> Stack {
     let condition = DependencyCondition::ServiceCompletedSuccessfully;
     let replicas = random.pick(&[1, 2, 4]).unwrap_or(1);
     web.mode = ServiceMode::Replicated { replicas };
-    web.min_available = random.chance(25).then_some(replicas / 2);
+    web.min_available = (replicas > 1 && random.chance(35)).then_some(replicas / 2);
     web.depends_on = BTreeMap::from([("migrate".into(), Dependency { condition, restart: false, required: true })]);
     web.routes = vec![RouteSpec { host: "app.test".into(), target: 80, tls: RouteTls::Off, ..RouteSpec::default() }];
 
@@ -101,9 +101,10 @@ fn application(random: &mut Random) -> Stack {
 }
 
 fn service(key: &str, random: &mut Random) -> ServiceSpec {
+    let actions = [FailureAction::Pause, FailureAction::Rollback, FailureAction::Continue];
     let update = UpdateConfig {
         order: random.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]).unwrap_or_default(),
-        failure_action: random.pick(&[FailureAction::Pause, FailureAction::Rollback]).unwrap_or_default(),
+        failure_action: random.pick(&actions).unwrap_or_default(),
         parallelism: 1 + u32::from(random.chance(25)),
         monitor: Duration::from_secs(1),
         progress_deadline: Duration::from_secs(30),

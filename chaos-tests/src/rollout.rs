@@ -92,6 +92,7 @@ impl Rollout {
             failure_action: self.action,
             order: self.order,
             monitor: Duration::from_secs(1),
+            progress_deadline: Duration::from_secs(30),
             ..UpdateConfig::default()
         };
         let rollback = UpdateConfig { failure_action: FailureAction::Pause, ..update };
@@ -107,10 +108,9 @@ impl Rollout {
     /// Returns the minimum number of containers that must be running at all times, given that one slot is updated at a
     /// time.
     fn min_running(self) -> usize {
-        match (self.order, self.action) {
-            (_, FailureAction::Continue) if !self.succeeds() => 0,
-            (UpdateOrder::StartFirst, _) => REPLICAS as usize,
-            (UpdateOrder::StopFirst, _) => REPLICAS as usize - 1,
+        match self.order {
+            UpdateOrder::StartFirst => REPLICAS as usize,
+            UpdateOrder::StopFirst => REPLICAS as usize - 1,
         }
     }
 
@@ -119,8 +119,7 @@ impl Rollout {
         let state = service.update.as_ref().map(|update| update.state);
         let (expected, image) = match self.action {
             _ if self.succeeds() => (UpdateState::Completed, NEW),
-            FailureAction::Continue => (UpdateState::Completed, NEW),
-            FailureAction::Pause => (UpdateState::Paused, NEW),
+            FailureAction::Continue | FailureAction::Pause => (UpdateState::Paused, NEW),
             FailureAction::Rollback => (UpdateState::RollbackCompleted, OLD),
         };
         if state != Some(expected) || service.spec.container.image != image {
@@ -134,7 +133,6 @@ impl Rollout {
         let new = tasks.iter().filter(|task| is_of(task, NEW)).count();
         let is_as_documented = match expected {
             UpdateState::Paused => (old, new) == (REPLICAS as usize, 0),
-            UpdateState::Completed if !self.succeeds() => (old, new) == (0, REPLICAS as usize),
             _ => all_serve(tasks, service.spec_version),
         };
         (!is_as_documented)

@@ -149,6 +149,7 @@ fn service(
         container,
         endpoint_mode: if update.is_some() { model::EndpointMode::Vip } else { model::EndpointMode::Container },
         update,
+        min_available: update.map(|_| 0),
         singleton,
         network: NetworkMode::Networks(vec![attachment]),
         depends_on,
@@ -196,7 +197,8 @@ fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) 
     }
 }
 
-/// Generates an update config that continues on failure, so that all tasks eventually have the new spec.
+/// Generates an update config that continues on failure. With a minimum of 0 available replicas, all tasks eventually
+/// have the new spec.
 fn update(random: &mut Random) -> UpdateConfig {
     let order = random.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]).unwrap_or_default();
     let parallelism = u32::try_from(random.below(3)).unwrap_or_default();

@@ -4,7 +4,6 @@ use model::{Service, SlotKey, Task, Timestamp};
 
 use super::slots::Slot;
 use super::task::{is_complete, restart_count};
-use super::update;
 
 /// The number of available replicas that may still be stopped.
 pub struct Budget<'a> {
@@ -19,9 +18,8 @@ pub struct Budget<'a> {
 impl<'a> Budget<'a> {
     /// Counts the unavailable replicas. `slots` must include all of them, and all slots if there is a `min_available`.
     pub fn new(service: &'a Service, slots: &[Slot<'_>]) -> Self {
-        // An update that is still running is configured to tolerate its failed tasks.
-        let is_excused = |slot: &Slot<'_>| slot.live().any(is_complete) || update::has_failed(service, slot);
-        let down = || slots.iter().filter(|slot| !slot.is_available && !is_excused(slot));
+        let is_done = |slot: &Slot<'_>| slot.live().any(|task| is_complete(service, task));
+        let down = || slots.iter().filter(|slot| !slot.is_available && !is_done(slot));
         let is_first_start =
             |task: &&Task| task.node.is_some() && task.failed_attempts == 0 && restart_count(task) == 0;
         let starting = down().flat_map(Slot::live).filter(is_first_start);
@@ -32,6 +30,12 @@ impl<'a> Budget<'a> {
             down: down().map(|slot| slot.key).collect(),
             last_progress: starting.map(|task| task.meta.updated_at).max().unwrap_or_default(),
         }
+    }
+
+    /// Also counts `slots`, whose tasks serve at this moment but keep crashing.
+    pub fn with_unstable(mut self, slots: impl Iterator<Item = SlotKey>) -> Self {
+        self.down.extend(slots);
+        self
     }
 
     /// Returns whether another replica may stop.

@@ -7,7 +7,7 @@ use model::{
 
 use super::dependencies::{self, DependencyStatus};
 use super::slots::Slot;
-use super::task::{is_complete, remove, shut_down};
+use super::task::{remove, shut_down};
 use super::update::failure_reason;
 use super::verdict::{self, Verdict};
 use super::{Plan, rolling};
@@ -110,7 +110,7 @@ impl Release<'_> {
     /// Describes the failure of the slot's task. The loss of its node is not a failure of the new version.
     fn task_failure(&self, slot: &Slot<'_>, plan: &mut Plan) -> Option<String> {
         let task = slot.current?;
-        if slot.is_failing || is_complete(task) {
+        if slot.is_failing {
             return Some(format!("task {}: {}", task.name, failure_reason(task)));
         }
         // A prepared task may wait for the service's dependencies without limit.

@@ -1,8 +1,8 @@
 //! Evaluates `depends_on`: when a service's containers may start, and when those of a removed service may stop.
 
 use model::{
-    ContainerPhase, Dependency, DependencyCondition, FailureAction, Health, RestartCondition, Service, Task, TaskState,
-    UpdateState,
+    ContainerPhase, Dependency, DependencyCondition, FailureAction, Health, Service, Task, TaskState, UpdateState,
+    UpdateStatus,
 };
 
 use super::restart::replacement_delay;
@@ -41,6 +41,19 @@ pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
         return DependencyStatus::Met;
     }
     evaluate(state, service)
+}
+
+/// Returns the deployed services on which `service` depends.
+pub fn of<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Service> {
+    let find = move |key: &String| state.service_of_stack(&service.spec.stack.as_ref()?.stack, key);
+    service.spec.depends_on.keys().filter_map(find)
+}
+
+/// Returns whether the dependencies of a scheduled job are met, and serve the release that the job was deployed with.
+pub fn have_succeeded(state: &State, job: &Service) -> bool {
+    let is_later_rollback = |it: &UpdateStatus| it.state.is_rollback() && it.started_at > job.meta.updated_at;
+    let is_behind = |other: &Service| other.has_candidate() || other.update.as_ref().is_some_and(is_later_rollback);
+    evaluate(state, job).is_met() && !of(state, job).any(is_behind)
 }
 
 /// Evaluates all dependencies of a service. Dependencies that are not deployed (`up --no-deps`) are ignored.
@@ -185,9 +198,9 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
     let never_ran = container.is_some_and(|container| !container.started_at.is_set());
     // The status of an orphaned task does not predict that of its replacement.
     if task.status.state == TaskState::Orphaned && (never_ran || container.is_none() || !is_started(condition)) {
-        return match task.spec.container.restart.condition {
-            RestartCondition::No => DependencyStatus::Failed(format!("{key} was on a node that is down")),
-            _ => waiting("be rescheduled on another node"),
+        return match replacement_delay(state, service, task) {
+            None => DependencyStatus::Failed(format!("{key} was on a node that is down")),
+            Some(_) => waiting("be rescheduled on another node"),
         };
     }
     match condition {

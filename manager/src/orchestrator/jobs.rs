@@ -7,7 +7,7 @@ use model::{Service, ServiceMode, SlotKey, Task, TaskState, Timestamp, UpdateSta
 use super::restart::replacement_delay;
 use super::slots::DesiredSlots;
 use super::task::{
-    create, is_on_drained_node, is_running_migration, may_run, must_evict, new_task, reconcile_task, remove, shut_down,
+    create, is_earlier_migration, is_on_drained_node, may_run, must_evict, new_task, reconcile_task, remove, shut_down,
 };
 use super::{Plan, progress, update};
 use crate::state::{IdSource, State};
@@ -21,10 +21,10 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
         let done = task.status.state == TaskState::Complete;
         // Keep a completed task of a global job, even if its node is no longer eligible.
         let stays = done && task.pinned_node.is_some();
-        if !(stays || desired.keeps(task.slot_key())) {
-            plan.commands.extend((task.desired < TaskState::Remove).then(|| remove(task)));
-        } else if task.spec_version != service.spec_version && is_running_migration(state, service, task) {
+        if is_earlier_migration(state, service, task) {
             migration = Some(task);
+        } else if !(stays || desired.keeps(task.slot_key())) {
+            plan.commands.extend((task.desired < TaskState::Remove).then(|| remove(task)));
         } else if task.is_live() && (task.spec_version != service.spec_version || must_move(state, service, task)) {
             plan.commands.push(shut_down(task));
         } else if task.is_live() {
@@ -33,7 +33,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     }
 
     // Two revisions of a job never overlap.
-    track_wait(service, migration.map(|task| progress::migration_reason(state, task)), now, plan);
+    track_wait(state, service, migration.map(|task| progress::migration_reason(state, task)), now, plan);
     let is_earlier = |task: &Task| task.spec_version != service.spec_version && may_run(task);
     if service.is_paused() || state.tasks_of(service.id).any(is_earlier) {
         return;
@@ -74,7 +74,7 @@ pub(super) fn fill(
 }
 
 /// Shows the wait for the migration of an earlier deployment as an update, which fails at its progress deadline.
-fn track_wait(service: &Service, reason: Option<String>, now: Timestamp, plan: &mut Plan) {
+fn track_wait(state: &State, service: &Service, reason: Option<String>, now: Timestamp, plan: &mut Plan) {
     let deadline = service.active_config().progress_deadline;
     let command = match (reason, update::running(service)) {
         (Some(reason), None) if !service.is_paused() => {
@@ -82,7 +82,7 @@ fn track_wait(service: &Service, reason: Option<String>, now: Timestamp, plan: &
             update::set_status(service, UpdateStatus { message, ..UpdateStatus::started(UpdateState::Updating, now) })
         }
         (Some(reason), Some(status)) if plan.has_elapsed(status.started_at, deadline, now) => {
-            update::fail(service, status, progress::deadline_reason(service, &reason))
+            update::fail(state, service, status, progress::deadline_reason(service, &reason))
         }
         (None, Some(status)) => update::complete(service, status, now),
         _ => return,

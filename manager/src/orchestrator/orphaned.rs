@@ -175,10 +175,8 @@ fn needs_no_daemon(task: &Task) -> bool {
 
 /// Returns whether no node other than `node` may run a replacement of the task.
 fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
-    let Some(spec) = state.services.get(&task.service).map(|service| service.spec_for(task.spec_version)) else {
-        return false;
-    };
-    let placement = &spec.placement;
+    let Some(service) = state.services.get(&task.service) else { return false };
+    let placement = service.placement_for(task.spec_version);
     let is_alternative = |other: &Node| {
         other.id != node.id
             && !other.has_failed_disk()
@@ -186,7 +184,7 @@ fn is_immovable(state: &State, node: &Node, task: &Task) -> bool {
             && placement.unmet(other).is_none()
     };
     !state.has_left(node)
-        && (task.is_tied_to_node() || spec.runs_at_most_once() || !state.nodes.values().any(is_alternative))
+        && (task.is_tied_to_node() || state.runs_at_most_once(service) || !state.nodes.values().any(is_alternative))
 }
 
 /// Returns whether the node has a task whose orphaning would be delayed if the node's daemon were only hung.

@@ -1,6 +1,6 @@
 //! Explains what an update is waiting for, and fails it at its progress deadline (ADR 83).
 
-use model::{FailureAction, Node, Service, Task, Timestamp, UpdateState, UpdateStatus};
+use model::{Node, Service, Task, Timestamp, UpdateState, UpdateStatus};
 
 use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
@@ -30,15 +30,17 @@ pub fn check(
     }
 
     let config = service.active_config();
-    let mut stalled = Vec::from_iter(slots.iter().filter(|slot| update::is_unfinished(service, slot)));
+    let is_all_broken = update::is_all_broken(service, slots, now, plan);
+    let mut stalled = Vec::from_iter(slots.iter().filter(|slot| is_all_broken || update::is_unfinished(service, slot)));
     if service.spec.has_exclusive_container() {
         stalled.extend(slots.iter().filter(|slot| slot.is_outdated(service)));
     }
     let awaited = awaited_services(state, service);
     // A dependency that is being updated has its own deadline, or waits for a user to promote it.
-    let is_updated = |other: &&Service| update::running(other).is_some() || other.stable().is_some();
+    let is_updated =
+        |other: &&Service| update::running(other).is_some() && !other.spec.mode.is_job() || other.stable().is_some();
     let waits = !stalled.is_empty() || !awaited.is_empty();
-    if !waits || config.failure_action == FailureAction::Continue || awaited.iter().any(is_updated) {
+    if !waits || update::is_forced(service) || awaited.iter().any(is_updated) {
         return;
     }
 
@@ -53,7 +55,7 @@ pub fn check(
     }
     if plan.has_elapsed(last_progress, deadline, now) {
         let blocker = misfit.unwrap_or_else(|| blocker(state, service, &stalled));
-        plan.commands.push(update::fail(service, status, deadline_reason(service, &blocker)));
+        plan.commands.push(update::fail(state, service, status, deadline_reason(service, &blocker)));
     }
 }
 
@@ -80,8 +82,8 @@ pub fn hold_reason(state: &State, service: &Service) -> Option<String> {
 
 /// Returns the dependencies of a service that still waits for them.
 fn awaited_services<'a>(state: &'a State, service: &Service) -> Vec<&'a Service> {
-    let member = service.spec.stack.as_ref().filter(|_| !dependencies::check_start(state, service).is_met());
-    service.spec.depends_on.keys().filter_map(|key| state.service_of_stack(&member?.stack, key)).collect()
+    let waits = !dependencies::check_start(state, service).is_met();
+    dependencies::of(state, service).filter(|_| waits).collect()
 }
 
 fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {

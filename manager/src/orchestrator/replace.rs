@@ -44,6 +44,15 @@ impl Replacer<'_> {
         reconcile_task(self.state, target, task, self.now, self.ids, self.plan);
     }
 
+    /// Heals a task of the `serving` revision next to the candidate's task, which does not serve yet.
+    pub fn heal_incumbent(&mut self, serving: &Service, task: &Task) {
+        let is_prepared = task.desired == TaskState::Ready && !task.status.state.is_terminal();
+        if is_prepared && serving.active_config().order == UpdateOrder::StartFirst {
+            return self.plan.commands.push(set_desired(task, TaskState::Running));
+        }
+        self.heal(serving, task);
+    }
+
     /// Returns the most useful of the slot's old tasks, and stops any other that an interrupted update has left.
     pub fn keep_one_old<'t>(&mut self, slot: &Slot<'t>) -> Option<&'t Task> {
         let best = slot.old.iter().copied().max_by_key(|task| (is_available(self.state, task), may_run(task)))?;
@@ -95,12 +104,11 @@ impl Replacer<'_> {
 
         // A task that should be running may still wait on its node for the old one to release a volume.
         let is_prepared = current.status.state == TaskState::Ready && !starts_first && !is_optional;
-        let is_given_up =
-            slot.is_failing && old.spec_version != target.spec_version && update::ignores_failures(target);
+        let is_given_up = slot.is_failing && old.spec_version != target.spec_version && update::is_forced(target);
         let should_stop = may_start && (is_prepared || is_given_up || self.in_the_way.contains(&old.id))
             || slot.is_evicted && current.node.is_none();
 
-        let is_replaced = is_available(self.state, current) || is_complete(current);
+        let is_replaced = is_available(self.state, current) || is_complete(target, current);
         if is_replaced || !may_run(old) || should_stop && !slot.is_available {
             self.plan.commands.push(shut_down(old));
         } else if should_stop && self.budget.has_room() || slot.is_evicted && self.is_overdue(target, current) {

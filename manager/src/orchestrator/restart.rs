@@ -68,7 +68,7 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
         }
 
         // The job may have run on the lost node.
-        (Running, Orphaned) if service.spec.runs_at_most_once() => None,
+        (Running, Orphaned) if state.runs_at_most_once(service) => None,
         (Ready | Running, Orphaned) => (restarts || is_swarm).then_some(Duration::ZERO),
     }
 }

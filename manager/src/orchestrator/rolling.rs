@@ -11,7 +11,7 @@ use super::budget::Budget;
 use super::dependencies::{self, DependencyStatus};
 use super::replace::Replacer;
 use super::slots::{self, Slot};
-use super::task::{last_writer, new_task};
+use super::task::{last_writer, may_run, new_task};
 use super::update::{self, Turns};
 use super::{Plan, open_slots, progress};
 use crate::scheduler;
@@ -39,13 +39,15 @@ pub fn reconcile_slots(
 ) {
     let planned = plan.commands.len();
     // If the update has ended, the next round reconciles the slots.
-    let Some(turns) = update::advance(service, slots, dependencies, now, plan) else { return };
+    let Some(turns) = update::advance(state, service, slots, dependencies, now, plan) else { return };
     let misfit = exclusive_misfit(state, service, slots, now);
 
     // A service that was scaled to zero for a migration starts its serving revision only once the update has failed.
     let was_stopped = service.serving_spec().mode.slots() == Some(0);
     let serving = service.without_candidate().filter(|_| !was_stopped || update::running(service).is_none());
-    let budget = Budget::new(service, slots);
+    let is_crashing =
+        |slot: &&Slot<'_>| slot.is_available && slot.old.is_empty() && update::is_broken(service, slot, now, plan);
+    let budget = Budget::new(service, slots).with_unstable(slots.iter().filter(is_crashing).map(|slot| slot.key));
     let mut rollout = Rollout {
         service,
         serving: serving.as_ref(),
@@ -94,7 +96,7 @@ impl Rollout<'_> {
 
         match fallback {
             Some(serving) if self.is_updated(slot) => match self.incumbent(serving, slot) {
-                Some(task) => self.replacer.heal(serving, task),
+                Some(task) => self.replacer.heal_incumbent(serving, task),
                 None => self.replacer.converge(service, slot),
             },
             Some(_) if is_working && slot.live().count() == 1 => {}
@@ -124,11 +126,15 @@ impl Rollout<'_> {
         !is_stuck
     }
 
-    /// Returns the task that has to keep the slot running because the candidate's task fits on no node.
+    /// Returns the task that has to keep the slot running, because the candidate's task fits on no node or is still
+    /// starting.
     fn incumbent<'t>(&self, serving: &Service, slot: &Slot<'t>) -> Option<&'t Task> {
-        let is_unplaced = slot.current.is_some_and(|task| task.node.is_none());
-        let old = slot.old.first().copied().filter(|old| old.spec_version == serving.spec_version);
-        old.filter(|old| is_unplaced && !self.replacer.in_the_way.contains(&old.id))
+        let current = slot.current?;
+        let old = slot.old.first().copied().filter(|old| old.spec_version == serving.spec_version)?;
+
+        let is_unplaced = current.node.is_none() && !self.replacer.in_the_way.contains(&old.id);
+        let is_starting = may_run(current) && !slot.is_available && !slot.is_failing;
+        (is_unplaced || is_starting && !may_run(old)).then_some(old)
     }
 }
 

@@ -20,7 +20,7 @@ use crate::state::{Command, IdSource, State};
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let awaits_dependencies =
         service.spec.uses_rolling_updates() && !service.spec.depends_on.is_empty() && !service.has_started();
-    if awaits_dependencies && dependencies::evaluate(state, service).is_met() {
+    if awaits_dependencies && dependencies::have_succeeded(state, service) {
         return plan
             .commands
             .push(Command::PromoteService { service: service.id, expected_version: service.meta.version });
@@ -77,7 +77,7 @@ impl Job<'_> {
         Command::SetRunStatus { service, run: run.number, status, revision }
     }
 
-    /// Returns the command that handles the due jobs, occurrences, or else waits for the next one.
+    /// Returns the command that handles the due occurrences, or else waits for the next one.
     fn advance(&self, plan: &mut Plan) -> Option<Command> {
         let timetable = self.schedule.timetable().ok().filter(|_| self.service.has_active_schedule())?;
         let runs = &self.service.runs;

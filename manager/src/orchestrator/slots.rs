@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{Availability, Node, NodeState, Service, SlotHistory, SlotKey, Task, TaskState};
 
 use super::Plan;
-use super::task::{is_available, is_failing, is_terminated, may_run, must_evict, set_desired};
+use super::task::{is_available, is_earlier_migration, is_failing, is_terminated, may_run, must_evict, set_desired};
 use crate::state::State;
 
 /// The slots of a service that should have a task.
@@ -140,7 +140,8 @@ pub fn replicas_among<'a>(
     for task in tasks.filter(|task| !task.is_canary()) {
         if !desired.keeps(task.slot_key()) {
             let end = if must_remember(state, service, task) { TaskState::Shutdown } else { TaskState::Remove };
-            plan.commands.extend((task.desired < end).then(|| set_desired(task, end)));
+            let must_end = task.desired < end && !is_earlier_migration(state, service, task);
+            plan.commands.extend(must_end.then(|| set_desired(task, end)));
         } else if desired.contains(task.slot_key()) {
             tasks_by_slot.entry(task.slot_key()).or_default().push(task);
         }

@@ -92,9 +92,11 @@ pub fn is_available(state: &State, task: &Task) -> bool {
     task.is_available(task.node.and_then(|node| state.nodes.get(&node)))
 }
 
-/// Returns whether the task has completed successfully.
-pub fn is_complete(task: &Task) -> bool {
-    task.status.state == TaskState::Complete
+/// Returns whether the task has exited with code 0, and that is a success. It is not for a candidate that replaces
+/// running replicas.
+pub fn is_complete(service: &Service, task: &Task) -> bool {
+    let replaces_replicas = service.serving().is_some_and(|serving| serving.spec.mode.slots() != Some(0));
+    task.status.state == TaskState::Complete && !(replaces_replicas && task.spec_version == service.spec_version)
 }
 
 /// Returns how often the task's node has restarted its container.
@@ -108,8 +110,11 @@ pub fn restart_count(task: &Task) -> u32 {
 /// the restart policy limits the number of attempts.
 pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
     let is_unhealthy = task.status.container.as_ref().is_some_and(|container| container.health == Health::Unhealthy);
-    let was_stopped = task.status.state == TaskState::Shutdown && task.desired == TaskState::Running;
-    let has_ended = was_stopped || matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    let has_ended = match task.status.state {
+        TaskState::Shutdown => task.desired == TaskState::Running,
+        TaskState::Orphaned => replacement_delay(state, service, task).is_none(),
+        other => other.is_terminal() && !is_complete(service, task),
+    };
     let may_restart = || !restarts_forever(task) && state.has_completion_dependents(service);
     has_ended || (is_unhealthy || restart_count(task) > 0) && !may_restart()
 }
@@ -126,6 +131,11 @@ pub fn is_running_migration(state: &State, service: &Service, task: &Task) -> bo
     let runs = task.is_live() && may_run(task) && task.status.state >= TaskState::Ready && !is_waiting && !is_hopeless;
     let is_stack_job = service.spec.stack.is_some() && matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. });
     runs && (is_stack_job || state.has_completion_dependents(service))
+}
+
+/// Returns whether the task is the running migration of an earlier deployment.
+pub fn is_earlier_migration(state: &State, service: &Service, task: &Task) -> bool {
+    task.spec_version != service.spec_version && is_running_migration(state, service, task)
 }
 
 /// Returns the last among the `tasks` of a slot that may have written to an exclusive volume of `serving`.
@@ -162,7 +172,7 @@ fn is_ready(state: &State, node: model::NodeId) -> bool {
 pub fn is_retried_by_update(service: &Service, task: &Task) -> bool {
     let is_older = |update: &UpdateStatus| update.state.is_in_progress() && task.meta.created_at < update.started_at;
     let is_crashing = service.has_candidate() && restart_count(task) > 0 && !task.status.is_serving();
-    let has_failed = is_crashing || task.status.state.is_terminal() && !is_complete(task);
+    let has_failed = is_crashing || task.status.state.is_terminal() && !is_complete(service, task);
     has_failed && service.update.as_ref().is_some_and(is_older)
 }
 
@@ -279,10 +289,7 @@ fn task_spec(state: &State, service: &Service) -> TaskSpec {
         container.restart.max_attempts.get_or_insert(DEFAULT_RUN_RETRIES);
     }
     // An image's health check tests its server. A job that shares the image would fail it, and be killed midway.
-    if container.healthcheck.is_none()
-        && (service.spec.mode.is_job()
-            || service.spec.uses_rolling_updates() && state.has_completion_dependents(service))
-    {
+    if container.healthcheck.is_none() && state.is_one_off(service) {
         container.healthcheck.get_or_insert_default().test = Some(model::HealthTest::Disabled);
     }
     // The label is on the service, so that adding it does not replace running tasks.

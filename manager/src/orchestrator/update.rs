@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use model::{FailureAction, Health, Service, Task, Timestamp, UpdateState, UpdateStatus};
+use model::{FailureAction, Health, Service, Task, TaskState, Timestamp, UpdateState, UpdateStatus};
 
 use super::Plan;
 use super::dependencies::DependencyStatus;
 use super::slots::Slot;
 use super::task::{is_complete, is_retried_by_update, may_run};
-use crate::state::Command;
+use crate::state::{Command, State};
 
 /// The denominator of `max_failure_ratio`, which is in parts per million.
 const RATIO_SCALE: u128 = 1_000_000;
@@ -42,14 +42,14 @@ pub fn running(service: &Service) -> Option<&UpdateStatus> {
     service.update.as_ref().filter(|update| update.state.is_in_progress() && service.stable().is_none())
 }
 
-/// Returns whether the update should stop old tasks even if their replacements have failed.
-pub fn ignores_failures(service: &Service) -> bool {
-    let continues = service.active_config().failure_action == FailureAction::Continue;
-    service.update.as_ref().is_some_and(|update| continues || update.state.is_finished())
+/// Returns whether an update replaces every task even if none of the new ones works, as `continue` does on Swarm.
+pub fn is_forced(service: &Service) -> bool {
+    service.active_config().failure_action == FailureAction::Continue && service.spec.min_available == Some(0)
 }
 
 /// Advances the service's update and returns how many slots may be updated now, or `None` if the update ends instead.
 pub fn advance(
+    state: &State,
     service: &Service,
     slots: &[Slot<'_>],
     dependencies: &DependencyStatus,
@@ -61,21 +61,24 @@ pub fn advance(
         return Some(if service.is_paused() || service.has_candidate() { Turns::NONE } else { Turns::UNLIMITED });
     };
     if let Some(reason) = failure(service, slots, dependencies) {
-        plan.commands.push(fail(service, update, reason));
+        plan.commands.push(fail(state, service, update, reason));
         return None;
     }
 
     let mut busy = Vec::from_iter(slots.iter().filter(|slot| is_in_progress(service, slot, now, plan)));
     let is_replaced = busy.is_empty() && !slots.iter().any(|slot| slot.is_outdated(service));
     // Without replicas, only its dependencies can prove a candidate.
-    let is_proven = dependencies.is_met() || !service.has_candidate();
+    let is_proven = dependencies.is_met() && !is_all_broken(service, slots, now, plan) || !service.has_candidate();
     if is_replaced && is_proven && is_monitored(service, slots, update, now, plan) {
         plan.commands.push(complete(service, update, now));
         return None;
     }
 
     // A replica that had no node before the update either must not hold up the others.
-    busy.retain(|slot| slot.old.is_empty() || slot.is_available || slot.current.is_none_or(|task| task.node.is_some()));
+    let had_node = |task: &&Task| task.node.is_some() && task.meta.updated_at >= update.started_at;
+    let was_emptied = |slot: &Slot<'_>| slot.old.is_empty() && slot.tasks.iter().any(had_node);
+    busy.retain(|slot| slot.is_available || slot.current.is_none_or(|task| task.node.is_some()) || was_emptied(slot));
+
     let is_staged = |slot: &Slot<'_>| slot.is_available && !slot.current.is_some_and(may_run);
     let started = busy.iter().filter(|slot| !is_staged(slot)).count();
     Some(match service.active_config().parallelism as usize {
@@ -108,14 +111,26 @@ fn new_task<'a>(service: &Service, slot: &Slot<'a>) -> Option<&'a Task> {
     slot.current.filter(|task| task.meta.created_at >= update.started_at)
 }
 
-fn has_arrived(task: &Task) -> bool {
-    task.status.is_serving() || is_complete(task)
+fn has_arrived(service: &Service, slot: &Slot<'_>) -> bool {
+    slot.current.is_some_and(|task| slot.is_available && task.status.is_serving() || is_complete(service, task))
 }
 
 /// Returns whether a task created by the running update has failed. A task that replaces a failed attempt counts as
 /// failed until it is serving or has completed.
 pub fn has_failed(service: &Service, slot: &Slot<'_>) -> bool {
-    new_task(service, slot).is_some_and(|task| slot.is_failing || task.failed_attempts > 0 && !has_arrived(task))
+    new_task(service, slot)
+        .is_some_and(|task| slot.is_failing || task.failed_attempts > 0 && !has_arrived(service, slot))
+}
+
+/// Returns whether the slot's new task has failed, and has not worked for the monitoring period since.
+pub fn is_broken(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: &mut Plan) -> bool {
+    let is_steady = |task: &Task| plan.has_elapsed(task.meta.updated_at, service.active_config().monitor, now);
+    has_failed(service, slot) && !(has_arrived(service, slot) && slot.current.is_some_and(is_steady))
+}
+
+/// Returns whether the update has no working task to show, in which case tolerating failures does not complete it.
+pub fn is_all_broken(service: &Service, slots: &[Slot<'_>], now: Timestamp, plan: &mut Plan) -> bool {
+    !slots.is_empty() && !is_forced(service) && slots.iter().all(|slot| is_broken(service, slot, now, plan))
 }
 
 /// Returns whether the slot's update has begun, and has neither succeeded nor failed.
@@ -123,8 +138,8 @@ pub fn is_unfinished(service: &Service, slot: &Slot<'_>) -> bool {
     let Some(task) = slot.current else { return !slot.is_outdated(service) };
     // A rollback leaves the tasks that it did not create to the restart policy.
     let must_arrive = service.has_candidate() || new_task(service, slot).is_some();
-    let is_pending = !slot.old.is_empty() || must_arrive && !has_arrived(task);
-    let must_stop_old = !slot.old.is_empty() && ignores_failures(service);
+    let is_pending = !slot.old.is_empty() || must_arrive && !has_arrived(service, slot);
+    let must_stop_old = !slot.old.is_empty() && is_forced(service);
     is_retried_by_update(service, task) || must_stop_old || is_pending && !has_failed(service, slot)
 }
 
@@ -139,6 +154,9 @@ pub fn is_in_progress(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: 
 pub fn failure_reason(task: &Task) -> String {
     task.status.error.clone().unwrap_or_else(|| match &task.status.container {
         Some(container) if container.health == Health::Unhealthy => "its health check failed".into(),
+        _ if task.status.state == TaskState::Complete => {
+            "it exited with code 0 (a service that should end needs `mode: replicated-job`)".into()
+        }
         Some(container) if container.exit_code.is_some() => {
             format!("it exited with code {}", container.exit_code.unwrap_or_default())
         }
@@ -152,8 +170,9 @@ pub fn set_status(service: &Service, status: UpdateStatus) -> Command {
 }
 
 /// Returns the command that applies the failure action: a rollback if one is wanted and possible, or else a pause.
-pub fn fail(service: &Service, update: &UpdateStatus, reason: String) -> Command {
-    let may_roll_back = !update.state.is_rollback() && service.previous.is_some() && !service.spec.mode.is_job();
+pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: String) -> Command {
+    // An older migration must not run again.
+    let may_roll_back = !update.state.is_rollback() && service.previous.is_some() && !state.is_one_off(service);
     if may_roll_back && service.active_config().failure_action == FailureAction::Rollback {
         let expected_version = service.meta.version;
         return Command::RollbackService { service: service.id, failed: Some(reason), expected_version };

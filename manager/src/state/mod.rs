@@ -337,6 +337,20 @@ impl State {
         self.services_of_stack(&member.stack).any(waits)
     }
 
+    /// Returns whether the service is a job, or a swarm service that others expect to complete.
+    pub fn is_one_off(&self, service: &Service) -> bool {
+        service.spec.mode.is_job() || self.is_awaited_migration(service)
+    }
+
+    /// Returns whether a task of the service fails when its node is lost, because it may still be running there.
+    pub fn runs_at_most_once(&self, service: &Service) -> bool {
+        service.spec.runs_at_most_once() || self.is_awaited_migration(service) && !service.spec.mode.is_global()
+    }
+
+    fn is_awaited_migration(&self, service: &Service) -> bool {
+        service.spec.uses_rolling_updates() && !service.is_scheduled() && self.has_completion_dependents(service)
+    }
+
     fn put_service(&mut self, service: Service) {
         self.drop_service(service.id);
         self.index.add_service(&service);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use manager::state::{Event, State};
-use model::{Availability, FailureAction, Health, NodeState, Service, SlotKey, Task, TaskId, TaskState};
+use model::{Availability, NodeState, Service, SlotKey, Task, TaskId, TaskState};
 
 use super::{Invariant, Observation};
 use crate::event::Author;
@@ -62,8 +62,7 @@ impl Budget {
             if stopped.contains(&other.id) && serves(state, other) {
                 return is_overdue(other) || other.id != task.id && move_together(state, task, other);
             }
-            let is_tolerated = config.failure_action == FailureAction::Continue && has_failed_update(service, other);
-            serves(state, other) || other.is_live() && (is_tolerated || other.status.state == TaskState::Complete)
+            serves(state, other) || other.is_live() && other.status.state == TaskState::Complete
         };
         down.retain(|slot| !state.tasks_in_slot(service.id, *slot).any(fills_slot));
 
@@ -85,14 +84,6 @@ fn must_leave(state: &State, task: &Task) -> bool {
 fn move_together(state: &State, one: &Task, other: &Task) -> bool {
     let move_of = |task: &Task| task.volumes.keys().find_map(|name| Some(state.move_of(name, task.node?)?.id));
     move_of(one).is_some() && move_of(one) == move_of(other)
-}
-
-fn has_failed_update(service: &Service, task: &Task) -> bool {
-    let is_updating = service.update.as_ref().is_some_and(|update| update.state.is_in_progress());
-    let container = task.status.container.as_ref();
-    let is_unstable = container.is_some_and(|it| it.restart_count > 0 || it.health == Health::Unhealthy);
-    let has_failed = is_unstable || task.failed_attempts > 0 || task.status.state.is_terminal();
-    is_updating && task.spec_version == service.spec_version && has_failed
 }
 
 pub(super) fn serves(state: &State, task: &Task) -> bool {

@@ -220,7 +220,7 @@ fn update_waits_for_migration() {
 fn failed_migration_keeps_dependent_service_on_old_version() {
     for (action, expected) in [
         (FailureAction::Pause, UpdateState::Paused),
-        (FailureAction::Continue, UpdateState::Updating),
+        (FailureAction::Continue, UpdateState::Paused),
         (FailureAction::Rollback, UpdateState::RollbackCompleted),
     ] {
         let mut world = migrating(UpdateConfig { failure_action: action, ..UpdateConfig::default() });
@@ -228,10 +228,8 @@ fn failed_migration_keeps_dependent_service_on_old_version() {
         world.finish();
         let update = world.service("web").update.clone().unwrap();
         assert_eq!((update.state, images(&world)), (expected, vec!["one".to_owned(); 3]), "{}", update.message);
-        if action == FailureAction::Rollback {
-            // The rollback runs the earlier migration, which the next deployment does not interrupt.
-            world.exit(&world.live("migrate")[0], TaskState::Complete, 0);
-        }
+        assert_eq!(world.live("migrate")[0].spec.container.image, "two");
+
         // Deploying the same stack again retries the migration and resumes the update.
         world
             .up_with(release("two", UpdateConfig { failure_action: action, ..UpdateConfig::default() }), |apply| {

@@ -8,6 +8,7 @@ mod eviction;
 mod global;
 mod jobs;
 mod placement;
+mod progress;
 mod revisions;
 mod rolling;
 mod scheduled;

@@ -13,10 +13,10 @@ use crate::assignment::assignments;
 use crate::state::Command;
 use crate::test_fixture::{TestCluster, dependency, hourly, node, port, rolling, stack};
 
-const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
+pub(super) const ORDERS: [UpdateOrder; 2] = [UpdateOrder::StopFirst, UpdateOrder::StartFirst];
 
 /// Returns a stack in which `spec` waits for a migration. Both have `version` as their image.
-fn release(version: &str, mut spec: ServiceSpec) -> Stack {
+pub(super) fn release(version: &str, mut spec: ServiceSpec) -> Stack {
     let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
     let mut migrate = ServiceSpec { mode, ..rolling("migrate", |_| ()) };
     migrate.container.restart.condition = RestartCondition::No;
@@ -27,18 +27,18 @@ fn release(version: &str, mut spec: ServiceSpec) -> Stack {
     stack([migrate, spec])
 }
 
-fn deploy(world: &mut TestCluster, release: Stack) {
+pub(super) fn deploy(world: &mut TestCluster, release: Stack) {
     world.up_with(release, |apply| apply.start_stopped = true).unwrap();
     world.converge();
 }
 
-fn end_migration(world: &mut TestCluster, code: i32) {
+pub(super) fn end_migration(world: &mut TestCluster, code: i32) {
     world.exit(&world.live("migrate")[0], if code == 0 { TaskState::Complete } else { TaskState::Failed }, code);
     world.converge();
 }
 
 /// Returns a cluster that runs `old` as `v1`, and the migration of `new` as `v2`.
-fn migrating(old: ServiceSpec, new: ServiceSpec) -> TestCluster {
+pub(super) fn migrating(old: ServiceSpec, new: ServiceSpec) -> TestCluster {
     let mut world = TestCluster::new(3);
     deploy(&mut world, release("v1", old));
     end_migration(&mut world, 0);
@@ -50,7 +50,7 @@ pub(super) fn serving(world: &TestCluster) -> Vec<Task> {
     world.live("web").into_iter().filter(|task| task.status.is_serving()).collect()
 }
 
-fn images(world: &TestCluster) -> Vec<String> {
+pub(super) fn images(world: &TestCluster) -> Vec<String> {
     serving(world).iter().map(|task| task.spec.container.image.clone()).collect()
 }
 
@@ -59,7 +59,7 @@ pub(super) fn status(world: &TestCluster, key: &str) -> model::UpdateStatus {
 }
 
 /// Lets the delay before a replacement pass, but no progress deadline.
-fn wait_briefly(world: &mut TestCluster) {
+pub(super) fn wait_briefly(world: &mut TestCluster) {
     world.converge();
     world.now = world.now.plus(Duration::from_secs(10));
     world.converge();
@@ -129,7 +129,7 @@ fn revision_that_never_started_does_not_serve() {
     assert_eq!(images(&world), ["v3"; 2]);
 }
 
-fn deploy_crashing(world: &mut TestCluster) {
+pub(super) fn deploy_crashing(world: &mut TestCluster) {
     world.update("web", |spec| spec.container.image = "bad".into());
     world.converge();
     world.exit(&serving(world)[0], TaskState::Failed, 1);
@@ -390,8 +390,6 @@ fn scaling_to_zero_and_back_does_not_promote_a_failed_candidate() {
     world.finish();
 
     world.update("web", |spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
-    world.converge();
-    world.exit(&serving(&world)[0], TaskState::Failed, 1);
     world.finish();
     assert_eq!(images(&world), ["orca/demo"]);
 }

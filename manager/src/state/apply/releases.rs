@@ -101,7 +101,8 @@ impl Draft<'_> {
         }
         let mut recreated = BTreeSet::new();
         for spec in &found.services {
-            recreated.extend(self.restore_service(spec, &scaled, &changed, &mut ids)?);
+            let spec = self.without_repeated_migration(&found, spec);
+            recreated.extend(self.restore_service(&spec, &scaled, &changed, &mut ids)?);
         }
         let declared: BTreeSet<&str> = found.services.iter().map(|spec| spec.name.as_str()).collect();
         let others =
@@ -121,6 +122,27 @@ impl Draft<'_> {
         Ok(())
     }
 
+    /// Returns `spec`, scaled to zero if it is a migration that has already run for `release` and would now run again.
+    /// A later one may have changed the schema since, even if it failed.
+    fn without_repeated_migration(&self, release: &Release, spec: &ServiceSpec) -> ServiceSpec {
+        let awaits = |other: &ServiceSpec| {
+            let condition = other.depends_on.get(spec.key()).map(|dependency| dependency.condition);
+            condition == Some(model::DependencyCondition::ServiceCompletedSuccessfully)
+        };
+        let ends = spec.mode.is_job() || release.services.iter().any(awaits);
+        let has_run = release.converged && ends && spec.schedule.is_none() && spec.step_of.is_none();
+        let is_complete = self.state.service_named(&spec.name).is_some_and(|now| self.is_completed_one_off(now));
+
+        let mode = match spec.mode {
+            _ if !has_run || is_complete => spec.mode,
+            model::ServiceMode::ReplicatedJob { max_concurrent, .. } => {
+                model::ServiceMode::ReplicatedJob { max_concurrent, total_completions: 0 }
+            }
+            mode => mode.scaled(0).unwrap_or(mode),
+        };
+        ServiceSpec { mode, ..spec.clone() }
+    }
+
     /// Marks the updates started by this entry as rollbacks.
     fn mark_updates_as_rollback(&mut self, stack: &str) {
         let begins = |service: &&Service| {
@@ -137,7 +159,7 @@ impl Draft<'_> {
     /// Returns whether the service is a job or a migration. `pre_start` steps are excluded, because they run again for
     /// each version of the service that declares them.
     fn is_one_off(&self, service: &Service) -> bool {
-        service.spec.mode.is_job() || self.state.has_completion_dependents(service) && service.spec.step_of.is_none()
+        self.state.is_one_off(service) && service.spec.step_of.is_none()
     }
 
     fn is_completed_one_off(&self, service: &Service) -> bool {

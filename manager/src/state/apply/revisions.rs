@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    Availability, Node, NodeState, Revision, Service, ServiceId, ServiceMode, ServiceSpec, Task, UpdateState,
-    UpdateStatus,
+    Availability, ContainerPhase, Node, NodeState, RestartCondition, Revision, Service, ServiceId, ServiceMode,
+    ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
 };
 
 use super::scale_down::slots_after;
@@ -22,7 +22,7 @@ impl Draft<'_> {
         let is_new = recreate != Recreate::Never
             || self.displaces_tasks(&before, &spec)
             || self.awaits_dropped_port(&before, &spec);
-        // Any change to the service resumes a paused update, except that no replicas cannot prove a candidate.
+        // Submitting a spec resumes a paused update, except that no replicas cannot prove a candidate.
         let is_unprovable = spec.mode.slots() == Some(0) && before.has_candidate() && before.stable().is_none();
         let update = if is_new || before.is_paused() && !is_unprovable {
             Some(self.start_update(before.id, UpdateState::Updating))
@@ -82,8 +82,22 @@ impl Draft<'_> {
             return service.is_scheduled() && !service.removing && is_ready && !next.depends_on.is_empty();
         }
 
-        let ends = service.spec.mode.is_job() || next.mode.is_job() || self.state.has_completion_dependents(service);
+        let ends = next.mode.is_job() || self.state.is_one_off(service) || self.has_run_once(service, next);
         has_revision && !service.removing && !ends
+    }
+
+    /// Returns whether the service is used like a job: it takes no traffic, may end, and all its replicas have exited.
+    fn has_run_once(&self, service: &Service, next: &ServiceSpec) -> bool {
+        let may_end = matches!(next.container.restart.condition, RestartCondition::No | RestartCondition::OnFailure);
+        let takes_traffic = !next.routes.is_empty() || !next.ports.is_empty();
+        let has_exited = |task: &Task| {
+            let is_restarting = task.status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Restarting);
+            is_restarting || matches!(task.status.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
+        };
+
+        let is_replica = |task: &&Task| task.is_live() && task.spec_version == service.serving_version();
+        let mut replicas = self.state.tasks_of(service.id).filter(is_replica).peekable();
+        may_end && !takes_traffic && replicas.peek().is_some() && replicas.all(has_exited)
     }
 
     /// Returns whether a task may be waiting to listen on a port that the routes of `spec` no longer use.

@@ -51,7 +51,14 @@ impl Draft<'_> {
         let name = spec.name.clone();
         let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
         let is_changed = before.spec != spec;
+        let is_same_release =
+            before.spec == ServiceSpec { mode: before.spec.mode, labels: before.spec.labels.clone(), ..spec.clone() };
+        let stays_paused = is_changed && is_same_release && recreate == Recreate::Never && before.is_paused();
+        let paused = before.update.clone().filter(|_| stays_paused);
+
         let mut after = self.with_new_spec(before, spec, recreate);
+        // Scaling and labelling do not try a failed release again.
+        after.update = paused.filter(|_| after.is_candidate).or(after.update);
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
         after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
         self.put_service(after);

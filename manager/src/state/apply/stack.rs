@@ -222,7 +222,7 @@ impl Draft<'_> {
         }
         let id = before.id;
         let create_only = apply.no_start || before.create_only && !apply.start_stopped;
-        let is_paused = before.is_paused();
+        let is_paused = before.is_paused() || before.is_scheduled() && before.has_candidate();
         if recreate
             || before.removing
             || before.retiring

@@ -243,7 +243,7 @@ impl Draft<'_> {
     /// Returns whether a terminated swarm task cannot start again on the same node.
     fn must_reschedule(&self, ended: &Task) -> bool {
         let Some(service) = self.state.services.get(&ended.service) else { return false };
-        let is_lost = service.spec.runs_at_most_once() && ended.status.state == TaskState::Orphaned;
+        let is_lost = self.state.runs_at_most_once(service) && ended.status.state == TaskState::Orphaned;
         is_lost
             || ended.node.is_some_and(|node| self.is_host_port_taken(ended, node) || self.lacks_network(ended, node))
     }
