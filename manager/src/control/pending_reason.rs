@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-use model::{Task, TaskId, TaskState};
+use model::{NodeState, Task, TaskId, TaskState};
 
 use crate::orchestrator::dependencies::{DependencyStatus, check_start};
 use crate::orchestrator::progress::hold_reason;
@@ -21,6 +21,14 @@ pub struct PendingReason {
 /// Returns whether `task` should run but has not started.
 pub fn is_pending(task: &Task) -> bool {
     task.is_live() && task.status.state < TaskState::Starting
+}
+
+/// Explains that the status of a replica is stale, because its node is down. A global service ignores such nodes.
+pub fn lost(state: &State, task: &Task) -> Option<PendingReason> {
+    let is_replica = task.is_live() && task.pinned_node.is_none() && !task.is_compose_container();
+    let node = state.nodes.get(&task.node?).filter(|node| node.state == NodeState::Down)?;
+    (is_replica && task.status.is_serving())
+        .then(|| PendingReason { text: format!("node {} is down", node.name()), is_blocked: false })
 }
 
 /// Explains why the pending ones among `tasks` have not started. Runs the scheduler only if one of them has no node.

@@ -66,7 +66,7 @@ impl StackDiff {
         let mut reasons = pending_reason::explain(state, tasks.iter().copied());
         let mut known = std::mem::take(&mut self.tasks);
         for task in tasks.iter().filter_map(|task| state.tasks.get(&task.id)) {
-            let entry = (task.clone(), reasons.remove(&task.id));
+            let entry = (task.clone(), reasons.remove(&task.id).or_else(|| pending_reason::lost(state, task)));
             if known.remove(&task.id).as_ref() != Some(&entry) {
                 self.unsent_tasks.push_back(task.id);
             }

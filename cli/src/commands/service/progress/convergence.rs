@@ -139,6 +139,12 @@ impl ConvergenceTracker {
         if service.is_scheduled() || super::canary::awaits_promotion(view, service) {
             return Convergence::Converged;
         }
+        // Users stop a service in order to work on its data.
+        if !service.wants_containers()
+            && view.service_tasks(id).iter().any(|task| task.status.state == TaskState::Running)
+        {
+            return Convergence::Pending(None);
+        }
         if self.scales_serving_revision(service) {
             // A task of the candidate keeps its slot only if it serves, or has written the slot's volumes (ADR 83).
             let stays = |task: &&Task| {
@@ -210,16 +216,6 @@ impl ConvergenceTracker {
     fn check_job(&mut self, view: &ProjectState, service: &Service, tasks: &[&Task], now: Duration) -> Convergence {
         let mut next = Convergence::Pending(None);
         for task in tasks.iter().filter(|task| task.is_live()) {
-            if task.status.state == TaskState::Orphaned
-                && task.desired == TaskState::Running
-                && service.spec.runs_at_most_once()
-            {
-                let name = &service.spec.name;
-                let message = format!(
-                    "job {name} failed: its node was lost, so its result is unknown. To run it again, use `orca service update --force {name}`"
-                );
-                return Convergence::Failed(WaitError::JobFailed(message, 1));
-            }
             next = match self.check_task(view, service, task, true, now) {
                 Convergence::Failed(WaitError::Failed(reason)) => {
                     let code = task.status.container.as_ref().and_then(|container| container.exit_code);
@@ -244,6 +240,20 @@ impl ConvergenceTracker {
         runs_to_completion: bool,
         now: Duration,
     ) -> Convergence {
+        let is_migration = || view.is_awaited_to_complete(service) && !service.spec.mode.is_global();
+        let is_lost = task.status.state == TaskState::Orphaned && task.desired == TaskState::Running;
+        if is_lost && (service.spec.runs_at_most_once() || is_migration()) {
+            let name = &service.spec.name;
+            let message = format!(
+                "job {name} failed: its node was lost, so its result is unknown. To run it again, use `orca service update --force {name}`"
+            );
+            return Convergence::Failed(WaitError::JobFailed(message, 1));
+        }
+        // Its node is down, so the status is stale.
+        if task.status.is_serving() && view.waiting.contains_key(&task.id) {
+            return Convergence::Pending(None);
+        }
+
         let why = || view.waiting.get(&task.id).map_or("a dependency has failed", String::as_str);
         let criteria = TaskCriteria {
             runs_to_completion,
@@ -339,6 +349,32 @@ pub mod tests {
             convergence_of(gone, vec![running(1)], false),
             Convergence::failed("the service was removed".into())
         );
+    }
+
+    #[test]
+    fn scaling_to_zero_waits_for_the_containers_to_stop() {
+        for (state, expected) in
+            [(TaskState::Running, Convergence::Pending(None)), (TaskState::Shutdown, Convergence::Converged)]
+        {
+            let tasks = vec![Task { desired: TaskState::Remove, ..task(1, state, None) }];
+            assert_eq!(convergence_of(service(ServiceMode::Replicated { replicas: 0 }), tasks, false), expected);
+        }
+    }
+
+    #[test]
+    fn task_on_a_down_node_has_not_converged() {
+        let task = task(1, TaskState::Running, None);
+        let view = ProjectState {
+            services: vec![service(ServiceMode::default())],
+            waiting: [(task.id, "node a is down".to_owned())].into(),
+            tasks: vec![task],
+            ..ProjectState::default()
+        };
+
+        let mut tracker = ConvergenceTracker::new(0, Operation::Update);
+        for seconds in [0, 2] {
+            assert_eq!(tracker.evaluate(&view, &[ID], Duration::from_secs(seconds)), Convergence::Pending(None));
+        }
     }
 
     #[test]
