@@ -75,6 +75,11 @@ impl Explainer<'_> {
         if let Some(moved) = self.explain_move(task) {
             add(&moved);
         }
+        if status.state == TaskState::Shutdown && task.desired == TaskState::Running && !task.is_compose_container() {
+            add(
+                "its container was stopped or removed: if its restart policy does not replace it, run `orca service update --force`",
+            );
+        }
         if task.intent.stopped {
             let id = task.id.to_string();
             let stop_event = self.state.events().rfind(|event| event.id == id && event.action == "stop");
