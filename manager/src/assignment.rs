@@ -308,7 +308,12 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         let vips = if service.spec.endpoint_mode == EndpointMode::Vip { vips.collect() } else { Vec::new() };
         let hostname = service.spec.container.hostname.iter();
         let hostname = hostname.filter(|_| service.spec.endpoint_mode == EndpointMode::Container);
-        let aliases = attachment.aliases.iter().chain(hostname).cloned().collect();
+
+        // The serving revision keeps its aliases until the candidate has succeeded.
+        let serving = service.serving().into_iter().flat_map(|serving| serving.spec.network.attachments());
+        let kept = serving.filter(|on| on.network == attachment.network).flat_map(|on| &on.aliases);
+        let kept = kept.filter(|alias| !attachment.aliases.contains(alias));
+        let aliases = attachment.aliases.iter().chain(kept).chain(hostname).cloned().collect();
         Some(EndpointNetwork { network, vips, aliases, internal, bypasses_host })
     });
     let metadata = metadata_only_endpoint(service);

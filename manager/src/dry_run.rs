@@ -148,7 +148,8 @@ pub fn dry_run(
     if lists_unchanged {
         prepend_unchanged(&draft, stack, &mut steps);
     }
-    let restored = declared.services_of_stack(stack).filter(|service| is_rollback && !service.removing);
+    let restored =
+        declared.services_of_stack(stack).filter(|service| is_rollback && !service.removing && !service.retiring);
     let restored = restored.map(|service| service.spec.clone()).collect();
     interrupted.extend(interrupted_services(state, &draft, touched.iter()));
     let services = service_diff::diff_services(state, &declared, &draft, &touched);

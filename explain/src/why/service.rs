@@ -57,7 +57,7 @@ impl Explainer<'_> {
         if service.removing {
             lines.push("The service is being removed and is waiting for its tasks to stop.".into());
         } else if service.retiring {
-            lines.push("The service has left its stack, and is removed once another one serves its routes.".into());
+            lines.push("The service has left its stack, and is removed once a release has succeeded.".into());
         }
         let id = service.id.to_string();
         if let Some(event) = self.state.events().rfind(|event| event.id == id && !event.actor.is_empty()) {

@@ -49,23 +49,35 @@ pub fn get(state: &State, host: &str) -> Result<GetCertificateResponse, Status> 
     Ok(GetCertificateResponse { status: Some(status.into()), is_renewing })
 }
 
-/// Checks the certificates from secrets in the routes that `commands` declare. `apply` does not check them, because
-/// managers with different versions of the TLS library could disagree.
+/// Checks the certificates from secrets that `commands` declare or replace. That includes the routes of serving
+/// revisions, which use the same secrets. `apply` does not check them, because managers with different versions of the
+/// TLS library could disagree.
 pub fn check_user_certificates(state: &State, commands: &[Command]) -> Result<(), Status> {
     let has_secrets = |spec: &&ServiceSpec| spec.routes.iter().any(|it| matches!(it.tls, RouteTls::Secrets { .. }));
     let specs = Vec::from_iter(commands.iter().flat_map(declared_services).filter(has_secrets));
-    if specs.is_empty() {
+    let has_files = |command: &Command| matches!(command, Command::ApplyStack(it) if !it.stack.secrets.is_empty());
+    if specs.is_empty() && !(state.has_routes() && commands.iter().any(has_files)) {
         return Ok(());
     }
     // The proposal reports any other error.
     let Ok(Some((after, _))) = next_state(state, &Entry::new(now(), commands.to_vec())) else { return Ok(()) };
-    for spec in specs {
-        for route in &spec.routes {
+    for service in after.routed_services().filter(|service| !service.removing) {
+        let spec = &service.spec;
+        for route in service.claimed_routes() {
             let RouteTls::Secrets { certificate, key } = &route.tls else { continue };
+            let is_declared = specs.iter().any(|it| it.name == spec.name && it.routes.contains(route));
+            let is_replaced =
+                |name: &str| state.secret_named(name).map(|it| it.id) != after.secret_named(name).map(|it| it.id);
+            if !is_declared && !is_replaced(certificate) && !is_replaced(key) {
+                continue;
+            }
+
             let serving = state.host_credentials(&route.host).certificate;
             let check = |next| check_successor(serving.as_ref(), &next, &route.host, now());
             if let Err(error) = after.user_certificate(certificate, key).and_then(check) {
-                let reason = format!("it cannot use the secrets {certificate} and {key}: {error}");
+                let advice =
+                    if is_declared { "" } else { "; the route still serves, so give the new secrets other names" };
+                let reason = format!("it cannot use the secrets {certificate} and {key}: {error}{advice}");
                 let error = crate::state::ApplyError::Route { service: spec.name.clone(), route: route.name(), reason };
                 return Err(super::to_status(&error.into()));
             }
@@ -85,6 +97,31 @@ fn declared_services(command: &Command) -> &[ServiceSpec] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_fixture::{TestCluster, rolling, secret, stack};
+
+    /// Returns a release for `host`, whose certificate is in the secret `name`.
+    fn release(host: &str, name: &str) -> model::Stack {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = rcgen::CertificateParams::new([host.to_owned()]).unwrap().self_signed(&key).unwrap();
+        let tls = RouteTls::Secrets { certificate: name.into(), key: name.into() };
+
+        let mut web = rolling("web", |_| ());
+        web.container.image = host.into();
+        web.routes = vec![model::RouteSpec { target: 80, tls, ..model::RouteSpec::named(host) }];
+        model::Stack { secrets: vec![secret(name, &(certificate.pem() + &key.serialize_pem()))], ..stack([web]) }
+    }
+
+    #[test]
+    fn release_cannot_break_the_certificate_of_a_serving_route() {
+        let mut world = TestCluster::new(1);
+        world.up(release("a.test", "pair")).unwrap();
+        world.finish();
+
+        for (host, name, is_ok) in [("a.test", "pair", true), ("b.test", "pair", false), ("b.test", "next", true)] {
+            let command = world.apply_command(release(host, name), |_| ());
+            assert_eq!(check_user_certificates(&world.state, &[command]).is_ok(), is_ok, "{host} in {name}");
+        }
+    }
 
     #[test]
     fn invalid_acme_settings_are_rejected() {

@@ -64,7 +64,7 @@ pub fn diff_services(
         let old = before.services.get(id).filter(|old| !old.removing);
         let action = match old {
             None => Action::Created,
-            Some(_) if service.removing => Action::Removed,
+            Some(_) if service.removing || service.retiring => Action::Removed,
             Some(old) if old.spec == service.spec && old.spec_version == service.spec_version => Action::Unchanged,
             Some(_) => Action::Updated,
         };

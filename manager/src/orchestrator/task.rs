@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
 use model::{
-    Availability, ContainerPhase, Health, Meta, Mount, NodeState, RestartCondition, RunRequest, RunState, Service,
-    ServiceMode, ServiceSpec, SlotKey, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateOrder,
-    UpdateStatus,
+    Availability, Health, Meta, Mount, NodeState, RestartCondition, RunRequest, RunState, Service, ServiceSpec,
+    SlotKey, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
 };
 
 use super::restart::{attempts_after, replacement_delay};
 use super::{Plan, capacity, time_after};
+use crate::state::running::restarts_forever;
+pub use crate::state::running::{is_running_migration, may_run, restart_count};
 use crate::state::{Command, IdSource, IntentAction, State};
 
 /// The number of retries of a scheduled job's task if its restart policy has no limit, so that a failing run ends.
@@ -82,11 +83,6 @@ pub fn reconcile_task(
     }
 }
 
-/// Returns whether the task's container may be running, or may start without a further command.
-pub fn may_run(task: &Task) -> bool {
-    task.desired >= TaskState::Running && task.node.is_some() && !task.status.state.is_terminal()
-}
-
 /// Returns whether the task serves, and counts towards the availability budget.
 pub fn is_available(state: &State, task: &Task) -> bool {
     task.is_available(task.node.and_then(|node| state.nodes.get(&node)))
@@ -97,11 +93,6 @@ pub fn is_available(state: &State, task: &Task) -> bool {
 pub fn is_complete(service: &Service, task: &Task) -> bool {
     let replaces_replicas = service.serving().is_some_and(|serving| serving.spec.mode.slots() != Some(0));
     task.status.state == TaskState::Complete && !(replaces_replicas && task.spec_version == service.spec_version)
-}
-
-/// Returns how often the task's node has restarted its container.
-pub fn restart_count(task: &Task) -> u32 {
-    task.status.container.as_ref().map_or(0, |container| container.restart_count)
 }
 
 /// Returns whether the task has failed, been stopped, restarted or become unhealthy.
@@ -117,20 +108,6 @@ pub fn is_failing(state: &State, service: &Service, task: &Task) -> bool {
     };
     let may_restart = || !restarts_forever(task) && state.has_completion_dependents(service);
     has_ended || (is_unhealthy || restart_count(task) > 0) && !may_restart()
-}
-
-fn restarts_forever(task: &Task) -> bool {
-    task.spec.container.restart.may_restart_forever(restart_count(task))
-}
-
-/// Returns whether the task is a migration that a deployment must not interrupt. One that is between two attempts may
-/// be, and so may one that has failed and would be retried forever.
-pub fn is_running_migration(state: &State, service: &Service, task: &Task) -> bool {
-    let is_waiting = task.status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Restarting);
-    let is_hopeless = restart_count(task) > 0 && restarts_forever(task);
-    let runs = task.is_live() && may_run(task) && task.status.state >= TaskState::Ready && !is_waiting && !is_hopeless;
-    let is_stack_job = service.spec.stack.is_some() && matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. });
-    runs && (is_stack_job || state.has_completion_dependents(service))
 }
 
 /// Returns whether the task is the running migration of an earlier deployment.

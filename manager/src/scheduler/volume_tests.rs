@@ -206,7 +206,7 @@ fn renamed_node_does_not_give_a_slot_a_new_volume() {
 fn scheduled_backup_runs_only_on_the_node_with_the_data() {
     for (state, expected) in [(NodeState::Ready, Some(node(1))), (NodeState::Down, None)] {
         let mut world = with_database();
-        world.up(stack([hourly(with_volumes("backup", 1, &["data"]))])).unwrap();
+        world.up(stack([world.service("db").spec.clone(), hourly(with_volumes("backup", 1, &["data"]))])).unwrap();
         let service = world.service("backup").id;
         world.apply([Command::SetNodeState { node: node(1), state }, Command::RunJob { service, request: 0 }]);
         world.converge();

@@ -17,6 +17,7 @@ mod nodes;
 mod restore;
 mod ring;
 mod routes;
+pub(crate) mod running;
 mod tasks;
 mod users;
 mod volumes;

@@ -52,14 +52,6 @@ impl State {
         self.index.services_by_host.get(host).into_iter().flatten().filter_map(|id| self.services.get(id))
     }
 
-    /// Returns the other services that declare a route which `service` serves. A service may be repeated.
-    pub fn route_successors<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Service> {
-        service.active_routes().iter().flat_map(move |route| {
-            let others = self.services_of_host(&route.host).filter(|other| other.id != service.id && !other.retiring);
-            others.filter(|other| other.spec.routes.iter().any(|it| it.host == route.host && it.path == route.path))
-        })
-    }
-
     /// Returns the routes whose host is exactly `host`, each with its service. A candidate may repeat a route.
     pub fn routes_of_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = (&'a Service, &'a RouteSpec)> {
         let routes =

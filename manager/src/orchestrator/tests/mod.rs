@@ -7,6 +7,7 @@ mod depends;
 mod eviction;
 mod global;
 mod jobs;
+mod orphans;
 mod placement;
 mod progress;
 mod revisions;

@@ -324,6 +324,9 @@ fn renamed_service_is_removed_only_when_its_successor_serves() {
 
     deploy(&mut world, release("v3", new));
     end_migration(&mut world, 0);
+    assert!(world.service("web").retiring, "the update is still being monitored");
+
+    world.finish();
     assert_eq!(world.state.service_named("shop-web"), None);
 }
 

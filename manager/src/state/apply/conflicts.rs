@@ -279,7 +279,7 @@ fn may_share_node(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     places.is_none_or(|(one, other)| one == other)
 }
 
-fn ports_conflict(held: &PortSpec, port: &PortSpec) -> bool {
+pub(super) fn ports_conflict(held: &PortSpec, port: &PortSpec) -> bool {
     let apart = !model::addresses_conflict(held.host_ip, port.host_ip);
     held.published.is_some() && held.published == port.published && held.protocol == port.protocol && !apart
 }

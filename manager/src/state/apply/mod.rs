@@ -11,6 +11,7 @@ mod ipam;
 mod moves;
 mod networks;
 mod objects;
+mod orphans;
 mod releases;
 mod replicas;
 mod restore;

@@ -7,7 +7,7 @@ use model::{Release, Service, ServiceId, ServiceSpec, TaskState, UpdateState, Up
 
 use super::stack::{ChangedObjects, check_owner, keep_replicas, recreation};
 use super::{ApplyError, Draft};
-use crate::state::{IdSource, Recreate};
+use crate::state::{IdSource, Recreate, State};
 
 /// Number of releases retained per stack, including the current one.
 pub(super) const MAX_RELEASES: usize = 10;
@@ -55,27 +55,12 @@ impl Draft<'_> {
     /// Marks the stack's current release as converged if all of its services serve it now.
     pub(super) fn record_convergence(&mut self, stack: &str) {
         let current = self.state.releases.get(stack).and_then(|releases| releases.back());
-        let Some(release) = current.filter(|release| !release.converged) else { return };
-
-        let serves = |spec: &ServiceSpec| {
-            let service = self.state.service_named(&spec.name).filter(|service| self.has_succeeded(service));
-            service.is_some_and(|service| service.spec == ServiceSpec { mode: service.spec.mode, ..spec.clone() })
-        };
-        if release.services.iter().all(serves)
+        if current.is_some_and(|release| !release.converged)
+            && self.state.has_converged(stack)
             && let Some(release) = self.state.releases.get_mut(stack).and_then(|releases| releases.back_mut())
         {
             Arc::make_mut(release).converged = true;
         }
-    }
-
-    /// Returns whether the newest spec of the service has been rolled out or, for a one-off, has completed.
-    fn has_succeeded(&self, service: &Service) -> bool {
-        if service.has_candidate() || service.update.as_ref().is_some_and(|update| !update.state.is_finished()) {
-            return false;
-        }
-
-        let must_complete = self.is_one_off(service) && !service.is_scheduled() && service.spec.mode.slots() != Some(0);
-        !must_complete || self.is_completed_one_off(service)
     }
 
     /// Deletes a stack's releases once it has no services left.
@@ -94,6 +79,7 @@ impl Draft<'_> {
         let no_release = || ApplyError::NoRelease { stack: stack.to_owned(), release };
         let found = found.cloned().ok_or_else(no_release)?;
         let scaled = releases.back().map(|present| present.keep_replicas.clone()).unwrap_or_default();
+        let before = self.state.clone();
         self.adopt_labelled(stack);
         let mut changed = ChangedObjects::default();
         for network in &found.networks {
@@ -104,12 +90,7 @@ impl Draft<'_> {
             let spec = self.without_repeated_migration(&found, spec);
             recreated.extend(self.restore_service(&spec, &scaled, &changed, &mut ids)?);
         }
-        let declared: BTreeSet<&str> = found.services.iter().map(|spec| spec.name.as_str()).collect();
-        let others =
-            self.state.services_of_stack(stack).filter(|service| !declared.contains(service.spec.name.as_str()));
-        for service in others.filter(|service| !service.removing).cloned().collect::<Vec<_>>() {
-            self.retire(service);
-        }
+        self.settle_orphans(&before, stack, &found.services, true)?;
         self.check_size_of_routes()?;
         for spec in &found.services {
             self.check_conflicts(&spec.name)?;
@@ -131,7 +112,7 @@ impl Draft<'_> {
         };
         let ends = spec.mode.is_job() || release.services.iter().any(awaits);
         let has_run = release.converged && ends && spec.schedule.is_none() && spec.step_of.is_none();
-        let is_complete = self.state.service_named(&spec.name).is_some_and(|now| self.is_completed_one_off(now));
+        let is_complete = self.state.service_named(&spec.name).is_some_and(|now| self.state.is_completed_one_off(now));
 
         let mode = match spec.mode {
             _ if !has_run || is_complete => spec.mode,
@@ -154,22 +135,6 @@ impl Draft<'_> {
             let update = begun.map(|at| UpdateStatus::started(UpdateState::RollbackStarted, at));
             self.put_service(Service { update, ..service });
         }
-    }
-
-    /// Returns whether the service is a job or a migration. `pre_start` steps are excluded, because they run again for
-    /// each version of the service that declares them.
-    fn is_one_off(&self, service: &Service) -> bool {
-        self.state.is_one_off(service) && service.spec.step_of.is_none()
-    }
-
-    fn is_completed_one_off(&self, service: &Service) -> bool {
-        let is_present = |task: &&model::Task| task.is_live() && task.spec_version == service.spec_version;
-        let tasks: Vec<_> = self.state.tasks_of(service.id).filter(is_present).collect();
-        // A job may not have created all of its tasks yet.
-        let least = service.spec.mode.slots().unwrap_or(1).max(1) as usize;
-        self.is_one_off(service)
-            && tasks.len() >= least
-            && tasks.iter().all(|task| task.status.state == TaskState::Complete)
     }
 
     /// Restores a service from a release, with the configs of that release and the current secrets of the same names.
@@ -202,7 +167,7 @@ impl Draft<'_> {
         // Do not rerun the older version of a completed migration. The older migration is not needed and could not read
         // the newer schema.
         let differs = before.spec.needs_recreate(spec) || changed.affects(spec);
-        let (id, recreate) = (before.id, differs && !self.is_completed_one_off(&before));
+        let (id, recreate) = (before.id, differs && !self.state.is_completed_one_off(&before));
         let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
         if recreate || before.removing || before.retiring || before.spec != *spec || is_paused {
             let mut after = self.with_new_spec(before, spec.clone(), recreation(recreate, changed.affects(spec)));
@@ -211,5 +176,45 @@ impl Draft<'_> {
             self.put_service(Service { removing: false, retiring: false, ..after });
         }
         Ok(recreate.then_some(id))
+    }
+}
+
+impl State {
+    /// Returns whether all services of the stack's current release serve it, or have done so.
+    pub(crate) fn has_converged(&self, stack: &str) -> bool {
+        let serves = |spec: &ServiceSpec| {
+            let service = self.service_named(&spec.name).filter(|service| self.has_succeeded(service));
+            service.is_some_and(|service| service.spec == ServiceSpec { mode: service.spec.mode, ..spec.clone() })
+        };
+
+        let current = self.releases.get(stack).and_then(|releases| releases.back());
+        current.is_none_or(|release| release.converged || release.services.iter().all(serves))
+    }
+
+    /// Returns whether the newest spec of the service has been rolled out or, for a one-off, has completed.
+    fn has_succeeded(&self, service: &Service) -> bool {
+        if service.has_candidate() || service.update.as_ref().is_some_and(|update| !update.state.is_finished()) {
+            return false;
+        }
+
+        let must_complete =
+            self.is_release_step(service) && !service.is_scheduled() && service.spec.mode.slots() != Some(0);
+        !must_complete || self.is_completed_one_off(service)
+    }
+
+    fn is_completed_one_off(&self, service: &Service) -> bool {
+        let is_present = |task: &&model::Task| task.is_live() && task.spec_version == service.spec_version;
+        let tasks: Vec<_> = self.tasks_of(service.id).filter(is_present).collect();
+        // A job may not have created all of its tasks yet.
+        let least = service.spec.mode.slots().unwrap_or(1).max(1) as usize;
+        self.is_release_step(service)
+            && tasks.len() >= least
+            && tasks.iter().all(|task| task.status.state == TaskState::Complete)
+    }
+
+    /// Returns whether the service is a job or a migration. `pre_start` steps are excluded, because they run again for
+    /// each version of the service that declares them.
+    fn is_release_step(&self, service: &Service) -> bool {
+        self.is_one_off(service) && service.spec.step_of.is_none()
     }
 }

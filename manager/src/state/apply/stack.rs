@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Reservations, Service, ServiceId, ServiceSpec, Stack,
-    Task, TaskId, TaskState, compose_label,
+    ContainerSpec, Network, NetworkId, NetworkMode, NetworkSpec, Service, ServiceId, ServiceSpec, Stack, Task, TaskId,
+    TaskState, compose_label,
 };
 
 use super::{ApplyError, Draft};
@@ -49,6 +49,7 @@ fn is_same(old: &Service, new: &Service) -> bool {
 
 impl Draft<'_> {
     pub(super) fn apply_stack(&mut self, apply: &ApplyStack) -> Result<(), ApplyError> {
+        let before = self.state.clone();
         let mut ids = apply.ids;
         model::check_project_name(&apply.stack.name)?;
         super::validate_stack::check_members(&apply.stack)?;
@@ -85,11 +86,9 @@ impl Draft<'_> {
             let service = self.apply_service(spec, apply, &changed, &mut ids)?;
             recreated.extend(service);
         }
-        self.roll_other_users(apply, &changed, &mut recreated)?;
         self.remove_former_steps(&apply.stack);
-        if apply.remove_orphans {
-            self.remove_orphans(&apply.stack);
-        }
+        self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, apply.remove_orphans)?;
+        self.roll_other_users(apply, &changed, &mut recreated)?;
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name)?;
@@ -270,8 +269,9 @@ impl Draft<'_> {
             return Ok(());
         }
         let declared: BTreeSet<&str> = apply.stack.services.iter().map(|spec| spec.name.as_str()).collect();
-        let concerned =
-            |service: &&Service| !declared.contains(service.spec.name.as_str()) && changed.affects(&service.spec);
+        let concerned = |service: &&Service| {
+            !declared.contains(service.spec.name.as_str()) && !service.retiring && changed.affects(&service.spec)
+        };
         for service in self.state.services.values().filter(concerned).cloned().collect::<Vec<_>>() {
             recreated.insert(service.id);
             let mut spec = service.spec.clone();
@@ -305,7 +305,9 @@ impl Draft<'_> {
         let depends = |service: &&Service| {
             let mut restarting = service.spec.depends_on.iter().filter(|(_, dependency)| dependency.restart);
             let shares = |key: &String| matches!(&service.spec.network, NetworkMode::Service(owner) if owner == key);
-            !recreated.contains(&service.id) && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
+            !recreated.contains(&service.id)
+                && !service.retiring
+                && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
         };
         let rolls =
             |service: &Service| service.spec.uses_rolling_updates() && !service.spec.mode.is_job() && !service.removing;
@@ -360,28 +362,6 @@ impl Draft<'_> {
         for service in former.cloned().collect::<Vec<_>>() {
             self.put_service(Service { removing: true, ..service });
         }
-    }
-
-    fn remove_orphans(&mut self, stack: &Stack) {
-        let declared: BTreeSet<&str> = stack.services.iter().map(ServiceSpec::key).collect();
-        let is_orphan = |service: &&Service| !service.removing && !declared.contains(service.spec.key());
-        let orphans = self.state.services_of_stack(&stack.name).filter(is_orphan);
-        for service in orphans.cloned().collect::<Vec<_>>() {
-            self.retire(service);
-        }
-    }
-
-    /// Removes a service that its stack no longer declares. If another service takes over its routes, as after a
-    /// rename, it stays until that one works, unless it holds something that the other may need in order to start.
-    pub(super) fn retire(&mut self, service: Service) {
-        let spec = &service.spec;
-        let is_in_the_way = spec.has_exclusive_container()
-            || spec.has_exclusive_volume()
-            || !spec.ports.is_empty()
-            || spec.container.resources.reservations != Reservations::default();
-        let retiring =
-            spec.uses_rolling_updates() && !is_in_the_way && self.state.route_successors(&service).next().is_some();
-        self.put_service(Service { retiring, removing: !retiring, ..service });
     }
 
     pub(super) fn remove_stack(&mut self, stack: &str, keys: &[String]) -> Result<(), ApplyError> {

@@ -1,0 +1,141 @@
+//! Decides what happens to orphans: the services that their stack no longer declares (ADR 83).
+
+use std::collections::BTreeSet;
+
+use model::{Mount, MountSource, NetworkMode, Reservations, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+
+use super::conflicts::{fixed_addresses, ports_conflict};
+use super::{ApplyError, Draft};
+use crate::state::State;
+use crate::state::running::is_running_migration;
+
+impl Draft<'_> {
+    /// Retires the orphans of a stack if `prune` is set, and otherwise checks that they can stay. `before` is the state
+    /// before `specs` were applied.
+    pub(super) fn settle_orphans(
+        &mut self,
+        before: &State,
+        stack: &str,
+        specs: &[ServiceSpec],
+        prune: bool,
+    ) -> Result<(), ApplyError> {
+        let names = BTreeSet::from_iter(specs.iter().map(|spec| &spec.name));
+        let members = self.state.services_of_stack(stack).filter(|service| !service.removing).cloned();
+        let (declared, orphans): (Vec<_>, Vec<_>) = members.partition(|service| names.contains(&service.spec.name));
+
+        for orphan in orphans {
+            if !prune && !orphan.retiring {
+                declared.iter().try_for_each(|service| check_one_writer(before, &orphan, service))?;
+                continue;
+            }
+            check_not_migrating(before, &orphan)?;
+
+            // Nothing is served by a job, and it must not start again.
+            let retiring = orphan.spec.uses_rolling_updates()
+                && !before.is_one_off(&orphan)
+                && specs.iter().any(ServiceSpec::uses_rolling_updates)
+                && !declared.iter().any(|service| is_in_the_way(before, &orphan, &service.spec));
+            if !(retiring && orphan.retiring) {
+                self.put_service(Service { retiring, removing: !retiring, ..orphan });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Rejects a service that starts to write a volume of an orphan, as after a rename. Compose projects are exempt,
+/// because `up` may declare only some of their services.
+fn check_one_writer(before: &State, orphan: &Service, service: &Service) -> Result<(), ApplyError> {
+    let known = before.service_named(&service.spec.name).map(exclusive_volumes).unwrap_or_default();
+    let added = &exclusive_volumes(service) - &known;
+    let Some(volume) = (&added & &exclusive_volumes(orphan)).pop_first() else { return Ok(()) };
+
+    let reason = format!(
+        "it would write to volume {volume} together with service {}, which the stack no longer declares. Remove that \
+         service with `--prune`, or allow both writers with the label {SHARED_VOLUME_LABEL}=true",
+        orphan.spec.name
+    );
+    Err(ApplyError::Invalid { kind: "service", name: service.spec.name.clone(), reason })
+}
+
+/// Returns the volumes that a revision of a swarm service writes, and that are not marked as shared.
+fn exclusive_volumes(service: &Service) -> BTreeSet<&str> {
+    let runs = service.wants_containers() && service.spec.uses_rolling_updates();
+    let writers =
+        [&service.spec, service.serving_spec()].into_iter().filter(|spec| runs && spec.has_exclusive_volume());
+    writers.flat_map(|spec| &spec.container.mounts).filter_map(Mount::exclusive_volume).collect()
+}
+
+/// Rejects the removal of a stack's running migration.
+fn check_not_migrating(before: &State, orphan: &Service) -> Result<(), ApplyError> {
+    let is_guarded = orphan.spec.uses_rolling_updates() && !orphan.is_scheduled();
+    if !is_guarded || !before.tasks_of(orphan.id).any(|task| is_running_migration(before, orphan, task)) {
+        return Ok(());
+    }
+
+    let name = orphan.spec.name.clone();
+    let reason = format!(
+        "it is a running migration, which this release would remove. Try again when it has ended, or cancel it with \
+         `orca service rm {name}`"
+    );
+    Err(ApplyError::Invalid { kind: "service", name, reason })
+}
+
+/// Returns whether `new` cannot, or must not, start while the orphan runs.
+fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
+    let known = before.service_named(&new.name).filter(|service| service.wants_containers());
+    let reserved = |spec: &ServiceSpec| (spec.mode, spec.container.resources.reservations.clone());
+    let reserves = |spec: &ServiceSpec| spec.container.resources.reservations != Reservations::default();
+    let needs_room = reserves(new) && known.is_none_or(|known| reserved(&known.spec) != reserved(new));
+
+    let proxy = before.proxy_ports();
+    let blocks_proxy = |one: &ServiceSpec, other: &ServiceSpec| {
+        let mut ports = one.ports.iter().filter_map(|port| port.published);
+        !other.routes.is_empty() && ports.any(|port| [proxy.http, proxy.https].contains(&port))
+    };
+
+    [&orphan.spec, orphan.serving_spec()].into_iter().any(|old| {
+        let mut ports = old.ports.iter().chain(&orphan.endpoint.ports);
+        let has_port = ports.any(|held| new.ports.iter().any(|port| ports_conflict(held, port)));
+        let has_address = fixed_addresses(&old.network).any(|held| fixed_addresses(&new.network).any(|it| it == held));
+        let has_name = old.container_name.is_some() && old.container_name == new.container_name;
+
+        // What the two services have shared so far is no obstacle.
+        let shared = known.map(|known| overlap(old, &known.spec)).unwrap_or_default();
+        let is_rival = !overlap(old, new).is_subset(&shared);
+
+        has_port
+            || has_address
+            || has_name
+            || is_rival
+            || blocks_proxy(old, new)
+            || blocks_proxy(new, old)
+            || needs_room && reserves(old)
+    })
+}
+
+/// Something that a service must not have together with its renamed successor.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim<'a> {
+    /// A writable volume or host path.
+    Storage(&'a str),
+    Singleton,
+    HostNetwork,
+}
+
+/// Returns the claims that both specs make.
+fn overlap<'a>(one: &'a ServiceSpec, other: &'a ServiceSpec) -> BTreeSet<Claim<'a>> {
+    &claims(one) & &claims(other)
+}
+
+fn claims(spec: &ServiceSpec) -> BTreeSet<Claim<'_>> {
+    let storage = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Bind { path, .. } if !mount.read_only => Some(path.as_str()),
+        _ => mount.writable_volume(),
+    });
+
+    let mut claims = BTreeSet::from_iter(storage.map(Claim::Storage));
+    claims.extend(spec.singleton.then_some(Claim::Singleton));
+    claims.extend((spec.network == NetworkMode::Host).then_some(Claim::HostNetwork));
+    claims
+}
