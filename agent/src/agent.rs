@@ -169,6 +169,7 @@ impl Agent {
             db.save_volume(&record);
         }
         volumes.set_bindings(&networks.assignments().volumes);
+        images.set_needed(&networks.assignments().images);
         let image_sources =
             Arc::new(ImageSources::new(registries, ImagePeers::new(managers.clone(), networks.clone())));
         let lease = Arc::new(Lease::load(paths.lease()));
@@ -386,7 +387,7 @@ async fn reconcile_loop(
     contents: watch::Sender<Arc<Assignments>>,
     handled_tx: watch::Sender<(MessageId, u64)>,
 ) {
-    let Node { containers, networks, proxy, events, volumes, .. } = &*node;
+    let Node { containers, networks, proxy, events, volumes, images, .. } = &*node;
     let mut changes = containers.changes();
     let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
     let mut unreachable_peers = node.unreachable_peers.subscribe();
@@ -406,6 +407,9 @@ async fn reconcile_loop(
                 if volumes.set_bindings(&assigned.volumes) {
                     db.save_networks(&assigned);
                     containers.on_volumes_changed();
+                }
+                if images.set_needed(&assigned.images) {
+                    db.save_networks(&assigned);
                 }
                 contents.send_replace(assigned.clone());
 

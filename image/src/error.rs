@@ -32,6 +32,11 @@ pub enum Error {
     NameInUse { reference: String, container: String, id: String },
     #[error("conflict: unable to delete {id} ({how}) - image is being used by {state} container {container}")]
     InUse { id: String, how: &'static str, state: &'static str, container: String },
+    #[error(
+        "conflict: unable to remove {reference} (must be forced) - service {service} needs the image to start tasks or \
+         to roll back; use --force to remove it anyway"
+    )]
+    Needed { reference: String, service: String },
     #[error("{reference} is a digest reference: a tag is required")]
     TagNeeded { reference: String },
 

@@ -3,6 +3,7 @@
 mod affected_nodes;
 mod canary;
 mod drain_barrier;
+mod images;
 mod retarget;
 mod routes;
 mod shared;
@@ -52,6 +53,7 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
         peer_endpoints: peer_containers(state, shared, node),
         moves: state.moves.iter().filter(|it| it.involves(node)).map(|it| model::VolumeMove::clone(it)).collect(),
         volumes: volumes::all_bindings(state, node),
+        images: shared.images(state),
         data_path_port: data_path_port(state),
         hosts: routes::credentials(state, state.route_hosts()),
         proxy_ports: state.proxy_ports(),

@@ -38,6 +38,8 @@ pub struct Assignments {
     pub moves: Vec<VolumeMove>,
     /// The volumes that services are bound to, by name.
     pub volumes: BTreeMap<String, VolumeBinding>,
+    /// The references of the images that the cluster needs, each with the name of one service that needs it.
+    pub images: Arc<BTreeMap<String, String>>,
     /// The private keys and password hashes of each routed host. They are as sensitive as `secrets`.
     pub hosts: BTreeMap<String, HostCredentials>,
     /// The ports on which the HTTP proxy listens while any endpoint has routes.
@@ -236,6 +238,7 @@ pub struct AssignmentsDiff {
     pub removed_peer_endpoints: Vec<NodeId>,
     pub removed_hosts: Vec<String>,
     pub removed_volumes: Vec<String>,
+    pub removed_images: Vec<String>,
     /// The new ports of the HTTP proxy, if they changed.
     pub proxy_ports: Option<ProxyPorts>,
     /// The new data path port, if it changed. `Some(None)` means that the node stops listening.
@@ -261,6 +264,7 @@ impl Assignments {
             peer_endpoints,
             moves,
             volumes,
+            images,
             hosts,
             proxy_ports,
         } = self;
@@ -277,6 +281,7 @@ impl Assignments {
                 peer_endpoints: upserts(peer_endpoints, &next.peer_endpoints),
                 moves: Vec::new(),
                 volumes: upserts(volumes, &next.volumes),
+                images: Arc::new(upserts(images, &next.images)),
                 hosts: upserts(hosts, &next.hosts),
                 proxy_ports: ProxyPorts::default(),
             },
@@ -289,6 +294,7 @@ impl Assignments {
             removed_peer_endpoints: removed(peer_endpoints, &next.peer_endpoints),
             removed_hosts: removed(hosts, &next.hosts),
             removed_volumes: removed(volumes, &next.volumes),
+            removed_images: removed(images, &next.images),
             proxy_ports: (proxy_ports != &next.proxy_ports).then_some(next.proxy_ports),
             data_path_port: (data_path_port != &next.data_path_port).then_some(next.data_path_port),
             firewall: (firewall != &next.firewall).then(|| next.firewall.clone()),
@@ -312,6 +318,7 @@ impl Assignments {
             moves,
             removed_hosts,
             removed_volumes,
+            removed_images,
             proxy_ports,
         } = diff;
         apply_changes(&mut self.tasks, upserts.tasks, &removed_tasks);
@@ -323,6 +330,9 @@ impl Assignments {
         apply_changes(&mut self.peer_endpoints, upserts.peer_endpoints, &removed_peer_endpoints);
         apply_changes(&mut self.hosts, upserts.hosts, &removed_hosts);
         apply_changes(&mut self.volumes, upserts.volumes, &removed_volumes);
+        if !upserts.images.is_empty() || !removed_images.is_empty() {
+            apply_changes(Arc::make_mut(&mut self.images), Arc::unwrap_or_clone(upserts.images), &removed_images);
+        }
         self.proxy_ports = proxy_ports.unwrap_or(self.proxy_ports);
         self.data_path_port = data_path_port.unwrap_or(self.data_path_port);
         if let Some(firewall) = firewall {

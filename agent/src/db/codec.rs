@@ -326,7 +326,7 @@ pub fn read_local_network(wire: wire::LocalNetworkRecord) -> DecodeResult<LocalN
     Ok(wire.network.ok_or_else(|| missing("network"))?.try_into()?)
 }
 
-/// Encodes only the networks, endpoints, peer nodes and volume bindings. The other assignments have separate rows.
+/// Encodes only the networks, endpoints, peer nodes, volume bindings and needed images. The rest has separate rows.
 pub fn networks(assignments: &Assignments) -> Vec<u8> {
     let Assignments {
         tasks: _,
@@ -343,6 +343,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         // A node acts only on moves that a manager has just sent.
         moves: _,
         volumes,
+        images,
     } = assignments.clone();
     let kept = Assignments {
         networks,
@@ -352,6 +353,7 @@ pub fn networks(assignments: &Assignments) -> Vec<u8> {
         firewall,
         peer_endpoints,
         volumes,
+        images,
         proxy_ports,
         ..Assignments::default()
     };

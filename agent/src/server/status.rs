@@ -39,7 +39,7 @@ fn image_code(error: &image::Error) -> Code {
     use image::Error as E;
     match error {
         E::NoSuchImage(_) => Code::NotFound,
-        E::MultipleNames { .. } | E::NameInUse { .. } | E::InUse { .. } | E::StoreBusy { .. } => {
+        E::MultipleNames { .. } | E::NameInUse { .. } | E::InUse { .. } | E::Needed { .. } | E::StoreBusy { .. } => {
             Code::FailedPrecondition
         }
         _ if error.is_invalid() => Code::InvalidArgument,

@@ -110,6 +110,7 @@ pub fn after_removal(last: &Assignments) -> Assignments {
     kept.hosts.retain(|host, _| kept.endpoints.values().flat_map(|it| &it.routes).any(|route| route.host == *host));
     kept.networks.values_mut().for_each(|network| network.remote_prefixes.clear());
     kept.volumes.clear();
+    kept.images = Default::default();
     (kept.peers, kept.peer_endpoints) = Default::default();
     kept
 }
@@ -198,6 +199,11 @@ fn reconcile_missing(
     if task.desired.is_terminal() {
         return Some(Action::ReportShutdown(task.id));
     }
+    // The node may have lost its own record of the end (ADR 79).
+    if task.status.state.is_terminal() {
+        return None;
+    }
+
     let predecessor = task.predecessor.and_then(|previous| by_task.get(&previous));
     if let Some((id, container)) = predecessor {
         // A container that is being removed cannot be adopted. Its name becomes free once the removal completes.

@@ -242,6 +242,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             moves,
             removed_hosts,
             removed_volumes,
+            removed_images,
             proxy_ports,
         } = diff;
         // The ports, the firewall rules and the moves come from the diff's own fields, not from `upserts`.
@@ -258,6 +259,7 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             peer_endpoints,
             hosts,
             volumes,
+            images,
             proxy_ports: _,
         } = upserts;
         Self {
@@ -287,8 +289,10 @@ impl From<model::AssignmentsDiff> for types::AssignmentsDiff {
             hosts: hosts.into_iter().map(|(host, credentials)| (host, credentials.into())).collect(),
             removed_hosts,
             removed_volumes,
+            removed_images,
             proxy_ports: proxy_ports.map(Into::into),
             volumes: volumes.into_iter().map(|(name, binding)| (name, binding.into())).collect(),
+            images: Arc::unwrap_or_clone(images),
             moves: moves.map(|moves| types::VolumeMoves { moves: to_wire_list(moves) }),
             data_path_port: data_path_port.map(|port| port.unwrap_or_default().into()),
             firewall: firewall
@@ -321,8 +325,10 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             moves,
             hosts,
             volumes,
+            images,
             removed_hosts,
             removed_volumes,
+            removed_images,
             proxy_ports,
         } = diff;
         let rules = |firewall: types::FirewallRules| {
@@ -352,6 +358,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             data_path_port: None,
             firewall: model::Firewall::default(),
             moves: Vec::new(),
+            images: Arc::new(images),
             volumes: volumes
                 .into_iter()
                 .map(|(name, binding)| Ok((name, binding.try_into()?)))
@@ -380,6 +387,7 @@ impl TryFrom<types::AssignmentsDiff> for model::AssignmentsDiff {
             firewall: firewall.map(rules).transpose()?,
             removed_hosts,
             removed_volumes,
+            removed_images,
             proxy_ports: proxy_ports.map(TryInto::try_into).transpose()?,
             moves: moves.map(|list| from_wire_list(list.moves)).transpose()?,
         })

@@ -98,7 +98,9 @@ impl fmt::Debug for types::AssignmentsDiff {
             removed_peer_endpoints,
             moves,
             volumes,
+            images,
             removed_volumes,
+            removed_images,
             hosts,
             removed_hosts,
             proxy_ports,
@@ -124,6 +126,8 @@ impl fmt::Debug for types::AssignmentsDiff {
             .field("moves", moves)
             .field("volumes", volumes)
             .field("removed_volumes", removed_volumes)
+            .field("images", images)
+            .field("removed_images", removed_images)
             .field("hosts", hosts)
             .field("removed_hosts", removed_hosts)
             .field("proxy_ports", proxy_ports)

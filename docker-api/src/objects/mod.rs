@@ -4,6 +4,7 @@ pub mod containers;
 pub mod images;
 pub mod layers;
 pub mod networks;
+pub mod pinned_image;
 pub mod private_images;
 pub mod system;
 pub mod volumes;

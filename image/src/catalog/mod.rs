@@ -1,6 +1,7 @@
 //! Maps image names to images: lookup, tagging and Docker's removal rules. Pure. [`crate::store`] persists the catalog.
 
 mod cluster_tags;
+mod needed;
 mod prune;
 mod remove;
 #[cfg(test)]
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use cluster_tags::{ClusterTags, TagRecord, missed_updates};
+pub use needed::NeededImages;
 pub use prune::{EvictionCandidate, PruneOptions};
 pub use remove::{ImageUser, ImageUsers, Removal};
 
@@ -51,6 +53,9 @@ pub struct ImageRecord {
     /// `registry.orca` tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub whole: BTreeMap<String, Digest>,
+    /// The registry and top-level digests to which services are pinned. They outlive the names that they came with.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pinned: BTreeSet<Digest>,
 }
 
 /// All images, keyed by image ID (the digest of the config).
@@ -61,11 +66,19 @@ pub struct Catalog {
     /// Tombstones: maps each removed `registry.orca` tag to its removal time, in seconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     withdrawn: BTreeMap<String, i64>,
+    /// The agent stores these with its assignments.
+    #[serde(skip)]
+    needed: NeededImages,
 }
 
 impl Default for Catalog {
     fn default() -> Catalog {
-        Catalog { version: VERSION, images: BTreeMap::new(), withdrawn: BTreeMap::new() }
+        Catalog {
+            version: VERSION,
+            images: BTreeMap::new(),
+            withdrawn: BTreeMap::new(),
+            needed: NeededImages::default(),
+        }
     }
 }
 
@@ -131,6 +144,7 @@ impl Catalog {
             tagged: now,
             tag_times: BTreeMap::new(),
             whole: BTreeMap::new(),
+            pinned: BTreeSet::new(),
         });
         record.tagged = now;
     }
@@ -257,11 +271,12 @@ impl ImageRecord {
         self.manifests().any(|manifest| manifest.digest == *digest)
     }
 
-    /// Returns whether `digest` is one of the image's manifest, registry or top-level digests.
+    /// Returns whether `digest` is one of the image's manifest, registry, top-level or pinned digests.
     pub fn has_digest(&self, digest: &Digest) -> bool {
         self.has_manifest(digest)
             || self.registry_digests().any(|candidate| candidate == *digest)
             || self.has_top_digest(digest)
+            || self.pinned.contains(digest)
     }
 
     /// Returns whether one of the image's tags has `digest` as its top-level manifest or index.

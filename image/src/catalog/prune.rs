@@ -30,7 +30,7 @@ pub struct EvictionCandidate {
 impl Catalog {
     /// Returns the image `id` as a candidate for eviction, or `None` if it is in use or may exist only in the cluster.
     pub fn eviction_candidate(&self, id: &Digest, users: &ImageUsers) -> Option<EvictionCandidate> {
-        let record = self.images.get(id).filter(|_| !users.contains_key(id))?;
+        let record = self.images.get(id).filter(|_| !users.contains_key(id) && !self.is_needed(id))?;
         let names = record.tags.iter().chain(&record.digests).map(|name| name.parse().ok());
         let names: Vec<Reference> = names.collect::<Option<_>>()?;
         let is_remote = |name: &Reference| name.domain() != CLUSTER_DOMAIN && !record.digests_of(name).is_empty();
@@ -45,16 +45,17 @@ impl Catalog {
         })
     }
 
-    /// Removes untagged images and, with `all`, tagged images too. Keeps images that a container uses, that have a
-    /// `registry.orca` tag (other nodes depend on them), or that `filter` rejects.
+    /// Removes untagged images and, with `all`, tagged images too. Keeps images that a container uses, that the
+    /// cluster needs, that have a `registry.orca` tag (other nodes depend on them), or that `filter` rejects.
     pub fn prune(&mut self, users: &ImageUsers, all: bool, filter: impl Fn(&Digest) -> bool) -> Vec<Removal> {
         let published = format!("{CLUSTER_DOMAIN}/");
         let is_candidate = |record: &ImageRecord| match all {
             true => !record.tags.iter().any(|tag| tag.starts_with(&published)),
             false => record.tags.is_empty(),
         };
-        let is_prunable =
-            |id: &Digest, record: &ImageRecord| !users.contains_key(id) && is_candidate(record) && filter(id);
+        let is_prunable = |id: &Digest, record: &ImageRecord| {
+            !users.contains_key(id) && is_candidate(record) && filter(id) && !self.is_needed(id)
+        };
         let ids: Vec<Digest> =
             self.images.iter().filter(|(id, record)| is_prunable(id, record)).map(|(id, _)| *id).collect();
         let mut removals = Vec::new();

@@ -35,12 +35,36 @@ impl Catalog {
     /// - By ID: the image and its names are removed. This needs `force` if the image has several tags or repositories.
     ///
     /// An image that a container uses is never deleted, so that the container can be restarted. `force` removes only
-    /// its names, and removal by ID fails while the container is running.
+    /// its names, and removal by ID fails while the container is running. An image that the cluster needs loses its
+    /// last name, or the tag by which a service refers to it, only with `force`.
     ///
     /// # Errors
-    /// Returns [`Error::NoSuchImage`], [`Error::AmbiguousId`], [`Error::MultipleNames`], [`Error::NameInUse`] or
-    /// [`Error::InUse`]. The catalog is then unchanged.
+    /// Returns [`Error::NoSuchImage`], [`Error::AmbiguousId`], [`Error::MultipleNames`], [`Error::NameInUse`],
+    /// [`Error::InUse`] or [`Error::Needed`]. The catalog is then unchanged.
     pub fn remove(&mut self, text: &str, users: &ImageUsers, force: bool) -> Result<Vec<Removal>> {
+        let id = self.resolve(text)?;
+        let mut after = self.clone();
+        let removals = after.drop_names(text, users, force, false)?;
+
+        let lost = self.needs_of(&id).find(|(reference, _)| !force && !after.leads_to(reference, &id));
+        if let Some((_, service)) = lost {
+            return Err(Error::Needed { reference: text.to_owned(), service: service.clone() });
+        }
+
+        *self = after;
+        Ok(removals)
+    }
+
+    /// Removes `tag`, and deletes its image unless that has another name, or a container or the cluster needs it.
+    ///
+    /// # Errors
+    /// Returns [`Error::NoSuchImage`].
+    pub fn untag(&mut self, tag: &str, users: &ImageUsers) -> Result<Vec<Removal>> {
+        let is_needed = self.is_needed(&self.resolve(tag)?);
+        self.drop_names(tag, users, true, is_needed)
+    }
+
+    fn drop_names(&mut self, text: &str, users: &ImageUsers, force: bool, keeps_image: bool) -> Result<Vec<Removal>> {
         let id = self.resolve(text)?;
         let name = self.by_name(text).and_then(|_| text.parse::<Reference>().ok()).map(Reference::with_default_tag);
         let user = users.get(&id);
@@ -51,7 +75,7 @@ impl Catalog {
         };
         let is_unreferenced = user.is_none() && record.tags.is_empty() && record.digests.is_empty();
         let mut removals: Vec<Removal> = untagged.iter().map(|name| Removal::Untagged(familiar(name), id)).collect();
-        if is_unreferenced {
+        if is_unreferenced && !keeps_image {
             self.images.remove(&id);
             removals.push(Removal::Deleted(id));
         }

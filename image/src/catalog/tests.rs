@@ -202,3 +202,50 @@ fn only_unused_images_whose_names_all_come_from_registries_may_be_evicted() {
     catalog.add_digest(&name("registry.orca/app"), id(101), &id(1));
     assert_eq!(catalog.eviction_candidate(&id(1), &unused), None, "exists only in the cluster");
 }
+
+fn need(catalog: &mut Catalog, reference: &str) {
+    catalog.set_needed(BTreeMap::from([(reference.to_owned(), "web".to_owned())]).into());
+}
+
+#[test]
+fn needed_image_is_removed_only_by_force() {
+    let users = ImageUsers::new();
+    for reference in ["example.com/db:2".to_owned(), format!("other@{}", id(102)), id(2).to_string()] {
+        let mut catalog = catalog();
+        catalog.add_digest(&name("example.com/db"), id(102), &id(2));
+        need(&mut catalog, &reference);
+
+        catalog.prune(&users, true, |_| true);
+        assert!(catalog.get(&id(1)).is_none());
+        assert_eq!(catalog.eviction_candidate(&id(2), &users), None);
+        for text in ["example.com/db:2", &id(2).short()] {
+            assert!(matches!(catalog.remove(text, &users, false), Err(Error::Needed { .. })), "{reference}");
+        }
+
+        assert!(catalog.remove("example.com/db:2", &users, true).unwrap().contains(&Removal::Deleted(id(2))));
+    }
+}
+
+#[test]
+fn needed_index_outlives_its_tag() {
+    let users = ImageUsers::new();
+    let tag = "example.com/db:2";
+    for is_moved in [false, true] {
+        let mut catalog = catalog();
+        catalog.set_top_digest(tag, id(200));
+        let reference = format!("{tag}@{}", id(200));
+        need(&mut catalog, &reference);
+
+        if is_moved {
+            catalog.tag(&name(tag), &id(1), NOW).unwrap();
+        } else {
+            catalog.untag(tag, &users).unwrap();
+        }
+        need(&mut catalog, &reference);
+        assert_eq!(catalog.prune(&users, false, |_| true), []);
+        assert!(catalog.get(&id(2)).unwrap().has_digest(&id(200)));
+
+        catalog.set_needed(NeededImages::default());
+        assert_eq!(catalog.prune(&users, false, |_| true), [Removal::Deleted(id(2))]);
+    }
+}

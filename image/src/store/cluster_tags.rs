@@ -45,7 +45,7 @@ impl Store {
             if tagged_at.is_some_and(|tagged_at| tagged_at > since) {
                 return Ok(Vec::new());
             }
-            let removals = tagged_at.map_or_else(|| Ok(Vec::new()), |_| catalog.remove(&name, &users, true))?;
+            let removals = tagged_at.map_or_else(|| Ok(Vec::new()), |_| catalog.untag(&name, &users))?;
             catalog.add_tombstone(name.clone(), since);
             Ok(removals)
         })?;

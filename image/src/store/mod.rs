@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
 pub use build::{BuiltLayer, ScratchDir, TempImage};
@@ -45,7 +45,7 @@ pub use pull::{LayerInfo, PulledImage, TagInfo};
 pub use remove::PruneReport;
 
 use crate::archive::Limits;
-use crate::catalog::{Catalog, ImageRecord};
+use crate::catalog::{Catalog, ImageRecord, NeededImages};
 use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob, sync_dir};
 use crate::digest::{Digest, chain_ids};
 use crate::error::{Error, Result};
@@ -70,6 +70,8 @@ pub struct Store {
     snapshots: Snapshots,
     limits: Limits,
     catalog: Mutex<Catalog>,
+    /// Has its own lock, because that of the catalog is held during disk writes.
+    needed: Mutex<NeededImages>,
     /// Counter that is incremented on every catalog change.
     changes: watch::Sender<u64>,
     /// Read-locked while adding content to the catalog, and write-locked during garbage collection. Must only be held
@@ -138,6 +140,7 @@ impl Store {
             limits,
             catalog: Mutex::new(catalog),
             changes: watch::Sender::new(0),
+            needed: Mutex::default(),
             gc_lock: RwLock::new(()),
             leases: Arc::default(),
             temp_images: Mutex::default(),
@@ -176,6 +179,19 @@ impl Store {
     /// Returns up to `limit` digests of the most recently tagged images. See [`Catalog::recent_digests`].
     pub fn recently_tagged(&self, limit: usize) -> BTreeSet<Digest> {
         self.catalog.lock().recent_digests(limit)
+    }
+
+    /// Sets the images that the cluster needs, which only a forced removal deletes. Returns whether they changed.
+    pub fn set_needed(&self, needed: &NeededImages) -> bool {
+        std::mem::replace(&mut *self.needed.lock(), needed.clone()) != *needed
+    }
+
+    /// Locks the catalog, and tells it which images the cluster needs now.
+    fn catalog_with_needs(&self) -> MutexGuard<'_, Catalog> {
+        let mut catalog = self.catalog.lock();
+        let needed = self.needed.lock().clone();
+        catalog.set_needed(needed);
+        catalog
     }
 
     /// Subscribes to a counter that is incremented whenever images or their tags change.
@@ -263,6 +279,11 @@ impl Store {
             images.push(GcRefs::new(record.manifest.digest, &image.manifest, diff_ids));
             for manifest in &record.previous_manifests {
                 images.push(GcRefs::new(manifest.digest, &self.read_manifest(&id, manifest)?, diff_ids));
+            }
+            for digest in &record.pinned {
+                // A node that pulled one platform has the index, but not the other manifests.
+                let blobs = self.reachable_digests(digest).unwrap_or_else(|_| [*digest].into());
+                images.push(GcRefs { blobs, ..GcRefs::default() });
             }
             for digest in record.whole.values() {
                 images.push(GcRefs { blobs: self.reachable_digests(digest)?, ..GcRefs::default() });
@@ -359,7 +380,7 @@ impl Store {
     /// Applies `change` to a copy of the catalog and persists the copy. The in-memory catalog is replaced only if both
     /// succeed.
     fn update_catalog<T>(&self, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
-        let mut catalog = self.catalog.lock();
+        let mut catalog = self.catalog_with_needs();
         let mut changed = catalog.clone();
         let outcome = change(&mut changed)?;
         if changed != *catalog {

@@ -182,7 +182,8 @@ impl Store {
     pub fn served_manifest(&self, digest: &Digest) -> Option<Vec<u8>> {
         let (is_known, roots) = {
             let catalog = self.catalog.lock();
-            let roots: Vec<Digest> = catalog.images().flat_map(|(_, record)| record.whole.values().copied()).collect();
+            let roots: Vec<Digest> =
+                catalog.images().flat_map(|(_, record)| record.whole.values().chain(&record.pinned)).copied().collect();
             (catalog.images().any(|(_, record)| record.has_digest(digest)), roots)
         };
         let is_retained =

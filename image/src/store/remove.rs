@@ -43,7 +43,7 @@ impl Store {
         Ok(removals)
     }
 
-    /// Removes every image that matches `rules` and that no container uses.
+    /// Removes every image that matches `rules` and that neither a container nor the cluster needs.
     ///
     /// # Errors
     /// Returns an error if the manifest or config of an image is invalid, or [`crate::Error::Io`].
@@ -70,7 +70,7 @@ impl Store {
     /// Returns the candidates for [`Store::evict`] that were last pulled or tagged before the Unix time `before`,
     /// oldest first.
     pub fn eviction_candidates(&self, users: &ImageUsers, before: i64) -> Vec<EvictionCandidate> {
-        let catalog = self.catalog.lock();
+        let catalog = self.catalog_with_needs();
         let candidates = catalog.images().filter_map(|(id, _)| catalog.eviction_candidate(id, users));
         let mut candidates: Vec<_> = candidates.filter(|candidate| candidate.tagged_at < before).collect();
         candidates.sort_by_key(|candidate| candidate.tagged_at);

@@ -11,7 +11,7 @@ use model::{
 };
 
 use super::volumes::{global_users, global_volumes};
-use super::{is_per_node, orphaned_addresses, peer, routes, visible_containers};
+use super::{images, is_per_node, orphaned_addresses, peer, routes, visible_containers};
 use crate::state::{BRIDGE, State};
 
 /// The maximum number of changed objects for an incremental update. With more changes, recomputing a node's full
@@ -54,6 +54,8 @@ pub struct Changes {
     pub volumes: BTreeSet<String>,
     /// Whether any node's standalone containers may have changed.
     pub containers: bool,
+    /// Whether the images that the cluster needs may have changed.
+    pub images: bool,
 }
 
 impl Changes {
@@ -67,7 +69,7 @@ impl Changes {
         if self.everything {
             return;
         }
-        let Self { everything, tasks: _, services, networks, hosts, volumes, containers } = &affected.changes;
+        let Self { everything, tasks: _, services, networks, hosts, volumes, containers, images } = &affected.changes;
         self.tasks.extend(of_node(&affected.tasks, node));
         self.networks.extend(of_node(&affected.leases, node));
         self.everything = *everything;
@@ -76,6 +78,7 @@ impl Changes {
         self.hosts.extend(hosts.iter().cloned());
         self.volumes.extend(volumes.iter().cloned());
         self.containers |= containers;
+        self.images |= images;
         self.collapse_if_large();
     }
 
@@ -126,6 +129,7 @@ impl AffectedNodes {
             affected.add_volume(name, node);
         }
         affected.add_credentials(before, after);
+        affected.add_images(before, after);
         affected.finish(after);
         affected
     }
@@ -209,6 +213,23 @@ impl AffectedNodes {
         if old.map(|it| &it.description.hostname) != new.map(|it| &it.description.hostname) {
             self.changes.volumes.extend(global_users(before, node.id).into_keys());
             self.changes.volumes.extend(global_users(after, node.id).into_keys());
+        }
+    }
+
+    /// Marks a change to the needed images. Any node may hold the only copy of one, but usually a manager does.
+    fn add_images(&mut self, before: &State, after: &State) {
+        let mut services = before.services.diff(&after.services).map(old_and_new);
+        let mut stacks = before.releases.diff(&after.releases).map(|item| match item {
+            DiffItem::Add(stack, _) | DiffItem::Remove(stack, _) | DiffItem::Update { new: (stack, _), .. } => stack,
+        });
+        let of_service = |service| Option::map(service, images::of_service).unwrap_or_default();
+
+        if services.any(|(old, new)| of_service(old) != of_service(new))
+            || stacks.any(|stack| images::of_rollback(before, stack) != images::of_rollback(after, stack))
+        {
+            self.all_nodes = true;
+            self.changes.images = true;
+            self.direct.extend(after.nodes.raft_members().map(|manager| manager.id));
         }
     }
 

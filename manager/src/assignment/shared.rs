@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::tables::{Content, Table, TableId};
 use model::NodeId;
 
-use super::{AffectedNodes, View, endpoint, peer, prefixes, visible_containers};
+use super::{AffectedNodes, View, endpoint, images, peer, prefixes, visible_containers};
 use crate::state::State;
 
 /// The tables of the current state, built on demand. Every state change must be passed to
@@ -15,6 +15,7 @@ use crate::state::State;
 pub struct SharedTables {
     tables: BTreeMap<TableId, BTreeMap<View, Arc<Table>>>,
     nodes_with_containers: Option<Vec<NodeId>>,
+    images: Option<Arc<BTreeMap<String, String>>>,
 }
 
 impl SharedTables {
@@ -26,6 +27,14 @@ impl SharedTables {
         if affected.changes.containers || affected.changes.everything {
             self.nodes_with_containers = None;
         }
+        if affected.changes.images || affected.changes.everything {
+            self.images = None;
+        }
+    }
+
+    /// Returns the images that the cluster needs.
+    pub(super) fn images(&mut self, state: &State) -> Arc<BTreeMap<String, String>> {
+        self.images.get_or_insert_with(|| Arc::new(images::needed(state))).clone()
     }
 
     /// Returns a table, or `None` if its network or service does not exist.

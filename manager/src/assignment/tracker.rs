@@ -73,6 +73,10 @@ impl AssignmentTracker {
         self.withheld = held.map(|(id, _)| *id).collect();
         let diff = before.as_ref().unwrap_or(&self.own).diff(&next);
         self.own.apply(diff.clone());
+        if due.images || due.everything {
+            // The content is equal, but all sessions share this copy.
+            self.own.images = next.images;
+        }
         self.update_views(state, node, services);
         self.update_tables(state, shared);
         diff
@@ -104,6 +108,10 @@ impl AssignmentTracker {
             let all: Tasks = all.map(|(id, task)| (*id, task.clone())).collect();
             (before.secrets, before.configs) = (sent.secrets.clone(), sent.configs.clone());
             (next.secrets, next.configs) = secrets_and_configs(state, &all);
+        }
+        if due.images {
+            before.images = sent.images.clone();
+            next.images = shared.images(state);
         }
         if due.containers || !due.networks.is_empty() {
             before.peer_endpoints = sent.peer_endpoints.clone();

@@ -251,6 +251,12 @@ impl State {
         node.key.is_empty() && node.state == model::NodeState::Down && self.is_worker(node.id)
     }
 
+    /// Returns the singleton tasks that may be running on `node`.
+    pub fn leased_tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Task> {
+        let tasks = self.tasks_on(node).map(|task| &**task);
+        tasks.filter(|task| task.fencing_token.is_some() && !task.status.state.is_terminal())
+    }
+
     /// Looks up a service by its full name.
     pub fn service_named(&self, name: &str) -> Option<&Service> {
         self.services.get(self.index.services_by_name.get(name)?)

@@ -432,6 +432,7 @@ prop_compose! {
             peer_endpoints,
             moves: Vec::new(),
             volumes: hosts.keys().map(|name| (name.clone(), volume_binding(name))).collect(),
+            images: Arc::new(hosts.keys().map(|name| (name.clone(), "web".into())).collect()),
             hosts,
             proxy_ports: Default::default(),
         }
@@ -458,6 +459,7 @@ prop_compose! {
     ) -> AssignmentsDiff {
         AssignmentsDiff {
             removed_volumes: upserts.volumes.keys().cloned().collect(),
+            removed_images: upserts.images.keys().cloned().collect(),
             upserts, removed_tasks, removed_networks, removed_endpoints, removed_secrets, removed_configs,
             removed_peers, removed_peer_endpoints, data_path_port: port, firewall, moves, removed_hosts,
             proxy_ports: proxy_ports.map(|(http, https)| model::proxy::ProxyPorts { http, https }),

@@ -3,42 +3,49 @@
 //! Registry credentials are never stored or sent to other nodes. As with `orca service create --with-registry-auth`,
 //! this node pulls a private image, and the others fetch it from here by digest.
 
-use api::image::{Credentials, PullRequest, ResolveRequest};
+use api::image::{Credentials, PullRequest};
 use axum::http::HeaderMap;
 use model::ServiceSpec;
 
-use crate::http::{ApiError, ApiVersion, Engine, Result};
+use crate::http::{ApiError, Engine, Result};
+use crate::objects::pinned_image::{PinnedImage, is_pinned_form_of};
 use crate::objects::private_images::{has_mixed_architectures, private_images};
 use crate::registry_auth;
 
-/// The first version whose clients pin images to digests themselves.
-const CLIENT_PINS: ApiVersion = ApiVersion(30);
-
-/// Pins and pulls the image if the request calls for it. As in Docker, a failure is only a warning, which is returned.
+/// Pins the image, and pulls it if it is private. `deployed` is the service's current image. As in Docker, a failure is
+/// only a warning, which is returned.
 pub async fn prepare_image(
     engine: &mut Engine,
     spec: &mut ServiceSpec,
-    version: ApiVersion,
+    deployed: Option<&str>,
     headers: &HeaderMap,
 ) -> Option<String> {
     let image = &mut spec.container.image;
-    let error = prepare(engine, image, version, registry_auth::from_headers(headers)).await.err()?;
+    let error = prepare(engine, image, deployed, registry_auth::from_headers(headers)).await.err()?;
     Some(format!("image {image} may not be available to every node: {error}"))
 }
 
 async fn prepare(
     engine: &mut Engine,
     image: &mut String,
-    version: ApiVersion,
+    deployed: Option<&str>,
     credentials: Option<Credentials>,
 ) -> Result<()> {
     let is_private = credentials.is_some() && !private_images(engine, vec![image.clone()]).await?.is_empty();
-    if !image.contains('@') && (is_private || version < CLIENT_PINS) {
-        let request =
-            ResolveRequest { reference: image.clone(), credentials: credentials.clone(), cluster: true, current: None };
-        let digest = engine.images.resolve(request).await?.into_inner().digest;
-        *image = format!("{image}@{digest}");
+
+    // A client that only scales a service writes its image back, which must not replace the tasks.
+    if !image.contains('@') && (is_private || deployed != Some(image)) {
+        let written = image.clone();
+        // The service keeps its digest if the tag no longer resolves.
+        if let Some(pinned) = deployed.filter(|deployed| is_pinned_form_of(deployed, &written)) {
+            pinned.clone_into(image);
+        }
+
+        // The platforms are left alone, because clients expect to read back the placement that they sent.
+        let current = image.split_once('@').map(|(_, digest)| digest.to_owned());
+        *image = PinnedImage::resolve(engine, &written, current, credentials.clone()).await?.image;
     }
+
     if !is_private {
         return Ok(());
     }

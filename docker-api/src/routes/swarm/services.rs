@@ -9,7 +9,7 @@ use tonic::Code;
 
 use super::image::prepare_image;
 use super::state::{self, REMOVE_ATTEMPTS, find_service, rejected};
-use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
+use crate::http::{ApiError, Engine, Json, Name, Query, Result};
 use crate::objects::networks::{self, PREDEFINED};
 use crate::parse::service::generate_name;
 use crate::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
@@ -56,7 +56,6 @@ pub async fn inspect(mut engine: Engine, Name(name): Name, query: Query) -> Resu
 
 pub async fn create(
     mut engine: Engine,
-    version: ApiVersion,
     headers: HeaderMap,
     Json(mut given): Json<ServiceSpec>,
 ) -> Result<(StatusCode, Json<SwarmObjectCreated>)> {
@@ -65,7 +64,7 @@ pub async fn create(
         given.name = generate_name(&services, &given.task_template.container_spec.image);
     }
     let (mut spec, mut warnings) = accept(&mut engine, given, None).await?;
-    warnings.extend(prepare_image(&mut engine, &mut spec, version, &headers).await);
+    warnings.extend(prepare_image(&mut engine, &mut spec, None, &headers).await);
     let request = CreateServiceRequest { spec: Some(spec.into()) };
     let created = engine.control.create_service(request).await.map_err(rejected)?.into_inner();
     warnings.extend(created.warnings);
@@ -101,7 +100,6 @@ pub async fn update(
     mut engine: Engine,
     Name(name): Name,
     query: Query,
-    version: ApiVersion,
     headers: HeaderMap,
     Json(given): Json<ServiceSpec>,
 ) -> Result<Json<ServiceUpdateResponse>> {
@@ -118,7 +116,7 @@ pub async fn update(
         None | Some("none") => {
             let (mut spec, mut warnings) = accept(&mut engine, given, Some(&current.spec)).await?;
             check_immutable(&current.spec, &spec)?;
-            warnings.extend(prepare_image(&mut engine, &mut spec, version, &headers).await);
+            warnings.extend(prepare_image(&mut engine, &mut spec, Some(&current.spec.container.image), &headers).await);
             (Some(spec.into()), warnings)
         }
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),

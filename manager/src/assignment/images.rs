@@ -1,0 +1,85 @@
+//! Defines the images that the cluster needs, which nodes do not delete (ADR 84).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{MountSource, Release, Service, ServiceSpec};
+
+use crate::state::State;
+
+/// Returns the references of all needed images, each with the name of one service that needs it.
+pub(super) fn needed(state: &State) -> BTreeMap<String, String> {
+    let current = state.services.values().flat_map(of_service);
+    let earlier = state.releases.keys().flat_map(|stack| of_rollback(state, stack));
+    let is_deployed = |name: &str| state.service_named(name).is_some_and(keeps_images);
+
+    let mut needed = BTreeMap::new();
+    for (image, service) in current.chain(earlier.filter(|(_, service)| is_deployed(service))) {
+        if !needed.contains_key(image) {
+            needed.insert(image.to_owned(), service.to_owned());
+        }
+    }
+    needed
+}
+
+/// Returns the images of both revisions of `service`, each with the service's name. The previous revision either serves
+/// or is the target of a rollback.
+pub(super) fn of_service(service: &Service) -> BTreeSet<(&str, &str)> {
+    if !keeps_images(service) {
+        return BTreeSet::new();
+    }
+    service.previous_spec().into_iter().chain([&service.spec]).flat_map(of_spec).collect()
+}
+
+/// Returns the images of the newest earlier release of `stack` that converged, each with its service's name.
+pub(super) fn of_rollback<'a>(state: &'a State, stack: &str) -> BTreeSet<(&'a str, &'a str)> {
+    let mut earlier = state.releases.get(stack).into_iter().flatten().rev().skip(1);
+    let target: Option<&Release> = earlier.find(|release| release.converged).map(AsRef::as_ref);
+    target.into_iter().flat_map(|release| &release.services).flat_map(of_spec).collect()
+}
+
+/// Returns whether `service` protects its images. Compose projects do not, because they follow Docker's rules.
+fn keeps_images(service: &Service) -> bool {
+    service.spec.uses_rolling_updates() && !service.removing
+}
+
+fn of_spec(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
+    let mounted = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Image { image, .. } => Some(image),
+        _ => None,
+    });
+    mounted.chain([&spec.container.image]).map(|image| (image.as_str(), spec.name.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::assignment::test_agents::TestAgents;
+    use crate::test_fixture::{TestCluster, node, rolling, service, stack};
+
+    #[test]
+    fn nodes_learn_the_serving_candidate_and_rollback_images() {
+        let mut world = TestCluster::new(1);
+        let mut agents = TestAgents::new([node(1)].into_iter());
+        let mut deploy = |world: &mut TestCluster, image: &str| {
+            let mut web = rolling("web", |_| ());
+            web.container.image = image.into();
+            world.up(stack([web])).unwrap();
+            agents.sync(&world.state);
+            Vec::from_iter(agents.sessions[0].1.own().images.keys().cloned())
+        };
+
+        assert_eq!(deploy(&mut world, "app:1"), ["app:1"]);
+        world.finish();
+        assert_eq!(deploy(&mut world, "app:2"), ["app:1", "app:2"]);
+        assert_eq!(deploy(&mut world, "app:3"), ["app:1", "app:3"]);
+        world.finish();
+        assert_eq!(deploy(&mut world, "app:3"), ["app:1", "app:3"]);
+        assert_eq!(deploy(&mut world, "app:4"), ["app:3", "app:4"]);
+    }
+
+    #[test]
+    fn compose_project_needs_no_images() {
+        let mut world = TestCluster::new(1);
+        world.up(stack([service("web")])).unwrap();
+        assert!(super::needed(&world.state).is_empty());
+    }
+}
