@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::image::{ResolveRequest, ResolveResponse};
 use clap::ValueEnum;
+use docker_api::objects::pinned_image::{PinnedImage, is_pinned_form_of};
 use docker_api::objects::private_images::{has_mixed_architectures, private_images};
 use futures::{StreamExt, TryStreamExt};
 use image::Reference;
@@ -72,22 +72,6 @@ pub async fn pin_images(
     Ok(())
 }
 
-/// An image reference resolved for the whole cluster.
-#[derive(Clone)]
-struct PinnedImage {
-    /// The image reference, including its digest. An image ID has no digest and is kept unchanged.
-    image: String,
-    /// The platforms that the image supports.
-    platforms: Vec<String>,
-}
-
-impl PinnedImage {
-    fn apply_to(self, service: &mut ServiceSpec) {
-        service.container.image = self.image;
-        service.placement.platforms = self.platforms;
-    }
-}
-
 /// Pins the image of a service to a digest and records the platforms that it supports. An image ID has no digest and is
 /// left unchanged.
 pub async fn pin_image(client: &mut Client, service: &mut ServiceSpec) -> Result<()> {
@@ -118,25 +102,9 @@ pub async fn pull_private(client: &mut Client, images: BTreeSet<String>, quiet: 
 }
 
 async fn pin(client: &mut Client, image: &str, current: Option<String>) -> Result<PinnedImage> {
-    let Ok(name) = image.parse::<Reference>() else {
-        return Ok(PinnedImage { image: image.to_owned(), platforms: Vec::new() });
-    };
-    let credentials = if name.digest().is_some() { None } else { credentials(&name)? };
-    let request = ResolveRequest { reference: image.to_owned(), credentials, cluster: true, current };
-    let ResolveResponse { digest, platforms } = client.images.resolve(request).await?.into_inner();
-    if name.digest().is_some() {
-        return Ok(PinnedImage { image: image.to_owned(), platforms });
-    }
-    let digest = digest.parse().map_err(|error: image::ParseDigestError| Error::Registry(error.to_string()))?;
-    let image = format!("{}@{}", name.with_default_tag().familiar(), image::Digest::to_string(&digest));
-    Ok(PinnedImage { image, platforms })
-}
-
-/// Returns whether `pinned` is the reference `written` with a digest appended.
-fn is_pinned_form_of(pinned: &str, written: &str) -> bool {
-    let name = |text: &str| text.parse::<Reference>().map(|name| name.with_default_tag().to_string());
-    let (Some((before, _)), Ok(written)) = (pinned.split_once('@'), name(written)) else { return false };
-    name(before).is_ok_and(|before| before == written)
+    let tagged = image.parse::<Reference>().ok().filter(|name| name.digest().is_none());
+    let credentials = tagged.as_ref().map(credentials).transpose()?.flatten();
+    Ok(PinnedImage::resolve(client, image, current, credentials).await?)
 }
 
 #[cfg(test)]

@@ -73,3 +73,35 @@ fn stack_of_the_cli_can_be_inspected_updated_and_removed() {
     node.ok(&["stack", "rm", "shop"]);
     node.wait_for("the network is gone", || api.call("GET /networks/shop_default").status == 404);
 }
+
+#[test]
+fn local_image_is_pinned_and_kept_while_a_revision_needs_it() {
+    let node = Node::start().with_busybox();
+    let api = Api::of(&node);
+    init(&api);
+    let inspect = || api.call("GET /services/web").json(200);
+    let image = || inspect()["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"].as_str().unwrap().to_owned();
+    let spec = json!({
+        "Name": "web",
+        "Mode": {"Replicated": {"Replicas": 0}},
+        "TaskTemplate": {"ContainerSpec": {"Image": "busybox", "Command": ["sleep", "600"], "StopGracePeriod": 0}},
+    });
+
+    api.call_json("POST /services/create", &spec).json(201);
+    let pinned = image();
+    assert!(pinned.starts_with("busybox:latest@sha256:"), "{pinned}");
+    node.wait_for("the spec is accepted", || api.call_json(&update("/services/web", &inspect()), &spec).status == 200);
+    assert_eq!(image(), pinned);
+
+    // Move the tag to another image.
+    let id = node.ok(&["images", "-q", "busybox"]);
+    node.ok(&["run", "--name", "next", "--network", "none", "busybox", "touch", "/next"]);
+    node.ok(&["commit", "next", "busybox"]);
+    node.ok(&["rm", "next"]);
+    node.ok(&["image", "prune", "-af"]);
+    assert!(api.call(&format!("DELETE /images/{}", id.trim())).error(409).contains("service web needs the image"));
+    node.ok(&["service", "scale", "web=1"]);
+
+    node.ok(&["service", "rm", "web"]);
+    node.wait_for("the image is released", || node.ok(&["image", "prune", "-af"]).contains(id.trim()));
+}
