@@ -21,12 +21,7 @@ pub fn unmount_others<'a>(dirs: &[PathBuf], joined: impl Iterator<Item = &'a Pat
         kept.push((path, dir, File::open(path).map_err(ShimError::io("open", path))?));
     }
     for (index, dir) in dirs.iter().enumerate() {
-        match umount2(dir, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
-            Ok(()) => {}
-            // Not a mount point: the node's namespaces were created by an older daemon.
-            Err(nix::Error::EINVAL | nix::Error::ENOENT) => continue,
-            Err(errno) => return Err(ShimError::io("unmount", dir)(errno)),
-        }
+        umount2(dir, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).map_err(ShimError::io("unmount", dir))?;
         for (path, _, namespace) in kept.iter().filter(|(_, dir_index, _)| *dir_index == index) {
             let source = format!("/proc/self/fd/{}", namespace.as_raw_fd());
             mount(Some(source.as_str()), *path, None::<&str>, MsFlags::MS_BIND, None::<&str>)

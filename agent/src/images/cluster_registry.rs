@@ -206,18 +206,16 @@ impl TagReplicator {
         }
         let digest = route::query_param(uri.query(), DIGEST_PARAM)
             .and_then(|text| text.replace("%3A", ":").parse::<Digest>().ok());
-        let (Ok(Route::Manifest { name, reference: TagOrDigest::Tag(tag) }), true) =
-            (route::parse(uri.path()), digest.is_none() == is_removal)
+        let since = route::query_param(uri.query(), SINCE_PARAM).and_then(|since| since.parse().ok());
+        let (Ok(Route::Manifest { name, reference: TagOrDigest::Tag(tag) }), Some(since), true) =
+            (route::parse(uri.path()), since, digest.is_none() == is_removal)
         else {
             return Some(response::error(
                 StatusCode::BAD_REQUEST,
                 "UNSUPPORTED",
-                "invalid replication request: a tag and a digest are needed",
+                "invalid replication request: a tag, a timestamp and a digest are needed",
             ));
         };
-        // Managers of the previous version do not send a timestamp.
-        let since =
-            route::query_param(uri.query(), SINCE_PARAM).and_then(|since| since.parse().ok()).unwrap_or_else(now);
         Some(
             match self.apply_tag_record(&format!("{CLUSTER_DOMAIN}/{name}:{tag}"), TagRecord { since, digest }).await {
                 Ok(()) => response::from_status(if is_removal { StatusCode::ACCEPTED } else { StatusCode::CREATED }),

@@ -104,10 +104,7 @@ async fn source(host: &DaemonTarget, from: &Location) -> Result<CopyEndpoint> {
         Location::Node { .. } | Location::ClusterRegistry(_) => {
             let (mut client, image) = node_client(Client::connect(host).await?, from).await?;
             let found = client.node.inspect_image(InspectImageRequest { image: image.clone() }).await?.into_inner();
-            let digest: Digest = found.digest.parse().map_err(|_| Error::Unsupported {
-                what: "copying from a node that runs an older release".into(),
-                instead: "upgrade its daemon".into(),
-            })?;
+            let digest = found.digest.parse::<Digest>().map_err(|error| Error::Registry(error.to_string()))?;
             // An untagged image is requested by its digest alone.
             let name = found.references.first().map_or("unnamed", String::as_str);
             let name: Reference = name.parse().map_err(failed)?;

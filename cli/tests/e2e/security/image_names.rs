@@ -192,7 +192,7 @@ fn check_worker_cannot_publish_or_list_tags(cluster: &Cluster) {
     let publish = format!("app/manifests/1?ns=registry.orca&digest={}", image::Digest::sha256(b""));
     assert_eq!(status(worker, "PUT", &publish), "403");
     for (method, path, for_worker, for_manager) in [
-        ("DELETE", "gone/manifests/1?ns=registry.orca", "403", "202"),
+        ("DELETE", "gone/manifests/1?ns=registry.orca&since=1", "403", "202"),
         ("GET", "built/manifests/1?ns=127.0.0.1:9", "403", "200"),
         ("GET", "_catalog?ns=registry.orca", "404", "200"),
         ("GET", "built/tags/list?ns=127.0.0.1:9", "404", "404"),
