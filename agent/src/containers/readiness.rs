@@ -76,8 +76,13 @@ impl ContainerManagerInner {
         let mut state = self.state.lock();
         let machine = &mut state.get_mut(record.id).ok()?.machine;
         if !record.required_ports.is_empty() {
+            let ports = AwaitedPorts::All(record.required_ports.clone());
+            if record.spec.runtime.as_deref().is_some_and(hides_sockets) {
+                return machine.await_listener(clock::now()).then_some(ports);
+            }
+
             machine.require_listener();
-            return Some(AwaitedPorts::All(record.required_ports.clone()));
+            return Some(ports);
         }
 
         let (protocol, ports) = published?;
@@ -118,6 +123,11 @@ impl ContainerManagerInner {
         }
         Ok(())
     }
+}
+
+/// Returns whether the name of `runtime` shows that it has its own network stack, whose sockets the node cannot see.
+fn hides_sockets(runtime: &str) -> bool {
+    ["runsc", "gvisor", "kata"].iter().any(|sandbox| runtime.contains(sandbox))
 }
 
 /// Returns the same ports as [`Connections::listening_ports`]. It is slower, but needs no kernel module.
