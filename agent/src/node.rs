@@ -7,6 +7,7 @@ use std::sync::Arc;
 use image::{Store, Unpacker};
 use model::LogConfig;
 
+use crate::barrier::DescriptionBarrier;
 use crate::bundle::HostInfo;
 use crate::containers::ContainerManager;
 use crate::events::Events;
@@ -28,6 +29,8 @@ pub struct Node {
     pub proxy: Arc<ProxySupervisor>,
     /// The node's volumes. Create and remove volumes through `containers`, which persists the change.
     pub volumes: Arc<Volumes>,
+    /// Waits until the managers know a change to the volumes.
+    pub barrier: Arc<DescriptionBarrier>,
     /// The user-visible event log (`orca events`).
     pub events: Arc<Events>,
     /// The problems that the node currently observes on itself.

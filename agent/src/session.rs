@@ -15,13 +15,14 @@ use std::time::{Duration, Instant};
 use api::dispatcher::agent_message::Message as ToManager;
 use api::dispatcher::manager_message::Message as FromManager;
 use api::dispatcher::{
-    Acknowledge, AgentMessage, CanaryReport, Challenge, ChallengeResponse, ClusterView, DialRequest, Lease,
+    Acknowledge, AgentMessage, Barrier, CanaryReport, Challenge, ChallengeResponse, ClusterView, DialRequest, Lease,
     ManagerMessage, TaskReport,
 };
 use api::tables::AssignmentReceiver;
 use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
 
+use crate::barrier::DescriptionBarrier;
 use crate::containers::ContainerManager;
 use crate::managers::ManagerEndpoints;
 use crate::mounts::Volumes;
@@ -127,6 +128,8 @@ pub struct Session {
     pub images: Arc<image::Store>,
     /// The volumes, whose names are part of the node's description.
     pub volumes: Arc<Volumes>,
+    /// The requests of commands that wait until the managers have the current description.
+    pub barrier: Arc<DescriptionBarrier>,
     /// The node's progress in volume moves, which is part of its description.
     pub move_reports: watch::Receiver<BTreeMap<model::MoveId, model::MoveReport>>,
     /// The lease for singleton tasks, which the managers renew through the session.
@@ -303,6 +306,7 @@ impl Session {
         containers.mark_changed();
         let mut images = self.images.changes();
         let mut moves = self.move_reports.clone();
+        let mut barrier = self.barrier.requested.subscribe();
         let mut networks = self.networks.watch_local_networks();
         // A network may have been created since the hello.
         networks.mark_changed();
@@ -315,6 +319,7 @@ impl Session {
                 changed = unreachable_peers.changed() => changed,
                 changed = managers.changed() => changed,
                 changed = moves.changed() => changed,
+                changed = barrier.changed() => changed,
                 changed = coalesced(&mut containers) => changed,
                 changed = coalesced(&mut images) => changed,
                 () = self.networks.port_conflicts_changed(&last_sent.port_conflicts) => Ok(()),
@@ -334,11 +339,17 @@ impl Session {
             managers.mark_unchanged();
             containers.mark_unchanged();
             images.mark_unchanged();
+
+            // Read the barrier first, so that the description is at least as new.
+            let number = *barrier.borrow_and_update();
             let claims = self.containers.claims().await;
             let description =
                 NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
             if std::mem::replace(&mut last_sent, description.clone()) != description {
                 send(outgoing, ToManager::Description(outgoing::description(description))).await?;
+            }
+            if number > *self.barrier.confirmed.borrow() {
+                send(outgoing, ToManager::Barrier(Barrier { number })).await?;
             }
         }
     }
@@ -370,6 +381,10 @@ impl Session {
                 Some(FromManager::Challenge(Challenge { machine })) => {
                     self.last_clone.send_replace(Some((machine, Instant::now())));
                     send(outgoing, ToManager::ChallengeResponse(ChallengeResponse {})).await?;
+                    continue;
+                }
+                Some(FromManager::Barrier(Barrier { number })) => {
+                    self.barrier.confirmed.send_replace(number);
                     continue;
                 }
                 Some(FromManager::DialRequest(called)) => {

@@ -39,7 +39,7 @@ pub fn run(mut data: &[u8]) {
                 let mut ledger = manager::worker_input::CanaryLedger::default();
                 ledger.record(&leader.state, OTHER_NODE, &stats.try_into().ok()?, std::time::Duration::ZERO)
             }),
-            Body::Heartbeat(_) | Body::Acknowledge(_) | Body::ChallengeResponse(_) => None,
+            Body::Heartbeat(_) | Body::Acknowledge(_) | Body::ChallengeResponse(_) | Body::Barrier(_) => None,
         };
         let Some(command) = command else { continue };
         let other_node = leader.state.nodes[&OTHER_NODE].description.hostname.clone();

@@ -72,11 +72,22 @@ impl Volumes {
         missing.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Makes imported files the data of the services that are bound to this node's copy of the volume.
+    /// Returns the warning for files that were restored on this node, if services use another node's copy.
+    pub fn unused_copy_warning(&self, name: &str) -> Option<String> {
+        let host = self.binding(name).elsewhere?;
+        Some(format!(
+            "services stay with the copy of volume {name} on {host} until you give it up, by removing that node or with \
+             `orca volume rm --cluster --accept-data-loss --node {host} {name}`"
+        ))
+    }
+
+    /// Makes restored files the data of the services that are bound to this node's copy of the volume.
     ///
     /// # Errors
     /// Returns [`Error::Io`].
-    pub fn accept_import(&self, name: &str) -> Result<()> {
+    pub fn accept_restored(&self, name: &str) -> Result<()> {
+        self.record_disk(name)?;
+        self.reload_id(name);
         self.binding(name).id.map_or(Ok(()), |id| self.set_id(name, id))
     }
 }

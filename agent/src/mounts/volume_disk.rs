@@ -1,9 +1,9 @@
 //! The disk that holds a volume's files, which may be another than that of the data directory (ADR 80).
 //!
-//! `<NAME>/disk` names the mount point of such a disk. Without the disk, the volume would be an empty directory.
+//! `<NAME>/disk` names the mount point of such a disk. Without the disk, the volume would be an empty directory. The
+//! second line has the birth time of the volume's directory, which differs on a new disk.
 
 use std::fs;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use super::Volumes;
@@ -11,6 +11,24 @@ use super::driver::Driver;
 use super::refcount::{is_mounted, mount_table};
 use crate::identity::write_durably;
 use crate::{Error, Result};
+
+/// Returns the mount point and the type of the file system that holds `path`.
+fn mount_of(path: &Path) -> Result<Option<(PathBuf, String)>> {
+    let Ok(path) = fs::canonicalize(path) else { return Ok(None) };
+    let mounts = mount_table()?.into_iter().filter(|(point, _)| path.starts_with(point));
+    Ok(Some(mounts.max_by_key(|(point, _)| point.as_os_str().len()).unwrap_or_default()))
+}
+
+/// Returns when `path` was created, in nanoseconds, or 0 if its file system does not record that.
+fn birth_time(path: &Path) -> u128 {
+    let created = fs::metadata(path).and_then(|metadata| metadata.created()).ok();
+    created.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok()).unwrap_or_default().as_nanos()
+}
+
+/// Returns whether a directory has no more entries than a new file system.
+pub(super) fn is_blank(dir: &Path) -> bool {
+    fs::read_dir(dir).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|it| it.file_name() == "lost+found")))
+}
 
 impl Volumes {
     /// Returns the directory or block device with a volume's files, unless its options say that it is not local.
@@ -27,17 +45,54 @@ impl Volumes {
         self.home(name).join("disk")
     }
 
-    /// Checks that the disk which last held a volume's files is mounted.
-    pub(super) fn check_disk(&self, name: &str) -> Result<()> {
-        let file = self.disk_file(name);
-        let Ok(point) = fs::read_to_string(&file) else { return Ok(()) };
-        if is_mounted(Path::new(&point))? {
+    /// Returns the file that exists while a volume's files are overwritten in place.
+    pub(super) fn incomplete_marker(&self, name: &str) -> PathBuf {
+        self.home(name).join("incomplete")
+    }
+
+    /// Returns whether the `_data` of a volume is on a separate disk, where a rename cannot replace it.
+    pub(super) fn has_own_disk(&self, name: &str) -> Result<bool> {
+        let own = mount_of(&self.mountpoint(name))?;
+        Ok(own.is_some() && own != mount_of(&self.root)?)
+    }
+
+    /// Returns the mount point and the birth time in a volume's disk file.
+    fn recorded_disk(&self, name: &str) -> Option<(PathBuf, u128)> {
+        let text = fs::read_to_string(self.disk_file(name)).ok()?;
+        let mut lines = text.lines();
+        Some((lines.next()?.into(), lines.next().and_then(|line| line.parse().ok()).unwrap_or(0)))
+    }
+
+    /// Checks that a disk is mounted where a volume's files last were.
+    pub(super) fn check_mounted(&self, name: &str) -> Result<()> {
+        let Some((point, _)) = self.recorded_disk(name) else { return Ok(()) };
+        if is_mounted(&point)? {
             return Ok(());
         }
 
-        let file = file.display();
-        let reason =
-            format!("its disk is not mounted at {point}; mount it, or delete {file} if you have moved the files");
+        let reason = format!(
+            "its disk is not mounted at {}; mount it or its replacement, or delete {} if you have moved the files",
+            point.display(),
+            self.disk_file(name).display()
+        );
+        Err(Error::Volume { name: name.into(), reason })
+    }
+
+    /// Checks that a volume's disk is mounted and holds its files.
+    pub(super) fn check_disk(&self, name: &str) -> Result<()> {
+        self.check_mounted(name)?;
+
+        let disk = self.recorded_disk(name).zip(self.backing_path(name));
+        let reason = if self.incomplete_marker(name).exists() {
+            "a restore of its files has not finished; import a backup or restore a snapshot again".to_owned()
+        } else if disk.is_some_and(|((_, born), path)| birth_time(&path) != born && is_blank(&path)) {
+            format!(
+                "its disk was replaced by an empty one; restore its files, or delete {} to continue without them",
+                self.disk_file(name).display()
+            )
+        } else {
+            return Ok(());
+        };
         Err(Error::Volume { name: name.into(), reason })
     }
 
@@ -45,9 +100,7 @@ impl Volumes {
     pub(super) fn record_disk(&self, name: &str) -> Result<bool> {
         // Reading a directory triggers its automount.
         let Some(path) = self.backing_path(name).inspect(|path| drop(fs::read_dir(path))) else { return Ok(false) };
-        let Ok(path) = fs::canonicalize(path) else { return Ok(false) };
-        let mounts = mount_table()?.into_iter().filter(|(point, _)| path.starts_with(point));
-        let (point, kind) = mounts.max_by_key(|(point, _)| point.as_os_str().len()).unwrap_or_default();
+        let Some((point, kind)) = mount_of(&path)? else { return Ok(false) };
         if self.directory(name).is_none() && model::is_network_file_system(&kind) {
             return Ok(false);
         }
@@ -56,8 +109,9 @@ impl Volumes {
         super::volumes::make_dir(&home)?;
         let is_separate = !fs::canonicalize(&home).map_err(Error::io("read", &home))?.starts_with(&point);
         let file = self.disk_file(name);
-        if is_separate && !fs::read_to_string(&file).is_ok_and(|known| Path::new(&known) == point) {
-            write_durably(&file, 0o600, point.as_os_str().as_bytes()).map_err(Error::io("write", &file))?;
+        let text = format!("{}\n{}\n", point.display(), birth_time(&path));
+        if is_separate && !fs::read_to_string(&file).is_ok_and(|known| known == text) {
+            write_durably(&file, 0o600, text.as_bytes()).map_err(Error::io("write", &file))?;
         }
         Ok(true)
     }

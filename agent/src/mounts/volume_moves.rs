@@ -133,6 +133,12 @@ impl Volumes {
             let reason = "the target already has a volume with this name; remove it with `orca volume rm`".into();
             return Err(Error::Volume { name: name.into(), reason });
         }
+        if self.has_own_disk(name)? {
+            let reason = "a move cannot fill the disk that is mounted for it; unmount the disk, or use `orca volume \
+                          export` and `orca volume import`";
+            return Err(Error::Volume { name: name.into(), reason: reason.into() });
+        }
+
         let dir = self.incoming_root(id).join(name);
         make_dir(&dir).map(|()| dir)
     }

@@ -1,6 +1,7 @@
 //! Snapshots of a volume, in `<NAME>/snapshots/<SNAPSHOT>/_data`, and the atomic replacement of its files.
 //!
-//! New files are written to a staging directory and flushed before a rename makes them visible.
+//! New files are written to a staging directory and flushed before a rename makes them visible. A volume on a separate
+//! disk is overwritten instead, and is unusable until that has finished.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -9,8 +10,10 @@ use std::path::{Path, PathBuf};
 use model::{Timestamp, check_object_name};
 use rustix::fs::{CWD, RenameFlags};
 
+use super::volume_disk::is_blank;
 use super::volumes::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
 use super::{VolumeRecord, Volumes};
+use crate::identity::write_durably;
 use crate::{Error, Result, clock, random};
 
 pub(super) const SNAPSHOTS: &str = "snapshots";
@@ -29,24 +32,28 @@ pub struct Snapshot {
 
 /// A temporary directory next to the volumes. It is deleted when dropped, which blocks, or else by the next daemon.
 #[derive(Debug)]
-pub struct Staging(PathBuf);
+pub struct Staging {
+    path: PathBuf,
+    /// Opened before the first write, because syncfs(2) may not report earlier write errors.
+    disk: fs::File,
+}
 
 impl Staging {
     /// Returns the directory to write files to.
     pub fn data(&self) -> PathBuf {
-        self.0.join(DATA)
+        self.path.join(DATA)
     }
 
     /// Makes the files durable, and returns the directory to rename.
     fn flush(&self) -> Result<&Path> {
-        let synced = fs::File::open(&self.0).and_then(|dir| Ok(rustix::fs::syncfs(dir)?));
-        synced.map(|()| self.0.as_path()).map_err(Error::io("sync", &self.0))
+        rustix::fs::syncfs(&self.disk).map_err(Error::io("sync", &self.path))?;
+        Ok(&self.path)
     }
 }
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        if let Err(error) = remove_tree(&self.0) {
+        if let Err(error) = remove_tree(&self.path) {
             tracing::warn!(%error, "failed to delete temporary files; they stay until the daemon restarts");
         }
     }
@@ -72,7 +79,9 @@ impl Volumes {
     }
 
     fn unused_staging(&self) -> Result<Staging> {
-        Ok(Staging(self.root.join(format!("{REMOVED_PREFIX}{:032x}", random::bits128()?))))
+        make_dir(&self.root)?;
+        let disk = fs::File::open(&self.root).map_err(Error::io("open", &self.root))?;
+        Ok(Staging { path: self.root.join(format!("{REMOVED_PREFIX}{:032x}", random::bits128()?)), disk })
     }
 
     /// Creates an empty staging directory.
@@ -149,7 +158,7 @@ impl Volumes {
         self.snapshot(volume, name)?;
         self.check_not_fenced(volume)?;
         let trash = self.unused_staging()?;
-        rename(&self.snapshot_dir(volume, name), &trash.0).map(|()| trash)
+        rename(&self.snapshot_dir(volume, name), &trash.path).map(|()| trash)
     }
 
     /// Replaces the files of a volume that no running container uses. The volume keeps its identity. Its previous
@@ -158,6 +167,10 @@ impl Volumes {
     /// # Errors
     /// Fails like [`local_data`](Self::local_data), or with [`Error::Io`].
     pub fn replace(&self, volume: &str, staging: &Staging, prefix: &str) -> Result<Option<String>> {
+        if self.directory(volume).is_some() && self.has_own_disk(volume)? {
+            return self.overwrite(volume, staging, prefix);
+        }
+
         self.local_data(volume)?;
         let previous = self.generate_snapshot_name(volume, prefix);
         self.with_source(volume, "copy", |data, _| {
@@ -171,6 +184,42 @@ impl Volumes {
             exchanged.map_err(Error::io("replace", data))
         })?;
         Ok(self.snapshot_dir(volume, &previous).exists().then_some(previous))
+    }
+
+    /// Like [`replace`](Self::replace), for a volume on a separate disk. If the new files do not fit, the previous ones
+    /// are put back.
+    fn overwrite(&self, volume: &str, staging: &Staging, prefix: &str) -> Result<Option<String>> {
+        let lock = self.volume_locks.get(volume.to_owned());
+        let _alone = lock.lock();
+        self.check_not_fenced(volume)?;
+        self.check_mounted(volume)?;
+
+        let data = self.mountpoint(volume);
+        let marker = self.incomplete_marker(volume);
+        let previous = (!marker.exists() && !is_blank(&data)).then(|| self.generate_snapshot_name(volume, prefix));
+        if let Some(name) = &previous {
+            make_dir(&self.snapshot_dir(volume, ""))?;
+            rename(self.stage_copy(&data)?.flush()?, &self.snapshot_dir(volume, name))?;
+        }
+
+        let empty = self.staging()?;
+        let fill = |from: &Path| {
+            let disk = fs::File::open(&data).map_err(Error::io("open", &data))?;
+            // Mirroring an empty directory deletes all files.
+            image::fs_archive::exact::copy(&empty.data(), &data)?;
+            image::fs_archive::exact::copy(from, &data)?;
+            rustix::fs::syncfs(disk).map_err(Error::io("sync", &data))?;
+
+            fs::remove_file(&marker).map_err(Error::io("remove", &marker))?;
+            sync_dir(&self.home(volume))
+        };
+
+        write_durably(&marker, 0o600, b"").map_err(Error::io("write", &marker))?;
+        let filled = fill(&staging.data());
+        if let Some(name) = previous.as_ref().filter(|_| marker.exists()) {
+            fill(&self.snapshot_dir(volume, name).join(DATA))?;
+        }
+        filled.map(|()| previous)
     }
 
     /// Keeps the previous files of each replacement that has taken effect, and deletes the new files of any other.
@@ -189,15 +238,22 @@ impl Volumes {
         Ok(())
     }
 
-    /// Turns staged files into a new volume. The caller saves the record.
+    /// Turns staged files into a new volume. The caller saves the record. If a disk is already mounted for the
+    /// volume, its files are kept as in [`replace`](Self::replace).
     ///
     /// # Errors
     /// Returns [`Error::Volume`] if the volume exists, [`Error::VolumeMoving`], [`Error::Name`] or [`Error::Io`].
-    pub fn create_from(&self, record: VolumeRecord, staging: &Staging) -> Result<()> {
+    pub fn create_from(&self, record: VolumeRecord, staging: &Staging, prefix: &str) -> Result<Option<String>> {
         if self.incoming.lock().contains(&record.name) {
             return Err(Error::VolumeMoving(record.name));
         }
-        self.install(record, staging.flush()?)
+        if !self.has_own_disk(&record.name)? {
+            return self.install(record, staging.flush()?).map(|()| None);
+        }
+
+        let previous = self.overwrite(&record.name, staging, prefix)?;
+        self.ensure(record)?;
+        Ok(previous)
     }
 
     /// Makes `dir` the directory of a new volume.
@@ -223,6 +279,66 @@ mod tests {
 
     use super::*;
 
+    /// A file system of 1 MiB, which is unmounted when dropped.
+    struct Disk(PathBuf);
+
+    impl Disk {
+        fn mount(point: &Path) -> Self {
+            make_dir(point).unwrap();
+            rustix::mount::mount("tmpfs", point, "tmpfs", rustix::mount::MountFlags::empty(), c"size=1m").unwrap();
+            Self(point.into())
+        }
+    }
+
+    impl Drop for Disk {
+        fn drop(&mut self) {
+            let _ = nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_DETACH);
+        }
+    }
+
+    #[test]
+    fn volume_on_a_separate_disk_is_restored_completely_or_is_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
+        let data = volumes.mountpoint("data");
+        let staged = |name: &str, size: usize| {
+            let staging = volumes.staging().unwrap();
+            fs::write(staging.data().join(name), vec![1; size]).unwrap();
+            staging
+        };
+        let names = |dir: &Path| Vec::from_iter(fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name()));
+
+        let disk = Disk::mount(&data);
+        assert!(volumes.incoming_dir(model::MoveId::from_random(1), "data").is_err());
+        let record = VolumeRecord {
+            name: "data".into(),
+            spec: Default::default(),
+            created_at: Timestamp(1),
+            anonymous: false,
+            owner: None,
+        };
+        assert_eq!(volumes.create_from(record, &staged("old", 1), "a").unwrap(), None);
+        volumes.identify(&[("data".to_owned(), None)].into()).unwrap();
+        let claims = [("data".to_owned(), volumes.reload_id("data"))].into();
+
+        let previous = volumes.replace("data", &staged("new", 1), "b").unwrap().unwrap();
+        assert_eq!(names(&volumes.snapshot("data", &previous).unwrap().data), ["old"]);
+        assert!(volumes.replace("data", &staged("large", 2 << 20), "c").is_err());
+        assert_eq!(names(&data), ["new"]);
+        volumes.verify(&claims).unwrap();
+
+        // Two disks could be created within one tick of the kernel's clock.
+        fs::write(volumes.disk_file("data"), format!("{}\n1\n", data.display())).unwrap();
+        drop(disk);
+        let _replacement = Disk::mount(&data);
+        assert!(volumes.verify(&claims).unwrap_err().to_string().contains("an empty one"));
+        assert!(volumes.replace("data", &staged("large", 2 << 20), "d").is_err());
+        assert!(volumes.verify(&claims).unwrap_err().to_string().contains("has not finished"));
+
+        volumes.replace("data", &staged("backup", 1), "e").unwrap();
+        volumes.verify(&claims).unwrap();
+    }
+
     #[test]
     fn restore_that_is_interrupted_at_any_step_loses_nothing() {
         for steps in 0..3 {
@@ -236,7 +352,7 @@ mod tests {
             make_dir(&volumes.snapshot_dir("data", "")).unwrap();
             let swap = data.with_file_name(format!("{SWAP_PREFIX}{}-before-1", fs::metadata(&data).unwrap().ino()));
             if steps > 0 {
-                rename(&staging.0, &swap).unwrap();
+                rename(&staging.path, &swap).unwrap();
             }
             if steps > 1 {
                 rustix::fs::renameat_with(CWD, swap.join(DATA), CWD, &data, RenameFlags::EXCHANGE).unwrap();
@@ -248,7 +364,7 @@ mod tests {
             let all = [data].into_iter().chain(volumes.snapshots("data").into_iter().map(|it| it.data));
             let contents: Vec<_> = all.map(|data| fs::read_to_string(data.join("file")).unwrap()).collect();
             assert_eq!(contents, if steps > 1 { &["new", "old"][..] } else { &["old"] });
-            assert!(!swap.exists() && !staging.0.exists());
+            assert!(!swap.exists() && !staging.path.exists());
         }
     }
 }

@@ -46,7 +46,10 @@ pub async fn create_container(
         task: None,
         contents: SecretPayloads { secrets: secrets.into_iter().map(SecretData::new).collect(), configs },
     };
-    let created = service.containers().create(request).await?;
+
+    let volumes = service.node().volumes.node_local_names();
+    let mut created = service.containers().create(request).await?;
+    created.warnings.extend(super::volumes::announce_changes(service.node(), &volumes).await);
     Ok(wire::CreateContainerResponse { id: created.id.to_string(), name: created.name, warnings: created.warnings })
 }
 

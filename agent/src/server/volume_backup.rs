@@ -90,12 +90,30 @@ pub async fn restore_volume_snapshot(
     run(service, move |node| {
         // Report a wrong name before asking the user to stop anything.
         let snapshot = node.volumes.snapshot(&volume, &name)?;
-        let _locked = block_on(node.containers.lock_unmounted_volume(&volume))?;
+        let locked = block_on(node.containers.lock_unmounted_volume(&volume))?;
         let previous = node.volumes.replace(&volume, &node.volumes.stage_copy(&snapshot.data)?, "before-restore-")?;
         node.events.record(EventType::Volume, "restore", &volume, &[("snapshot", name)]);
-        Ok(wire::ReplaceVolumeResponse { previous })
+        finish_replacement(node, &volume, locked, previous)
     })
     .await
+}
+
+/// Makes restored files the volume's data, and waits until the managers know. Otherwise the operator's next command
+/// could start a task without them.
+fn finish_replacement(
+    node: &Node,
+    volume: &str,
+    locked: ExclusiveVolume,
+    previous: Option<String>,
+) -> Result<wire::ReplaceVolumeResponse> {
+    node.volumes.accept_restored(volume)?;
+    drop(locked);
+    node.containers.on_volumes_changed();
+
+    if let Some(problem) = block_on(node.barrier.announce_volumes()) {
+        return Err(Error::Volume { name: volume.into(), reason: format!("the files are restored, but {problem}") });
+    }
+    Ok(wire::ReplaceVolumeResponse { previous, warnings: Vec::from_iter(node.volumes.unused_copy_warning(volume)) })
 }
 
 pub async fn remove_volume_snapshot(
@@ -106,7 +124,7 @@ pub async fn remove_volume_snapshot(
         let locked = block_on(node.containers.lock_volume(&request.volume));
         let _files = node.volumes.remove_snapshot(&request.volume, &request.name)?;
         drop(locked);
-        Ok(wire::RemoveVolumeResponse {})
+        Ok(wire::RemoveVolumeResponse::default())
     })
     .await
 }
@@ -191,19 +209,17 @@ pub async fn import_volume(
         let existed = node.volumes.get(&name).is_some();
         let staging = node.volumes.staging()?;
         exact::import(archive, &staging.data())?;
-        let _locked = lock()?;
+        let locked = lock()?;
         let previous = if existed || node.volumes.get(&name).is_some() {
             node.volumes.replace(&name, &staging, "before-import-")?
         } else {
             let record =
                 VolumeRecord { name: name.clone(), spec, created_at: clock::wall(), anonymous: false, owner: None };
-            node.volumes.create_from(record, &staging)?;
-            block_on(node.containers.save_new_volume(&name)).map(|()| None)?
+            let previous = node.volumes.create_from(record, &staging, "before-import-")?;
+            block_on(node.containers.save_new_volume(&name)).map(|()| previous)?
         };
-        node.volumes.accept_import(&name)?;
-        node.containers.on_volumes_changed();
         node.events.record(EventType::Volume, "import", &name, &[]);
-        Ok(wire::ReplaceVolumeResponse { previous })
+        finish_replacement(node, &name, locked, previous)
     })
     .await
 }

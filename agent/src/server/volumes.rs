@@ -1,5 +1,7 @@
 //! RPC handlers for volumes.
 
+use std::collections::BTreeSet;
+
 use api::node as wire;
 use model::event::EventType;
 use tonic::Status;
@@ -36,8 +38,11 @@ pub async fn list_volumes(
 pub async fn create_volume(service: &NodeService, request: wire::CreateVolumeRequest) -> Result<wire::Volume, Status> {
     let spec = request.spec.map(TryInto::try_into).transpose()?.unwrap_or_default();
     let name = request.name.filter(|name| !name.is_empty());
+    let before = service.node().volumes.node_local_names();
     let record = service.containers().create_volume(name, spec).await?;
-    Ok(volume(service.node(), record))
+
+    let warnings = announce_changes(service.node(), &before).await;
+    Ok(wire::Volume { warnings, ..volume(service.node(), record) })
 }
 
 pub async fn inspect_volume(
@@ -53,8 +58,18 @@ pub async fn remove_volume(
     service: &NodeService,
     request: wire::RemoveVolumeRequest,
 ) -> Result<wire::RemoveVolumeResponse, Status> {
+    let before = service.node().volumes.node_local_names();
     service.containers().remove_volume(&request.volume, request.force).await?;
-    Ok(wire::RemoveVolumeResponse {})
+    Ok(wire::RemoveVolumeResponse { warnings: announce_changes(service.node(), &before).await })
+}
+
+/// Waits until the managers know the node's local volumes, if their names differ from `before`. Returns warnings.
+pub(super) async fn announce_changes(node: &Node, before: &BTreeSet<String>) -> Vec<String> {
+    if node.volumes.node_local_names() == *before {
+        return Vec::new();
+    }
+
+    Vec::from_iter(node.barrier.announce_volumes().await)
 }
 
 /// Returns the size of a volume in bytes, or `None` if Orca does not store its data.
@@ -87,6 +102,7 @@ pub async fn prune_volumes(
 ) -> Result<wire::PruneVolumesResponse, Status> {
     let wire::PruneVolumesRequest { all, labels, without_labels, slots, newest } = request;
     let node = service.node();
+    let before = node.volumes.node_local_names();
     let mut reply = wire::PruneVolumesResponse::default();
     for record in node.volumes.list() {
         let has = |wanted: &String| model::filter::has_label(&record.spec.labels, wanted);
@@ -121,6 +137,10 @@ pub async fn prune_volumes(
             Err(error) => tracing::warn!(volume = record.name, %error, "failed to remove volume"),
         }
     }
+
+    for warning in announce_changes(node, &before).await {
+        tracing::warn!(warning, "pruned volumes");
+    }
     node.events.record(EventType::Volume, "prune", "", &[("reclaimed", reply.reclaimed.to_string())]);
     Ok(reply)
 }
@@ -139,5 +159,6 @@ fn volume(node: &Node, record: VolumeRecord) -> wire::Volume {
         used_by: node.containers.users_of_volume(&name).iter().map(ToString::to_string).collect(),
         name,
         size: None,
+        warnings: Vec::new(),
     }
 }

@@ -43,7 +43,7 @@ fn task_waits_for_its_data_until_the_loss_is_accepted() {
     cluster.form(1, 1);
     let (first, second) = (cluster.host(1), cluster.host(2));
     second.ok(&["volume", "create", "data"]);
-    cluster.wait_for("the volume is reported", || volumes(first).contains("data host2 available"));
+    assert!(volumes(first).contains("data host2 available"));
     create_database(first, "data", &[]);
     wait_for_starts(&cluster, "db.1", 1);
     first.ok(&["volume", "create", "data"]);

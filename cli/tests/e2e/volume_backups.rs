@@ -1,7 +1,7 @@
 //! Tests snapshots, exports and imports of volumes.
 
 use crate::cluster::{start, with_busybox};
-use crate::cluster_volumes::wait_for_starts;
+use crate::cluster_volumes::{volumes, wait_for_starts};
 use crate::volume_moves::{fails, files, ok, on_disk, with_database};
 
 #[test]
@@ -30,6 +30,7 @@ fn volume_of_a_worker_is_backed_up_and_restored_from_a_manager() {
 
     let import = format!("volume import copy {}", archive.display());
     ok(first, &import);
+    assert!(volumes(first).contains("copy host1 available"), "the managers know it when the command returns");
     let mut bytes = std::fs::read(&archive).unwrap();
     bytes[1_000_000] ^= 1;
     std::fs::write(&archive, bytes).unwrap();

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::dispatcher::agent_message::Message as FromAgent;
-use api::dispatcher::{Acknowledge, AgentMessage, Heartbeat, TaskReport};
+use api::dispatcher::manager_message::Message as ToAgent;
+use api::dispatcher::{Acknowledge, AgentMessage, Barrier, Heartbeat, ManagerMessage, TaskReport};
 use model::{NodeDescription, NodeId, NodeState, TaskId, TaskStatus};
 use prost::Message;
-use tokio::sync::mpsc::Permit;
+use tokio::sync::mpsc::{self, Permit};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
@@ -35,6 +36,8 @@ pub struct Inbound<'a> {
     pub caller: Caller,
     pub node: NodeId,
     pub boot_id: u64,
+    /// The number of the agent's latest [`Barrier`].
+    pub barrier: watch::Sender<u64>,
 }
 
 impl Inbound<'_> {
@@ -83,6 +86,7 @@ impl Inbound<'_> {
                     has_warned = has_warned || warn_if_truncated(&state, sender, &description);
                     description_tx.send_replace(Some(validate_description(&state, sender, description)?));
                 }
+                Some(FromAgent::Barrier(Barrier { number })) => drop(self.barrier.send_replace(number)),
                 Some(FromAgent::CanaryReport(report)) => {
                     self.shared.canaries.record(&self.shared.store, self.node, report)?
                 }
@@ -128,19 +132,43 @@ impl Inbound<'_> {
         Ok(if sender.is_worker() { self.shared.throttle.try_spend(account, bytes()).err() } else { None })
     }
 
-    /// Writes the node's newest description to the store whenever it changes. Runs until the session must end, and
-    /// returns the status to end it with.
-    pub async fn sync_description(&self, mut description_rx: watch::Receiver<Option<NodeDescription>>) -> Status {
+    /// Writes the node's newest description to the store whenever it changes, and then returns the latest barrier. Runs
+    /// until the session must end, and returns the status to end it with.
+    pub async fn sync_description(
+        &self,
+        mut description_rx: watch::Receiver<Option<NodeDescription>>,
+        outgoing: &mpsc::Sender<Result<ManagerMessage, Status>>,
+    ) -> Status {
+        let mut barrier = self.barrier.subscribe();
+        let mut returned = 0;
+        description_rx.mark_changed();
+
         loop {
-            let description = description_rx.borrow_and_update().clone();
-            match self.write(description).await {
+            // Read the barrier first, so that the description is at least as new.
+            let number = *barrier.borrow_and_update();
+            let unsaved =
+                Some(description_rx.borrow_and_update()).filter(watch::Ref::has_changed).and_then(|it| it.clone());
+            match self.write(unsaved).await {
                 Err(status) => return status,
-                Ok(Some(wait)) => tokio::time::sleep(wait).await,
-                Ok(None) => {
-                    if description_rx.changed().await.is_err() {
-                        return Status::cancelled("the session has ended");
-                    }
+                Ok(Some(wait)) => {
+                    tokio::time::sleep(wait).await;
+                    description_rx.mark_changed();
+                    continue;
                 }
+                Ok(None) => {}
+            }
+
+            if std::mem::replace(&mut returned, number) != number {
+                // The receiving side ends the session if the agent has disconnected.
+                let _ = outgoing.send(Ok(ManagerMessage { message: Some(ToAgent::Barrier(Barrier { number })) })).await;
+            }
+
+            tokio::select! {
+                _ = barrier.changed() => {}
+                changed = description_rx.changed() => match changed {
+                    Ok(()) => description_rx.mark_changed(),
+                    Err(_) => return Status::cancelled("the session has ended"),
+                },
             }
         }
     }

@@ -207,13 +207,13 @@ async fn run(
     record_event(Event::Started);
     let (heartbeat_channel, heartbeat_rx) = watch::channel(0);
     let (description_tx, description_rx) = watch::channel(unsaved_description);
-    let inbound = Inbound { shared: &shared, caller, node, boot_id: agent.boot_id };
+    let inbound = Inbound { shared: &shared, caller, node, boot_id: agent.boot_id, barrier: watch::Sender::new(0) };
     let end = tokio::select! {
         biased;
         _ = &mut claim.superseded => Some(superseded()),
         () = wait_for_term_end(&shared, term) => Some(Status::unavailable("this manager is no longer the leader: try another one")),
         end = inbound.receive(incoming, (&heartbeat_channel, &description_tx), &record_event) => end.err(),
-        end = inbound.sync_description(description_rx) => Some(end),
+        end = inbound.sync_description(description_rx, &outgoing) => Some(end),
         () = inbound.confirm_catch_up(heartbeat_channel.subscribe()) => None,
         end = send(&shared, (node, agent, level), (session, &mut claim.changed, heartbeat_rx), &outgoing, &record_event) => end,
     };

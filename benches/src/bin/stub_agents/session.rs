@@ -120,7 +120,7 @@ impl Stub {
                     self.counters.lock().bytes += tables.encoded_len();
                     self.tables.stage(tables)?;
                 }
-                Some(FromManager::Lease(_) | FromManager::Challenge(_)) => {}
+                Some(FromManager::Lease(_) | FromManager::Challenge(_) | FromManager::Barrier(_)) => {}
                 Some(FromManager::SessionAccepted(_)) | None => {
                     return Err("unexpected message from the manager".into());
                 }

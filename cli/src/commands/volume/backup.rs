@@ -13,7 +13,7 @@ use super::cluster::NodeArg;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::image::upload::{Source, upload};
 use crate::error::Result;
-use crate::output::{archive, format, progress};
+use crate::output::{archive, format, options, progress};
 
 /// Arguments of `orca volume export`.
 #[derive(Debug, clap::Args)]
@@ -65,6 +65,7 @@ pub async fn import(host: &DaemonTarget, args: ImportArgs) -> Result<()> {
 
 /// Prints the name of a volume whose files were replaced, and where the previous files are.
 pub fn print_replaced(volume: &str, response: ReplaceVolumeResponse) -> Result<()> {
+    response.warnings.iter().for_each(|warning| options::warn(warning));
     if let Some(snapshot) = response.previous {
         progress::done("Volume", volume, &format!("Previous files kept as snapshot {snapshot}"));
     }

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::opts::flags;
-use crate::output::format;
+use crate::output::{format, options};
 
 /// Arguments of `orca volume create`.
 #[derive(Debug, Args)]
@@ -39,6 +39,8 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let spec =
         VolumeSpec { labels: flags::labels(&args.label), driver_opts: flags::labels(&args.opt), external: false };
     let request = CreateVolumeRequest { name: args.name.or(args.named), spec: Some(spec) };
-    let volume = client.node.create_volume(request).await?;
-    format::write(&format!("{}\n", volume.into_inner().name))
+    let volume = client.node.create_volume(request).await?.into_inner();
+
+    volume.warnings.iter().for_each(|warning| options::warn(warning));
+    format::write(&format!("{}\n", volume.name))
 }

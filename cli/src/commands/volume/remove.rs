@@ -5,7 +5,7 @@ use clap::Args;
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::format;
+use crate::output::{format, options};
 
 /// Arguments of `orca volume rm`.
 #[derive(Debug, Args)]
@@ -36,7 +36,8 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             super::cluster::abandon(&mut client, &volume, args.node.as_deref(), args.accept_data_loss).await
         } else {
             let request = RemoveVolumeRequest { volume: volume.clone(), force: args.force };
-            client.node.remove_volume(request).await.map(drop).map_err(Error::from)
+            let reply = client.node.remove_volume(request).await.map_err(Error::from);
+            reply.map(|reply| reply.get_ref().warnings.iter().for_each(|warning| options::warn(warning)))
         };
         match removed {
             Ok(()) => format::write(&format!("{volume}\n"))?,

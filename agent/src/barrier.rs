@@ -1,0 +1,48 @@
+//! Lets a command wait until the managers know what it has changed on this node (ADR 80).
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::managers::ManagerEndpoints;
+
+/// How long a command waits for the managers. It covers a leader election.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Numbered requests to have the node's current description committed. The session sends them, also after a reconnect.
+pub struct DescriptionBarrier {
+    managers: watch::Receiver<ManagerEndpoints>,
+    /// The number of the latest request.
+    pub(crate) requested: watch::Sender<u64>,
+    /// The number of the latest request that the managers have confirmed.
+    pub(crate) confirmed: watch::Sender<u64>,
+}
+
+impl DescriptionBarrier {
+    pub(crate) fn new(managers: watch::Receiver<ManagerEndpoints>) -> Self {
+        Self { managers, requested: watch::Sender::new(0), confirmed: watch::Sender::new(0) }
+    }
+
+    /// Waits until the managers know this node's volumes. Returns a message for the user on a timeout.
+    pub async fn announce_volumes(&self) -> Option<String> {
+        if !self.is_in_cluster() {
+            return None;
+        }
+
+        self.requested.send_modify(|number| *number += 1);
+        let number = *self.requested.borrow();
+        let mut confirmed = self.confirmed.subscribe();
+        let is_late = tokio::time::timeout(TIMEOUT, confirmed.wait_for(|latest| *latest >= number)).await.is_err();
+
+        is_late.then(|| {
+            "the managers have not confirmed the change to this node's volumes; do not deploy a service that uses \
+             them, or remove a node, until `orca volume ls --cluster` shows it"
+                .to_owned()
+        })
+    }
+
+    fn is_in_cluster(&self) -> bool {
+        let managers = self.managers.borrow();
+        managers.identity.is_some() && !managers.is_removed
+    }
+}
