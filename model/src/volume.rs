@@ -23,9 +23,9 @@ pub struct ClusterVolume {
     pub node: NodeId,
     /// The node's hostname, which is kept so that a removed node can still be named.
     pub hostname: String,
-    /// The identity of the data. `None` until a task has started on the volume, and after its last service is removed.
+    /// The identity of the data. `None` until a task has started on the volume, and once no service needs it.
     pub id: Option<VolumeId>,
-    /// The identity that the data had when its last service was removed. Tasks do not require it, but it still finds
+    /// The identity that the data had when a service last needed it. Tasks do not require it, but it still finds
     /// the data if the machine joins as another node.
     pub released_id: Option<VolumeId>,
     /// Whether a task may have written to the volume. Until then, the record only reserves the node.
@@ -123,6 +123,13 @@ impl<'a> SlotVolume<'a> {
     pub fn of_slot(service: &'a Service, slot: u32) -> impl Iterator<Item = Self> {
         let revisions = [&service.spec].into_iter().chain(service.serving().map(|serving| &serving.spec));
         revisions.flat_map(move |revision| Self::mounted(service, revision, &revision.container, slot))
+    }
+
+    /// Like [`of_slot`](Self::of_slot), with the volumes of the older revision that a rollback would restore.
+    pub fn needed_by(service: &'a Service, slot: u32) -> impl Iterator<Item = Self> {
+        let older = service.previous.iter().filter(|previous| previous.spec_version < service.spec_version);
+        let older = older.flat_map(move |it| Self::mounted(service, &it.spec, &it.spec.container, slot));
+        Self::of_slot(service, slot).chain(older)
     }
 
     fn mounted(

@@ -170,7 +170,10 @@ impl AffectedNodes {
         self.changes.services.extend(old.or(new).map(|service| service.id));
         self.add_routes(old, new);
         self.add_global_volumes(after, old, new);
-        let volume_user = |it: &Service| (!it.removing).then(|| it.spec.name.clone());
+        let volume_user = |it: &Service| {
+            let needed = BTreeSet::from_iter(model::SlotVolume::needed_by(it, 1).map(|volume| volume.name()));
+            (!it.removing).then(|| (it.spec.name.clone(), needed))
+        };
         if old.and_then(volume_user) != new.and_then(volume_user) {
             for volume in old.into_iter().chain(new).flat_map(|it| after.volumes.of_service(&it.spec.name)) {
                 self.add_volume(volume.name.clone(), volume.node);

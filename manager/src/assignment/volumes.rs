@@ -94,7 +94,7 @@ fn binding(state: &State, node: NodeId, name: &str) -> VolumeBinding {
 }
 
 fn services<'a>(state: &'a State, copy: &'a ClusterVolume) -> impl Iterator<Item = &'a String> {
-    let names = copy.users.iter().map(|user| &user.service);
+    let names = state.volume_users(copy).map(|user| &user.service);
     names.filter(|name| state.service_named(name).is_some_and(|service| !service.removing))
 }
 

@@ -14,10 +14,10 @@ use crate::scheduler::volume_move::prepare;
 use crate::state::{Command, State};
 use crate::store::id_source;
 
-/// Lists the recorded volumes, without the users whose service has been removed.
+/// Lists the recorded volumes, without the users that no longer need them.
 pub fn list(state: &State) -> ListClusterVolumesResponse {
     let current = |mut volume: ClusterVolume| {
-        volume.users.retain(|user| state.service_named(&user.service).is_some());
+        volume.users = state.volume_users(&volume).cloned().collect();
         if let Some(node) = state.nodes.get(&volume.node) {
             volume.hostname = node.name();
         }

@@ -24,15 +24,33 @@ const CHOICES: &str = "make that node available to the task, move the data with 
 /// of the current scheduling pass.
 pub fn required(state: &State, volumes: &Volumes, service: &Service, task: &Task) -> Option<VolumeAffinity> {
     let wanted = SlotVolume::of_task(service, task);
-    let each = wanted.filter_map(|wanted| match volumes.bound(&wanted) {
-        Some(volume) => Some(later_use(state, volumes, volume, &wanted)),
-        None => first_use(state, volumes, service, service.placement_for(task.spec_version), &wanted),
+    let placement = service.placement_for(task.spec_version);
+    let each = wanted.filter_map(|wanted| {
+        contested(state, volumes, placement, &wanted.name()).or_else(|| match volumes.bound(&wanted) {
+            Some(volume) => Some(later_use(state, volumes, volume, &wanted)),
+            None => first_use(state, volumes, service, placement, &wanted),
+        })
     });
     each.reduce(|one, other| VolumeAffinity {
         nodes: &one.nodes & &other.nodes,
         location: format!("{}, and {}", one.location, other.location),
         remedy: if other.nodes.is_empty() { other.remedy } else { one.remedy },
     })
+}
+
+/// Asks for a choice if a removed service or revision has left a copy behind, and an operator has prepared another one.
+fn contested(state: &State, volumes: &Volumes, placement: &Placement, name: &str) -> Option<VolumeAffinity> {
+    let released = |copy: &ClusterVolume| copy.released_id.map(|_| copy.hostname.clone());
+    let left: Vec<String> = volumes.named(name).map(released).collect::<Option<_>>()?;
+    if left.is_empty() {
+        return None;
+    }
+
+    // A copy has no identity until a task has used it.
+    let mut prepared = spare_copies(state, volumes, name);
+    prepared.retain(|node| !node.description.volume_ids.contains_key(name) && placement.unmet(node).is_none());
+    let hosts = Vec::from_iter(prepared.iter().map(|node| node.name()).chain(left));
+    (!prepared.is_empty()).then(|| undecided(name, &hosts))
 }
 
 /// Restricts a slot to the copy that it is bound to.

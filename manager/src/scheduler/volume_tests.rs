@@ -328,3 +328,52 @@ fn volume_of_a_removed_service_does_not_keep_its_node_in_the_cluster() {
     run(&mut world, Command::RemoveNode { node: node(1), force: true, volumes: NodeVolumes::Protect });
     assert!(world.state.volumes.get("data", node(1)).is_some(), "the data was not given up");
 }
+
+/// Returns a cluster in which `db` was rolled back from a revision that had started on `data`, and that copy's node.
+fn after_failed_release() -> (TestCluster, u128) {
+    let mut world = cluster();
+    deploy(&mut world, [with_volumes("db", 1, &[])]);
+    mount_volumes(&mut world, &["data"]);
+
+    let service = world.service("db").clone();
+    run(
+        &mut world,
+        Command::RollbackService { service: service.id, failed: None, expected_version: service.meta.version },
+    );
+    let home = (1..=3).find(|number| world.state.volumes.get("data", node(*number)).is_some()).unwrap();
+    (world, home)
+}
+
+fn mount_volumes(world: &mut TestCluster, names: &[&str]) {
+    world.update("db", |spec| spec.container.mounts = with_volumes("db", 1, names).container.mounts);
+    world.finish();
+}
+
+#[test]
+fn volume_of_a_failed_release_is_not_in_use() {
+    let (mut world, home) = after_failed_release();
+    assert!(crate::assignment::assignments(&world.state, node(home)).volumes.is_empty());
+
+    report_volumes(&mut world, home, &[]);
+    assert_eq!(world.state.volumes.values().count(), 0);
+}
+
+#[test]
+fn volume_of_a_failed_release_does_not_win_over_an_imported_copy() {
+    let (mut world, home) = after_failed_release();
+    let other = home % 3 + 1;
+    report_volumes(&mut world, other, &["data"]);
+    mount_volumes(&mut world, &["data"]);
+    assert!(world.live("db").iter().all(|task| task.volumes.is_empty()));
+
+    abandon(&mut world, home);
+    redeploy(&mut world);
+    assert_eq!(nodes(&world, "db"), [Some(node(other))]);
+}
+
+#[test]
+fn volume_of_the_rollback_target_stays_in_use() {
+    let mut world = with_database();
+    mount_volumes(&mut world, &[]);
+    assert!(world.state.volumes.get("data", node(1)).unwrap().id.is_some());
+}

@@ -216,9 +216,17 @@ impl State {
         self.index.services_by_volume.get(key).into_iter().flatten().filter_map(|id| self.services.get(id))
     }
 
-    /// Returns whether a service that is bound to `volume` still exists.
+    /// Returns whether a service that is bound to `volume` still needs it.
     pub fn is_volume_in_use(&self, volume: &ClusterVolume) -> bool {
-        volume.users.iter().any(|user| self.service_named(&user.service).is_some())
+        self.volume_users(volume).next().is_some()
+    }
+
+    /// Returns the slots that are bound to `volume`, and whose service still exists and needs it.
+    pub fn volume_users<'a>(&'a self, volume: &'a ClusterVolume) -> impl Iterator<Item = &'a model::VolumeUser> {
+        volume.users.iter().filter(|user| {
+            let service = self.service_named(&user.service);
+            service.is_some_and(|service| SlotVolume::needed_by(service, user.slot).any(|it| it.matches(volume)))
+        })
     }
 
     /// Returns whether `node` is a member that last reported data with the identity of `volume`.

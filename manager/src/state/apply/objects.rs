@@ -181,7 +181,10 @@ impl Draft<'_> {
         self.sync_schedule(&mut service);
         service.meta = self.updated_meta(service.meta);
         self.events.insert(Event::Service(service.id));
+
+        let name = service.spec.name.clone();
         self.state.put_service(service);
+        self.release_volumes(&name);
     }
 
     pub(super) fn service_at_version(&self, id: ServiceId, expected_version: u64) -> Result<Service, ApplyError> {

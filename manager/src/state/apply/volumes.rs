@@ -56,7 +56,11 @@ impl Draft<'_> {
             task.volumes.insert(volume.name.clone(), Some(id));
             self.put_task(task);
         }
-        self.state.volumes.insert(ClusterVolume { id: Some(id), released_id: None, may_have_data: true, ..volume });
+
+        let confirmed = ClusterVolume { id: Some(id), released_id: None, may_have_data: true, ..volume };
+        self.state.volumes.insert(confirmed.clone());
+        // The task may belong to a revision that has been given up.
+        self.release_if_unused(&confirmed);
         self.expire_abandoned();
     }
 
@@ -169,19 +173,21 @@ impl Draft<'_> {
         self.state.volumes.insert(moved);
     }
 
-    /// Stops requiring the data of a deleted service, so that its volumes can be removed and created again.
+    /// Stops requiring the data that a changed or deleted service no longer needs, so that those volumes can be removed
+    /// and created again.
     pub(super) fn release_volumes(&mut self, service: &str) {
-        let before = self.state.clone();
+        let volumes = self.state.volumes.clone();
         let mut seen = BTreeSet::new();
-        let own = before.volumes.of_service(service).filter(|volume| seen.insert((&volume.name, volume.node)));
-        for volume in own.filter(|volume| !before.is_volume_in_use(volume)) {
-            self.state.volumes.insert(ClusterVolume {
-                id: None,
-                released_id: volume.id.or(volume.released_id),
-                ..volume.clone()
-            });
+        for volume in volumes.of_service(service).filter(|volume| seen.insert((&volume.name, volume.node))) {
+            self.release_if_unused(volume);
         }
         self.expire_abandoned();
+    }
+
+    fn release_if_unused(&mut self, volume: &ClusterVolume) {
+        if volume.id.is_some() && !self.state.is_volume_in_use(volume) {
+            self.state.volumes.insert(ClusterVolume { id: None, released_id: volume.id, ..volume.clone() });
+        }
     }
 
     /// Unbinds all slots from a copy of a volume, so that they may start on another copy or on an empty volume.
