@@ -24,17 +24,31 @@ impl DiskBudget {
     /// Returns [`Error::DiskFull`] if the free space is below the reserve, or [`Error::Io`].
     pub(crate) fn consume(&mut self, file: &File, path: &Path, bytes: u64) -> Result<()> {
         if self.0 < bytes {
-            let disk = rustix::fs::fstatvfs(file)
-                .map_err(|error| Error::io("check the free disk space of", path.display(), error))?;
-            let reserved = reserved_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
-            if disk.f_bfree.saturating_mul(disk.f_frsize) < reserved {
-                return Err(Error::DiskFull { path: path.to_owned(), reserved_mib: reserved >> 20 });
-            }
+            check_reserve(file, path, |disk| disk.f_bfree)?;
             self.0 = bytes.max(CHECK_INTERVAL_BYTES);
         }
         self.0 -= bytes;
         Ok(())
     }
+
+    /// Checks that the reserve is available to every user. ext4 keeps some free blocks for root, so a disk that the
+    /// daemon can write to may be full for a container.
+    ///
+    /// # Errors
+    /// Returns [`Error::DiskFull`] or [`Error::Io`].
+    pub(crate) fn check_usable(file: &File, path: &Path) -> Result<()> {
+        check_reserve(file, path, |disk| disk.f_bavail)
+    }
+}
+
+fn check_reserve(file: &File, path: &Path, free_blocks: fn(&rustix::fs::StatVfs) -> u64) -> Result<()> {
+    let disk =
+        rustix::fs::fstatvfs(file).map_err(|error| Error::io("check the free disk space of", path.display(), error))?;
+    let reserved = reserved_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
+    if free_blocks(&disk).saturating_mul(disk.f_frsize) < reserved {
+        return Err(Error::DiskFull { path: path.to_owned(), reserved_mib: reserved >> 20 });
+    }
+    Ok(())
 }
 
 /// Returns the number of bytes to keep free on a disk of `size` bytes.

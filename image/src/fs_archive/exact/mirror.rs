@@ -20,7 +20,7 @@ use crate::fs_archive::pack::check_depth;
 use crate::snapshot::{c_string, remove_at};
 
 /// Copies the tree at `from` into the empty directory `to`. Files share their blocks if the filesystem has reflinks
-/// (ioctl_ficlone(2)). The copy is not flushed to disk.
+/// (ioctl_ficlone(2)). The copy is not flushed to disk. If `from` is empty, `to` may have files, which are deleted.
 ///
 /// # Errors
 /// Returns [`Error::DiskFull`] or [`Error::Io`], or fails if the tree exceeds a limit.

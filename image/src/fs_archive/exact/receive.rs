@@ -4,6 +4,7 @@
 //! as its stamp stays the same. Writing a file never counts as verifying it.
 
 use std::collections::HashSet;
+use std::fs::File;
 use std::io::{Read, Write};
 use std::num::NonZeroU64;
 use std::ops::Range;
@@ -38,6 +39,8 @@ pub struct Pass {
 /// A copy of a tree on another machine. It continues from whatever its directory contains.
 pub struct Receiver {
     root: PathBuf,
+    /// The root, opened before the first write, because syncfs(2) may not report earlier write errors.
+    disk: Option<File>,
     /// The stamps of the files that the latest pass found or left verified.
     verified: HashSet<Stamp>,
     is_flushed: bool,
@@ -46,7 +49,7 @@ pub struct Receiver {
 impl Receiver {
     /// Creates a receiver that writes to the existing directory `root`.
     pub fn new(root: PathBuf) -> Self {
-        Self { root, verified: HashSet::new(), is_flushed: false }
+        Self { root, disk: None, verified: HashSet::new(), is_flushed: false }
     }
 
     /// Receives one pass from [`send`](super::send). The sender is untrusted.
@@ -54,6 +57,10 @@ impl Receiver {
     /// # Errors
     /// Returns [`Error::DiskFull`], [`Error::Peer`] or [`Error::Io`], or fails if the sender violates the protocol.
     pub fn receive(&mut self, connection: &mut Connection<impl Read + Write>) -> Result<Pass> {
+        if self.disk.is_none() {
+            self.disk = Some(File::open(&self.root).map_err(|error| Error::io("open", self.root.display(), error))?);
+        }
+
         let (known, was_flushed) = (std::mem::take(&mut self.verified), std::mem::take(&mut self.is_flushed));
         let (mut mirror, mut buffer, mut pass) = (Mirror::new(&self.root)?, vec![0; CHUNK], Pass::default());
         while connection.has_item()? {
@@ -88,17 +95,18 @@ impl Receiver {
         Ok(pass)
     }
 
-    /// Makes the copy durable.
+    /// Makes the received passes durable, and checks that the copy has room to be used.
     ///
     /// # Errors
-    /// Returns [`Error::Io`] if the filesystem cannot write it.
+    /// Returns [`Error::DiskFull`], or [`Error::Io`] if the filesystem could not write the copy.
     pub fn flush(&mut self) -> Result<()> {
+        let Some(disk) = &self.disk else { return Ok(()) };
         if !self.is_flushed {
-            let synced = std::fs::File::open(&self.root).and_then(|root| Ok(rustix::fs::syncfs(root)?));
-            synced.map_err(|error| Error::io("flush", self.root.display(), error))?;
+            rustix::fs::syncfs(disk).map_err(|error| Error::io("flush", self.root.display(), error))?;
             self.is_flushed = true;
         }
-        Ok(())
+
+        DiskBudget::check_usable(disk, &self.root)
     }
 }
 

@@ -204,3 +204,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn copy_that_leaves_the_disk_full_is_not_accepted() {
+    let source = tempdir().unwrap();
+    let target = tempdir().unwrap();
+    fs::write(source.path().join("file"), vec![1; 512 << 10]).unwrap();
+    rustix::mount::mount("tmpfs", target.path(), "tmpfs", rustix::mount::MountFlags::empty(), c"size=512k").unwrap();
+
+    let mut receiver = Receiver::new(target.path().into());
+    let copied = pass(source.path(), &mut receiver, u64::MAX).and_then(|_| receiver.flush());
+    rustix::mount::unmount(target.path(), rustix::mount::UnmountFlags::DETACH).unwrap();
+    assert!(copied.unwrap_err().is_disk_full());
+}

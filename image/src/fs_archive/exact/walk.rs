@@ -75,7 +75,10 @@ impl Walk<'_> {
     fn file(&mut self, node: &Node, path: &[u8]) -> Result<bool> {
         // An archive adds up to three bytes, and must stay readable.
         if path.len() + 3 > PATH_LIMIT {
-            return Err(read_error(&path[..64], rustix::io::Errno::NAMETOOLONG));
+            return Err(Error::Rootfs {
+                path: String::from_utf8_lossy(&path[..256]).into_owned(),
+                reason: format!("a path that starts like this exceeds {} bytes; shorten or delete it", PATH_LIMIT - 3),
+            });
         }
         let Some(mut entry) = describe(node, path).map_err(|error| read_error(path, error))? else { return Ok(false) };
         if let Some(first) = self.earlier_name(node, path)? {
