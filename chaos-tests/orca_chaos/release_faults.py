@@ -110,7 +110,8 @@ def restore(trial):
         shutil.rmtree(manager.path(manager.disk / "orca" / name))
     manager.start()
     manager.wait_for_daemon()
-    manager.orca("swarm", "restore", "--key-file", key, "--advertise-addr", manager.address, backup)
+    flags = ["--keep-availability", "--key-file", key, "--advertise-addr", manager.address]
+    manager.orca("swarm", "restore", *flags, backup)
     trial.application.serving = serving
     backup.unlink()
 

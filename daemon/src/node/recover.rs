@@ -87,7 +87,7 @@ impl ClusterNode {
     }
 
     /// Handles `swarm restore`: makes this standalone node the only manager of the cluster in the backup.
-    pub(super) async fn restore(&self, header: RestoreHeader, backup: Backup) -> Result<RestoreResponse, Status> {
+    pub(super) async fn restore(&self, header: RestoreHeader, mut backup: Backup) -> Result<RestoreResponse, Status> {
         let mut running = self.running.lock().await;
         self.require_standalone()?;
         let address_flags = AddressSpec::new(header.listen_address, header.advertise_address, header.data_path_address);
@@ -102,6 +102,10 @@ impl ClusterNode {
                 alive.join(", ")
             )));
         }
+
+        let chosen = backup.state.choose_availability(self.node_id(), &header.activate, header.keep_availability);
+        chosen.map_err(Status::failed_precondition)?;
+
         let listener = bind(addresses.listen).await?;
         let key = self.key().map_err(internal)?;
         let seed = self.seed_manager(&key, advertised)?;

@@ -32,6 +32,39 @@ impl Restore {
 }
 
 impl State {
+    /// Activates the nodes of this backup that `activate` names, before it is restored on the node `seed`.
+    ///
+    /// # Errors
+    /// Returns a message if a name is unknown or ambiguous, or another node is drained or paused and `keep_others`
+    /// is not set. Such a node may run tasks by now, and only the operator can be trusted to know.
+    pub fn choose_availability(&mut self, seed: NodeId, activate: &[String], keep_others: bool) -> Result<(), String> {
+        for name in activate {
+            let is_named = |node: &&Node| node.id.to_string() == *name || node.name() == *name && !self.has_left(node);
+            let named = Vec::from_iter(self.nodes.values().filter(is_named).cloned());
+            let [mut node] = <[Node; 1]>::try_from(named).map_err(|named| {
+                format!("cannot activate {name}: the backup has {} nodes of that name; use a node ID", named.len())
+            })?;
+
+            node.spec.availability = Availability::Active;
+            self.nodes.insert(node.id, node);
+        }
+
+        // A restore removes the other managers.
+        let members = self.nodes.values().filter(|it| (it.id == seed || self.is_worker(it.id)) && !self.has_left(it));
+        let inactive = members.filter(|node| node.spec.availability != Availability::Active);
+        let inactive = Vec::from_iter(inactive.map(|node| format!("{} ({})", node.name(), node.id)));
+        if inactive.is_empty() || keep_others {
+            return Ok(());
+        }
+
+        Err(format!(
+            "these nodes are drained or paused in the backup, so services that now depend on them would stop: {}. \
+             Nothing was changed. Add `--activate NODE` for each node that may run tasks, and --keep-availability to \
+             leave the others as they were",
+            inactive.join(", ")
+        ))
+    }
+
     /// Returns whether a node has neither reported its tasks since a restore nor been marked as down. The leader plans
     /// nothing until then, because that node may have newer data.
     pub fn awaits_task_reports(&self) -> bool {

@@ -29,6 +29,12 @@ pub struct RestoreArgs {
     /// Remove this node's local projects, secrets, configs and firewall rules (volumes are kept)
     #[arg(long)]
     discard: bool,
+    /// Activate a node that is drained or paused in the backup (repeatable)
+    #[arg(long, value_name = "NODE")]
+    activate: Vec<String>,
+    /// Leave nodes drained or paused as in the backup, even if that stops services
+    #[arg(long)]
+    keep_availability: bool,
     /// Restore even if a manager of the original swarm is still reachable
     #[arg(short, long)]
     force: bool,
@@ -49,6 +55,8 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
         data_path_address: args.addresses.data_path,
         discard: args.discard,
         force: args.force,
+        activate: args.activate,
+        keep_availability: args.keep_availability,
     };
     let (parts, requests) = mpsc::channel(4);
     let upload = async {

@@ -80,3 +80,20 @@ fn copy_on_a_node_that_reports_late_is_a_conflict_until_it_is_given_up() {
     abandon(&mut world, 9);
     assert!(world.state.volume_conflicts().is_empty());
 }
+
+#[test]
+fn operator_decides_about_drained_nodes_before_the_restore() {
+    let mut world = swarm();
+    set_availability(&mut world, 1, Availability::Drain);
+    let mut backup = world.state.clone();
+    set_availability(&mut world, 1, Availability::Active);
+
+    assert!(backup.choose_availability(node(1), &[], false).unwrap_err().contains("n1 ("));
+    assert!(backup.choose_availability(node(1), &["typo".into()], true).is_err());
+    backup.choose_availability(node(1), &[], true).unwrap();
+    backup.choose_availability(node(1), &["n1".into()], false).unwrap();
+
+    restore(&mut world, &backup);
+    run(&mut world, Command::RebuildTasks { node: node(9), tasks: Vec::new() });
+    assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+}
