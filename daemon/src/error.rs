@@ -46,6 +46,9 @@ pub enum Error {
     /// A state file is missing or cannot be read.
     #[error("{problem}. If you cannot repair the file or restore it from a backup, {recovery}")]
     Damaged { problem: String, recovery: String },
+    /// A state file cannot be opened for lack of space.
+    #[error("{problem}. The file is not damaged: free some space on its file system, and try again")]
+    DiskFull { problem: String },
     /// A key or certificate is invalid or cannot be generated.
     #[error(transparent)]
     Identity(#[from] api::Error),

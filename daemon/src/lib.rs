@@ -8,6 +8,7 @@
 //! - `socket`, `tcp`, `grpc`: listeners and gRPC servers
 //! - `audit`: records local changes and denied requests
 //! - `conditions`: monitors the node for problems such as disk pressure
+//! - `start_reserve`: disk space for starting on a full disk
 //! - `metrics`: the Prometheus endpoint
 //! - [`backup`]: verifies backup files offline
 //! - [`upgrade`]: replaces the binary of a running daemon
@@ -31,6 +32,7 @@ mod router;
 mod sd_notify;
 mod serve;
 mod socket;
+mod start_reserve;
 mod tcp;
 pub mod upgrade;
 

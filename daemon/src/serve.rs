@@ -25,7 +25,7 @@ use crate::node::{self, ClusterNode, NodeConfig, SwarmApi, damage};
 use crate::reexec::SelfExec;
 use crate::socket::{Access, listen};
 use crate::upgrade::{self, DaemonApi};
-use crate::{demo_image, sd_notify};
+use crate::{demo_image, sd_notify, start_reserve};
 
 /// A new binary that is to replace this daemon.
 struct PendingUpgrade {
@@ -115,7 +115,11 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         generic,
         api_sockets,
     };
+
+    start_reserve::release_if_full(&data_dir);
     let agent = Agent::start(agent_config).await.map_err(failed("start its agent"))?;
+    start_reserve::refill(&data_dir);
+
     let cluster = ClusterNode::start(NodeConfig {
         local_id: agent.local_id(),
         data_dir: data_dir.clone(),

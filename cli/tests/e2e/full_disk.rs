@@ -89,3 +89,19 @@ fn network_connect_is_rolled_back_if_it_cannot_be_saved() {
     node.ok(&["network", "connect", "extra", "box"]);
     node.ok(&["rm", "-f", "box"]);
 }
+
+#[test]
+fn daemon_starts_repeatedly_on_a_full_disk() {
+    let mut node = Node::prepare(&[]);
+    node.mount_disk("160m");
+    node.start_daemon();
+    let mut node = node.with_busybox();
+
+    for ballast in ["first", "second"] {
+        node.kill_daemon();
+        fill_disk(&node.data_dir().join(ballast));
+        node.start_daemon();
+
+        node.ok(&["run", "--rm", "busybox", "true"]);
+    }
+}

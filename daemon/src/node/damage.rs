@@ -11,6 +11,7 @@ use agent::paths::DATABASE;
 use image::store::{CATALOG_FILE, CATALOG_MARKER, DIR as IMAGE_DIR};
 use manager::raft::{KEY_FILE, LOG_FILE, LOG_MARKER, SNAPSHOT_FILE};
 use manager::store::RAFT_DIR;
+use rustix::io::Errno;
 use tonic::Status;
 
 use super::state_file::{AGENT_KEY, DIR as SWARM_DIR, ENCRYPTED_KEY, FILE as MEMBERSHIP, KEY, MARKER, StateFiles};
@@ -84,6 +85,12 @@ pub(super) fn unlock_status(data_dir: &Path, error: &manager::Error) -> Status {
 }
 
 fn with_recovery(data_dir: &Path, path: &Path, problem: String) -> Error {
+    // The databases report their errors as text.
+    let is_cause = |errno: &Errno| problem.contains(&errno.to_string());
+    if [Errno::NOSPC, Errno::DQUOT].iter().any(is_cause) {
+        return Error::DiskFull { problem };
+    }
+
     let name = path.display().to_string();
     let problem = if problem.contains(&name) { problem } else { format!("{name}: {problem}") };
     Error::Damaged { problem, recovery: recovery(data_dir, path) }
