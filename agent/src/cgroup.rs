@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use model::cgroup::{DELEGATED_CHILD, Hierarchy, ROOT};
+use rustix::process::{Pid, Signal, kill_process};
 pub use settings::{Setting, reset_removed, settings};
 
 use crate::{Error, Result};
@@ -107,6 +108,38 @@ impl Cgroup {
         };
         let failed: Vec<&Setting> = settings.iter().filter(|setting| write(setting).is_err()).collect();
         failed.into_iter().try_for_each(write)
+    }
+
+    /// Returns the container cgroup called `name` below this one. Does not look inside other containers, which may
+    /// create cgroups of any name.
+    pub fn find(&self, name: &str) -> Option<Self> {
+        let dirs = self.hierarchies.mounts.iter().map(|hierarchy| hierarchy.mount_point.join(&self.relative_path));
+        let entries = dirs.flat_map(fs::read_dir).flatten().flatten();
+        let children = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        let children: BTreeSet<String> = children.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+
+        let child = |name: &str| Self::new(&self.relative_path.join(name));
+        if children.contains(name) {
+            return Some(child(name));
+        }
+
+        let mut parents = children.iter().filter(|it| it.parse::<model::ContainerId>().is_err());
+        parents.find_map(|parent| child(parent).find(name))
+    }
+
+    /// Sends `SIGKILL` to the [processes](Self::processes), and returns them.
+    pub fn kill(&self) -> BTreeSet<u32> {
+        let processes = self.processes();
+        for pid in processes.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
+            // The process may have exited.
+            let _ = kill_process(pid, Signal::KILL);
+        }
+
+        // On cgroup v1, a frozen process exits only when it is thawed.
+        if let Some(freezer) = self.directory("freezer").filter(|_| !self.is_unified()) {
+            let _ = fs::write(freezer.join("freezer.state"), "THAWED");
+        }
+        processes
     }
 
     /// Returns the host PIDs of all processes in this cgroup and its descendants.

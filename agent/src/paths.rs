@@ -162,6 +162,11 @@ impl Paths {
 
     /// Returns the scratch directory of a container's shim.
     pub fn shim_state(&self, id: ContainerId) -> PathBuf {
-        self.run.join("shim").join(id.to_string())
+        self.shim_states().join(id.to_string())
+    }
+
+    /// Returns the parent of the shims' scratch directories.
+    pub fn shim_states(&self) -> PathBuf {
+        self.run.join("shim")
     }
 }

@@ -433,11 +433,15 @@ impl ContainerManager {
                 Err(error) => tracing::error!(container = %record.name, %error, "ignoring an invalid container record"),
             }
         }
-        let ids: Vec<ContainerId> = shared.state.lock().entries.keys().copied().collect();
+
+        // Recovery restarts containers, so unknown writers must be gone first.
+        let ids = shared.state.lock().entries.keys().copied().collect();
+        let orphans = shared.executor.kill_strays(&ids).await;
+
         futures::future::join_all(ids.into_iter().map(|id| self.recover_one(id))).await;
         shared.executor.unmount_unused().await;
         shared.restart_sharers();
-        self.remove_orphaned_dirs();
+        self.remove_orphaned_dirs(orphans);
     }
 
     async fn recover_one(&self, id: ContainerId) {
@@ -484,12 +488,8 @@ impl ContainerManager {
 
     /// Removes container directories that have no record. Such directories are left behind if a creation was never
     /// acknowledged or a removal was interrupted.
-    fn remove_orphaned_dirs(&self) {
-        let root = self.shared.executor.paths().containers();
-        let Ok(entries) = std::fs::read_dir(&root) else { return };
-        for entry in entries.flatten() {
-            let id = entry.file_name().to_str().and_then(|name| name.parse::<ContainerId>().ok());
-            let Some(id) = id.filter(|id| !self.shared.state.lock().entries.contains_key(id)) else { continue };
+    fn remove_orphaned_dirs(&self, orphans: impl IntoIterator<Item = ContainerId>) {
+        for id in orphans {
             let shared = self.shared.clone();
             self.shared.spawn(async move {
                 tracing::warn!(container = %id.short(), "removing leftover files of a container that has no record");

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use model::ContainerId;
-use rustix::process::{Pid, Signal, kill_process};
 
 use super::index::IndexKey;
 use super::{AttachHook, ContainerManager, ContainerManagerInner};
@@ -50,11 +49,7 @@ impl ContainerManager {
             if is_gone {
                 self.shared.dispatch(record.id, Event::Tick);
             } else if stop.since.elapsed() >= record.spec.stop_grace() {
-                for pid in processes.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
-                    // The process may have exited.
-                    let _ = kill_process(pid, Signal::KILL);
-                }
-                stop.killed = processes;
+                stop.killed = self.shared.executor.cgroup(&record).kill();
             }
         }
     }

@@ -4,7 +4,7 @@
 //! - `bundle`, `devices`, `cdi`, `userns`: the files and resources passed to a shim
 //! - `shim`: starting, watching and cleaning up shims
 //! - `api_socket`: the API sockets that shims hold for their containers
-//! - `recover`: recovery of the previous daemon's containers
+//! - `recover`, `strays`: recovery of the previous daemon's containers
 //! - `files`: access to the files of stopped containers
 //! - `initialize`: creates a new container's working directory and populates its volumes
 //! - `init_layer`: hides the image's files at the paths that the runtime uses
@@ -21,6 +21,7 @@ mod initialize;
 mod log_server;
 mod recover;
 mod shim;
+mod strays;
 mod userns;
 
 use std::collections::BTreeMap;

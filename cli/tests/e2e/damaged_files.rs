@@ -141,3 +141,26 @@ fn daemon_names_a_damaged_file_and_recovers_when_it_is_restored() {
     assert!(unlock(&node).status.success());
     assert_intact(&node);
 }
+
+#[test]
+fn container_that_the_data_directory_does_not_know_is_killed_at_startup() {
+    let mut node = Node::start().with_busybox();
+    let database = node.data_dir().join("agent.db");
+    let saved = node.files().join("saved");
+    node.ok(&["run", "-d", "--name=known", "busybox", "sleep", "600"]);
+    node.kill_daemon();
+    fs::copy(&database, &saved).unwrap();
+
+    node.start_daemon();
+    let id = node.ok(&["run", "-d", "--name=later", "--cgroup-parent=nested", "busybox", "sleep", "600"]);
+    let pid = node.ok(&["inspect", "-f", "{{.State.Pid}}", "later"]);
+    node.ok(&["pause", "later"]);
+
+    node.kill_daemon();
+    fs::copy(&saved, &database).unwrap();
+    fs::remove_dir_all(node.data_dir().join("containers").join(id.trim())).unwrap();
+    node.start_daemon();
+
+    assert!(fs::read_link(format!("/proc/{}/exe", pid.trim())).is_err());
+    node.ok(&["exec", "known", "true"]);
+}
