@@ -215,7 +215,12 @@ impl Session {
         receiver: &mut AssignmentReceiver,
     ) -> Result<()> {
         let failures = attempts.failures;
-        let channel = managers.connect(failures, attempts.connect_timeout()).await?;
+        let start = Instant::now();
+        let mut channel = managers.connect(failures, attempts.connect_timeout()).await?;
+        if let Some(timeout) = attempts.shorter_timeout(start.elapsed()) {
+            channel = managers.connect(failures, timeout).await.unwrap_or(channel);
+        }
+
         let (outgoing, messages) = mpsc::channel(QUEUE_CAPACITY);
         let mut mesh = self.mesh.clone();
         let subnets = self.subnets(BTreeMap::new()).await;

@@ -34,6 +34,13 @@ impl Backoff {
         (self.delay() * CONNECT_FACTOR).min(CONNECT_TIMEOUT).max(self.window)
     }
 
+    /// Returns the timeout with which to connect again, if connecting `took` so little time that the link does not need
+    /// the current one. A session would otherwise notice a lost manager late, only because it began after an outage.
+    pub fn shorter_timeout(self, took: Duration) -> Option<Duration> {
+        let needed = Self { doublings: 0, ..self }.connect_timeout().max(took * 2);
+        (needed < self.connect_timeout()).then_some(needed)
+    }
+
     /// Adopts the reconnect window in a refusal, if there is one. The node then continues with a random manager, so
     /// that the managers of a large cluster share its connections.
     pub fn refused(&mut self, window: Option<Duration>, random: u16) {
@@ -73,6 +80,17 @@ mod tests {
         attempts.succeeded();
         assert_eq!(attempts.failed(3, u16::MAX / 5), BACKOFF_MIN + window / 5);
         assert_eq!(attempts.failed(3, u16::MAX), BACKOFF_MIN);
+    }
+
+    #[test]
+    fn keepalive_depends_on_the_link_and_not_on_earlier_failures() {
+        let millis = Duration::from_millis;
+        assert_eq!(Backoff::default().shorter_timeout(millis(5)), None);
+
+        let after_outage = Backoff { doublings: 9, ..Backoff::default() };
+        assert_eq!(after_outage.shorter_timeout(millis(5)), Some(millis(500)));
+        assert_eq!(after_outage.shorter_timeout(millis(2000)), None);
+        assert_eq!(Backoff { window: millis(5000), ..after_outage }.shorter_timeout(millis(5)), None);
     }
 
     /// `docs/guides/cluster.md` promises that a partitioned node retries at least every five seconds.
