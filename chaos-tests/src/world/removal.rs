@@ -21,14 +21,13 @@ pub enum Membership {
 }
 
 impl World {
-    /// Tries to remove `node`. The removal is forced unless the node has a singleton, which could then run twice.
+    /// Tries to remove `node` by force.
     pub(crate) fn remove_node(&mut self, node: usize) {
         let id = self.nodes[node].id;
         if !self.manager.is_leader || !self.state().nodes.contains_key(&id) {
             return;
         }
-        let force = self.state().tasks_on(id).all(|task| task.fencing_token.is_none());
-        self.commit(Author::User, vec![Command::RemoveNode { node: id, force, volumes: NodeVolumes::Keep }]);
+        self.commit(Author::User, vec![Command::RemoveNode { node: id, force: true, volumes: NodeVolumes::Keep }]);
         if !self.state().nodes.contains_key(&id) {
             self.trace.record(self.queue.now(), format!("node {node} is removed"));
             self.nodes[node].membership = Membership::Removed;

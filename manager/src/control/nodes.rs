@@ -16,9 +16,11 @@ use super::{ControlApi, lists, parse, to_status};
 use crate::ca;
 use crate::error::Error;
 use crate::leader;
-use crate::state::{Command, NodeVolumes, State};
+use crate::state::{ApplyError, Command, Entry, NodeVolumes, State, apply};
 use crate::store::Store;
 
+/// How long a forced removal waits for the node's singletons to stop.
+const FENCING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum heartbeat timeout. Busy machines would miss a shorter one.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(500);
 /// How long to wait for all live managers to respond to a new leader.
@@ -188,20 +190,45 @@ pub async fn check_demotion(store: &Store, node: NodeId) -> Result<(), Error> {
 
 pub async fn remove_node(api: &ControlApi, request: RemoveNodeRequest) -> Result<RemoveNodeResponse, Status> {
     let RemoveNodeRequest { node, force, accept_data_loss, keep_volumes } = request;
-    api.propose(Command::RemoveNode {
-        node: parse(&node)?,
-        force,
-        volumes: NodeVolumes::from_flags(keep_volumes, accept_data_loss),
-    })
-    .await?;
+    let node = parse(&node)?;
+    let remove = Command::RemoveNode { node, force, volumes: NodeVolumes::from_flags(keep_volumes, accept_data_loss) };
+
+    if force && awaits_only_lease(&api.store.snapshot(), &remove) {
+        // The node is now down and cannot renew its lease, so its singletons are given up like those of any lost node.
+        api.store.propose(vec![Command::NodeLeft { node }]).await.map_err(|error| to_status(&error))?;
+        super::wait_until(api, FENCING_TIMEOUT, |state| state.leased_tasks_on(node).next().is_none()).await;
+    }
+
+    api.propose(remove).await?;
     Ok(RemoveNodeResponse {})
+}
+
+/// Returns whether only a singleton that may still be running prevents the removal of a node.
+fn awaits_only_lease(state: &State, remove: &Command) -> bool {
+    let entry = Entry::new(crate::store::now(), vec![remove.clone()]);
+    matches!(apply(&mut state.clone(), &entry), Err(ApplyError::MayStillRun { .. }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::ApplyError;
-    use crate::test_fixture::{TestCluster, node};
+    use crate::test_fixture::{TestCluster, node, rolling, stack};
+
+    #[test]
+    fn forced_removal_waits_until_the_singletons_are_given_up() {
+        let mut world = TestCluster::new(2);
+        world.up(stack([model::ServiceSpec { singleton: true, ..rolling("web", |_| ()) }])).unwrap();
+        world.finish();
+        let node = world.task("web").node.unwrap();
+        let remove = Command::RemoveNode { node, force: true, volumes: NodeVolumes::Protect };
+        assert!(awaits_only_lease(&world.state, &remove));
+
+        world.apply([Command::NodeLeft { node }]);
+        assert!(awaits_only_lease(&world.state, &remove));
+
+        world.reconcile();
+        world.apply([remove]);
+    }
 
     #[test]
     fn heartbeat_and_certificate_expiry_have_minimums() {

@@ -140,7 +140,7 @@ impl Machines {
 
 /// Returns how long the node's singletons may outlast the last lease of a machine that is only cut off.
 fn lease_delay(state: &State, node: NodeId) -> Duration {
-    let leased = state.tasks_on(node).filter(|task| task.fencing_token.is_some() && !task.status.state.is_terminal());
+    let leased = state.leased_tasks_on(node);
     let grace = leased.map(|task| task.spec.container.stop_grace()).max();
     grace.map_or(Duration::ZERO, |grace| fencing_delay(longest_lease(state, store::now()), grace))
 }

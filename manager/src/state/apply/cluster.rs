@@ -287,9 +287,6 @@ impl Draft<'_> {
             return Err(ApplyError::NodeIsUp { node: id });
         }
         let tasks: Vec<_> = self.state.tasks_on(id).filter(|task| !task.status.state.is_terminal()).cloned().collect();
-        if let Some(task) = tasks.iter().find(|task| task.fencing_token.is_some() && !force) {
-            return Err(ApplyError::MayStillRun { node: id, task: task.name.clone() });
-        }
         tasks.into_iter().for_each(|task| self.mark_orphaned(model::Task::clone(&task)));
         let leased: Vec<_> = self
             .state

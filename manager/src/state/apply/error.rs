@@ -252,7 +252,7 @@ pub enum ApplyError {
     NodeIsUp { node: model::NodeId },
     /// The node cannot be removed because it may still be running a singleton task.
     #[error(
-        "node {node} may still be running singleton task {task}: wait until the node's lease expires (`orca why {task}` shows when), or use --force if you are certain that the machine is off"
+        "node {node} may still be running singleton task {task}: repeat the command when the node's lease has expired (`orca why {task}` shows when); --force revokes the node's membership and waits up to a minute"
     )]
     MayStillRun {
         node: model::NodeId,

@@ -244,6 +244,7 @@ impl Draft<'_> {
         policy: NodeVolumes,
     ) -> Result<(), ApplyError> {
         let node = self.state.nodes.get(&id).map(Node::name).unwrap_or_default();
+        let singleton = self.state.leased_tasks_on(id).next().map(|task| task.name.clone());
         self.remove_node(id, force)?;
         self.fail_moves_to(id)?;
         let volumes: Vec<String> = self.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
@@ -258,6 +259,9 @@ impl Draft<'_> {
                 Ok(())
             }
             NodeVolumes::Abandon => volumes.iter().try_for_each(|name| self.abandon_volume(name, id)),
-        }
+        }?;
+
+        // This check is last, so that its error shows that nothing else prevents the removal.
+        singleton.map_or(Ok(()), |task| Err(ApplyError::MayStillRun { node: id, task }))
     }
 }
