@@ -40,7 +40,7 @@ pub fn assignments(state: &State, node: NodeId) -> Assignments {
 
 /// Computes the assignments of `node` without the content of the [`SharedTables`].
 fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> Assignments {
-    let tasks = state.tasks_on(node).filter(|task| is_assigned_to(state, task, node));
+    let tasks = state.tasks_on(node).filter(|task| is_assigned_to(task, node));
     let tasks: BTreeMap<TaskId, Arc<Task>> = tasks.map(|task| (task.id, task.clone())).collect();
     let (secrets, configs) = secrets_and_configs(state, &tasks);
     Assignments {
@@ -63,18 +63,15 @@ fn own_assignments(state: &State, shared: &mut SharedTables, node: NodeId) -> As
 
 /// Returns whether `task` is assigned to `node`. An orphaned task counts as unassigned, so that its node removes the
 /// container after reconnecting. Once the task is part of the task history, the node only stops it and keeps its logs.
-fn is_assigned_to(state: &State, task: &Task, node: NodeId) -> bool {
+fn is_assigned_to(task: &Task, node: NodeId) -> bool {
     let is_history = || task.desired == TaskState::Shutdown && !task.is_compose_container();
-    // A daemon that restarts has forgotten the containers that a user has removed, and would run their tasks again.
+    // Nothing is left on the node of a task whose container a user has removed.
     let is_removed = task.status.state.is_terminal()
         && task.status.container.as_ref().is_some_and(|container| container.phase == ContainerPhase::Removing)
         && task.desired != TaskState::Remove
         && !task.is_compose_container();
 
-    task.node == Some(node)
-        && !is_removed
-        && (task.status.state != TaskState::Orphaned || is_history())
-        && !state.restore.withheld.contains(&task.id)
+    task.node == Some(node) && !is_removed && (task.status.state != TaskState::Orphaned || is_history())
 }
 
 fn network_assignments<'a>(

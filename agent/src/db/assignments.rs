@@ -60,7 +60,7 @@ impl StoredAssignments {
         Ok(Self { secret_store, stored: is_complete.then_some(stored) })
     }
 
-    /// Returns the stored tasks, secrets and configs. The tasks have no status.
+    /// Returns the stored tasks, secrets and configs. Of a task's status, only a final state is stored.
     pub fn stored(&self) -> Option<&Assignments> {
         self.stored.as_ref()
     }
@@ -121,9 +121,11 @@ fn task_key(task: &TaskId) -> Key {
     Key::assigned(&task.to_string())
 }
 
-/// Returns the task without the fields that change with every status report.
+/// Returns the task without the fields that change with every status report. A final state stays, so that a restarted
+/// daemon does not run the task again.
 fn without_status(task: &Task) -> Task {
-    Task { status: TaskStatus::default(), meta: Meta::default(), ..task.clone() }
+    let state = Some(task.status.state).filter(|state| state.is_terminal()).unwrap_or_default();
+    Task { status: TaskStatus { state, ..TaskStatus::default() }, meta: Meta::default(), ..task.clone() }
 }
 
 /// Returns a copy of `assigned` without the tasks that cannot start because a secret or config is missing.

@@ -103,6 +103,16 @@ fn inherited_volumes_survive_container_removal() {
 }
 
 #[test]
+fn task_that_has_ended_gets_no_new_container() {
+    for state in [TaskState::Complete, TaskState::Failed, TaskState::Shutdown, TaskState::Rejected] {
+        let mut ended = task(1, "job-1", TaskState::Running);
+        ended.status.state = state;
+
+        assert_eq!(reconcile(&desired([ended]), &Observed::default()), [], "{state}");
+    }
+}
+
+#[test]
 fn shut_down_container_is_not_restarted() {
     let mut again = task(1, "web-1", TaskState::Running);
     again.fencing_token = Some(1);

@@ -61,11 +61,12 @@ impl World {
         let id = self.nodes[node].id;
         let description = self.node_description(node);
         let mut commands = vec![Command::RegisterNode { node: id, description }];
-        if self.manager.state.restore.unreported.contains(&id) {
-            let last = self.nodes[node].daemon.assignments.clone().unwrap_or_default();
-            let is_complete =
-                |task| self.nodes[node].statuses().any(|(id, it)| id == task && it.state == model::TaskState::Complete);
-            commands.push(Command::RebuildTasks { node: id, tasks: manager::held_task::report(&last, is_complete) });
+        let last = self.nodes[node].daemon.assignments.clone().unwrap_or_default();
+        let is_complete =
+            |task| self.nodes[node].statuses().any(|(id, it)| id == task && it.state == model::TaskState::Complete);
+        let tasks = manager::held_task::report(&last, is_complete);
+        if self.manager.state.must_rebuild_tasks(id, &tasks) {
+            commands.push(Command::RebuildTasks { node: id, tasks });
         }
         self.commit(Author::Nodes, commands);
         self.session_count += 1;

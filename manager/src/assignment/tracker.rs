@@ -93,7 +93,7 @@ impl AssignmentTracker {
         let sent = &self.own;
         let (mut before, mut next) = (Assignments::default(), Assignments::default());
         for id in due.tasks.union(&self.withheld) {
-            let (was, is) = (sent.tasks.get(id), state.tasks.get(id).filter(|task| is_assigned_to(state, task, node)));
+            let (was, is) = (sent.tasks.get(id), state.tasks.get(id).filter(|task| is_assigned_to(task, node)));
             before.tasks.extend(was.map(|task| (*id, task.clone())));
             next.tasks.extend(is.map(|task| (*id, task.clone())));
         }

@@ -60,7 +60,7 @@ pub async fn open(
         hello.map_err(|_| Status::deadline_exceeded("the agent did not send a hello message within 10 s"))??;
     let bytes = hello.as_ref().map_or(0, Message::encoded_len);
     let ParsedHello { node, description, is_clone, agent, tasks } = parse_hello(hello)?;
-    // The tasks enter the log only once after a restore, so they do not count towards the rate limit.
+    // The tasks enter the log only once per restore or lost job, so the rate limit ignores them.
     let bytes = bytes.saturating_sub(tasks.iter().map(Message::encoded_len).sum());
     if !matches!(caller, Caller::Local) && !matches!(caller, Caller::Node { node: own, .. } if own == node) {
         return Err(Status::permission_denied(format!("the certificate does not belong to node {node}")));
@@ -121,21 +121,21 @@ async fn admit_machine(shared: &DispatcherState, term: u64, applicant: &Applican
     }
 }
 
-/// Records the tasks and volumes that a node has, if this is its first session since a restore.
+/// Records the tasks and volumes that a node has, if the node or the managers have lost their records.
 async fn rebuild_tasks(
     shared: &DispatcherState,
     node: NodeId,
     description: &NodeDescription,
     reported: Vec<api::types::HeldTask>,
 ) -> Result<(), Status> {
-    if !shared.store.snapshot().restore.unreported.contains(&node) {
-        return Ok(());
-    }
-
     let mut tasks = Vec::new();
     for task in reported.into_iter().take(held_task::TASKS_MAX) {
         let task = HeldTask::try_from(task)?;
         tasks.push(HeldTask { name: sanitize_line(&task.name, held_task::NAME_MAX), ..task });
+    }
+
+    if !shared.store.snapshot().must_rebuild_tasks(node, &tasks) {
+        return Ok(());
     }
 
     let register = Command::RegisterNode { node, description: description.clone() };

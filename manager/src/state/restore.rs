@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use imbl::OrdSet;
-use model::{Availability, ClusterVolume, Node, NodeId, NodeState, TaskId, Timestamp};
+use model::{Availability, ClusterVolume, Node, NodeId, NodeState, Timestamp};
 
 use super::State;
 
@@ -18,8 +18,6 @@ pub struct Restore {
     pub at: Timestamp,
     /// The nodes of the backup that have not reported their tasks yet.
     pub unreported: OrdSet<NodeId>,
-    /// The ended tasks that their nodes no longer have. A node that received one would run it again.
-    pub withheld: OrdSet<TaskId>,
     /// How the nodes' tasks differed from the backup, for the operator.
     pub differences: OrdSet<String>,
 }

@@ -1,8 +1,8 @@
 //! Restores a backup, and rebuilds its tasks from what the nodes report (ADR 79).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use api::held_task::{HeldTask, spec_digest};
+use api::held_task::{HeldTask, TASKS_MAX, spec_digest};
 use model::{Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use super::{ApplyError, Draft, apply, schedules};
@@ -34,6 +34,30 @@ fn is_one_off(state: &State, service: &Service) -> bool {
     service.spec.mode.is_job() || service.is_scheduled() || state.has_completion_dependents(service)
 }
 
+impl State {
+    /// Returns whether a node that connects with the tasks `held` needs [`Command::RebuildTasks`] before it receives
+    /// assignments: either the managers or the node have lost their records.
+    pub fn must_rebuild_tasks(&self, node: NodeId, held: &[HeldTask]) -> bool {
+        self.restore.unreported.contains(&node) || !self.forgotten_runs(node, held).is_empty()
+    }
+
+    /// Returns the unfinished jobs and migrations that have started on `node`, and that it no longer knows.
+    fn forgotten_runs(&self, node: NodeId, held: &[HeldTask]) -> Vec<Task> {
+        // The list may be incomplete.
+        if held.len() >= TASKS_MAX {
+            return Vec::new();
+        }
+
+        let held: BTreeSet<TaskId> = held.iter().map(|task| task.id).collect();
+        self.tasks_on(node)
+            .filter(|task| task.is_live() && !held.contains(&task.id))
+            .filter(|task| matches!(task.status.state, TaskState::Starting | TaskState::Running))
+            .filter(|task| self.services.get(&task.service).is_some_and(|service| is_one_off(self, service)))
+            .map(|task| Task::clone(task))
+            .collect()
+    }
+}
+
 impl Draft<'_> {
     fn resume_from_backup(&mut self, backup: &State, service: &Service) {
         if service.is_scheduled() {
@@ -54,11 +78,15 @@ impl Draft<'_> {
         }
     }
 
-    /// Replaces what the backup says about the tasks on `node` with what the node has. Only its first report counts.
+    /// Replaces what the backup says about the tasks on `node` with what the node has. A later report can only fail
+    /// the jobs that the node has forgotten.
     pub(super) fn rebuild_tasks(&mut self, node: NodeId, held: &[HeldTask]) -> Result<(), ApplyError> {
         let host = self.state.nodes.get(&node).map(Node::name);
         let host = host.ok_or_else(|| ApplyError::NotFound { kind: "node", name: node.to_string() })?;
         if self.state.restore.unreported.remove(&node).is_none() {
+            for task in self.state.forgotten_runs(node, held) {
+                self.fail_without_result(&task, "its node has lost its record");
+            }
             return Ok(());
         }
         self.events.insert(Event::Node(node));
@@ -127,20 +155,22 @@ impl Draft<'_> {
 
     /// Handles a task that was live in the backup, and that its node has given up since.
     fn settle_missing_task(&mut self, service: &Service, task: &Task, host: &str) {
-        if task.status.state.is_terminal() {
-            self.state.restore.withheld.insert(task.id);
-        } else if task.intent.stopped {
-            // The node creates the container again, and does not start it.
+        if task.status.state.is_terminal() || task.intent.stopped {
+            // The node starts neither.
         } else if is_one_off(&self.state, service) {
-            let error = Some("its result is unknown, because the cluster was restored from a backup".to_owned());
-            let status = TaskStatus { state: TaskState::Failed, at: self.now, error, ..task.status.clone() };
-            self.put_task(Task { status, ..task.clone() });
-            self.state.restore.withheld.insert(task.id);
+            self.fail_without_result(task, "the cluster was restored from a backup");
             self.note(service, &format!("the result of its task on {host} is unknown, and counts as a failure"));
         } else {
             self.vacate_slot(service, task.id);
             self.note(service, &format!("a task of the backup no longer runs on {host}, and is replaced"));
         }
+    }
+
+    /// Ends a task that may have run, so that its node does not start it again.
+    fn fail_without_result(&mut self, task: &Task, cause: &str) {
+        let error = Some(format!("its result is unknown, because {cause}"));
+        let status = TaskStatus { state: TaskState::Failed, at: self.now, error, ..task.status.clone() };
+        self.put_task(Task { status, ..task.clone() });
     }
 
     /// Empties the task's slot. The orchestrator fills it again, whatever the restart policy is.

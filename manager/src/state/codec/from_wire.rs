@@ -437,11 +437,10 @@ impl TryFrom<wire::State> for State {
             let release = model::Release::try_from(release)?;
             state.releases.entry(release.stack.clone()).or_default().push_back(Arc::new(release));
         }
-        if let Some(wire::Restore { at, unreported, withheld, differences }) = restore {
+        if let Some(wire::Restore { at, unreported, differences }) = restore {
             state.restore = crate::state::Restore {
                 at: model::Timestamp(at),
                 unreported: parse_all::<model::NodeId>(unreported)?.into_iter().collect(),
-                withheld: parse_all::<model::TaskId>(withheld)?.into_iter().collect(),
                 differences: differences.into_iter().collect(),
             };
         }

@@ -357,7 +357,6 @@ impl From<State> for wire::State {
             restore: (restore != Default::default()).then(|| wire::Restore {
                 at: restore.at.0,
                 unreported: restore.unreported.iter().map(ToString::to_string).collect(),
-                withheld: restore.withheld.iter().map(ToString::to_string).collect(),
                 differences: restore.differences.iter().cloned().collect(),
             }),
         }

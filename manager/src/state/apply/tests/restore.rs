@@ -100,8 +100,25 @@ fn job_that_its_node_has_forgotten_does_not_run_again() {
         world.finish();
 
         assert_eq!(world.task("job").status.state, result);
-        assert!(assignments(&world.state, node(1)).tasks.is_empty());
+        let assigned = assignments(&world.state, node(1));
+        assert_eq!(Vec::from_iter(assigned.tasks.values().map(|task| task.status.state)), [result]);
     }
+}
+
+#[test]
+fn node_that_loses_its_database_fails_only_its_started_jobs() {
+    assert!(!running(web()).state.must_rebuild_tasks(node(1), &[]));
+
+    let mut world = running(job());
+    let held = held_task::report(&assignments(&world.state, node(1)), |_| false);
+    assert!(!world.state.must_rebuild_tasks(node(1), &held));
+    assert!(world.state.must_rebuild_tasks(node(1), &[]));
+
+    report(&mut world, 1, Vec::new());
+    world.finish();
+
+    assert_eq!(world.task("job").status.state, TaskState::Failed);
+    assert!(!world.state.must_rebuild_tasks(node(1), &[]));
 }
 
 #[test]
