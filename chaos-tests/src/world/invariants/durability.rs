@@ -71,5 +71,5 @@ fn updated_stack<'a>(before: &'a State, author: Author, command: &Command) -> Op
 }
 
 fn declared<'a>(state: &'a State, stack: &str) -> impl Iterator<Item = &'a ServiceSpec> {
-    state.services_of_stack(stack).filter(|service| !service.removing).map(|service| &service.spec)
+    state.services_of_stack(stack).filter(|service| !service.removing && !service.retiring).map(|service| &service.spec)
 }

@@ -39,7 +39,13 @@ impl Invariant for NoSpuriousRestart {
             // The rollback of a canary also restores the replica count.
             let versions = before.services.get(&old.service).zip(world.state().services.get(&old.service));
             let is_surplus = versions.is_some_and(|(was, is)| was.stable().is_some() && !is.has_slot(old.slot));
-            if is_stopping && !is_surplus && known.is_some_and(|task| should_keep_running(base_state, task)) {
+            // A service that a user has pruned is removed later, by the leader.
+            let is_pruned = versions.is_some_and(|(was, is)| was.retiring && is.removing);
+            if is_stopping
+                && !is_surplus
+                && !is_pruned
+                && known.is_some_and(|task| should_keep_running(base_state, task))
+            {
                 return Err(format!("task {} ({}) was stopped for no reason", short_id(id), old.name));
             }
         }
