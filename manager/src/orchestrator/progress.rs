@@ -30,8 +30,8 @@ pub fn check(
     }
 
     let config = service.active_config();
-    let is_all_broken = update::is_all_broken(service, slots, now, plan);
-    let mut stalled = Vec::from_iter(slots.iter().filter(|slot| is_all_broken || update::is_unfinished(service, slot)));
+    let is_unproven = update::is_unproven(state, service, slots, now, plan);
+    let mut stalled = Vec::from_iter(slots.iter().filter(|slot| is_unproven || update::is_unfinished(service, slot)));
     if service.spec.has_exclusive_container() {
         stalled.extend(slots.iter().filter(|slot| slot.is_outdated(service)));
     }
@@ -39,7 +39,7 @@ pub fn check(
     // A dependency that is being updated has its own deadline, or waits for a user to promote it.
     let is_updated =
         |other: &&Service| update::running(other).is_some() && !other.spec.mode.is_job() || other.stable().is_some();
-    let waits = !stalled.is_empty() || !awaited.is_empty();
+    let waits = is_unproven || !stalled.is_empty() || !awaited.is_empty();
     if !waits || update::is_forced(service) || awaited.iter().any(is_updated) {
         return;
     }
@@ -106,6 +106,7 @@ fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {
     match new.next() {
         _ if !reasons.is_empty() => reasons.join("; "),
         Some(task) => not_serving_reason(task),
+        None if stalled.is_empty() => "none of its nodes is ready".into(),
         None => "the old task has not stopped".into(),
     }
 }

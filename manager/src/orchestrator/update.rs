@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
-use model::{FailureAction, Health, Service, Task, TaskState, Timestamp, UpdateState, UpdateStatus};
+use model::{
+    FailureAction, Health, NodeState, Service, SlotKey, Task, TaskState, Timestamp, UpdateState, UpdateStatus,
+};
 
 use super::Plan;
 use super::dependencies::DependencyStatus;
-use super::slots::Slot;
+use super::slots::{DesiredSlots, Slot};
 use super::task::{is_complete, is_retried_by_update, may_run};
 use crate::state::{Command, State};
 
@@ -68,7 +70,7 @@ pub fn advance(
     let mut busy = Vec::from_iter(slots.iter().filter(|slot| is_in_progress(service, slot, now, plan)));
     let is_replaced = busy.is_empty() && !slots.iter().any(|slot| slot.is_outdated(service));
     // Without replicas, only its dependencies can prove a candidate.
-    let is_proven = dependencies.is_met() && !is_all_broken(service, slots, now, plan) || !service.has_candidate();
+    let is_proven = dependencies.is_met() && !is_unproven(state, service, slots, now, plan) || !service.has_candidate();
     if is_replaced && is_proven && is_monitored(service, slots, update, now, plan) {
         plan.commands.push(complete(service, update, now));
         return None;
@@ -128,9 +130,17 @@ pub fn is_broken(service: &Service, slot: &Slot<'_>, now: Timestamp, plan: &mut 
     has_failed(service, slot) && !(has_arrived(service, slot) && slot.current.is_some_and(is_steady))
 }
 
-/// Returns whether the update has no working task to show, in which case tolerating failures does not complete it.
-pub fn is_all_broken(service: &Service, slots: &[Slot<'_>], now: Timestamp, plan: &mut Plan) -> bool {
-    !slots.is_empty() && !is_forced(service) && slots.iter().all(|slot| is_broken(service, slot, now, plan))
+/// Returns whether the update has no working task to show, because all of them have failed, or all nodes of a global
+/// service are down.
+pub fn is_unproven(state: &State, service: &Service, slots: &[Slot<'_>], now: Timestamp, plan: &mut Plan) -> bool {
+    let awaits_node = || {
+        let desired = DesiredSlots::new(state, service);
+        state.nodes.values().any(|node| node.state != NodeState::Ready && desired.keeps(SlotKey::Node(node.id)))
+    };
+
+    !is_forced(service)
+        && slots.iter().all(|slot| is_broken(service, slot, now, plan))
+        && (!slots.is_empty() || awaits_node())
 }
 
 /// Returns whether the slot's update has begun, and has neither succeeded nor failed.

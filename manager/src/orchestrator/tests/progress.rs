@@ -186,3 +186,14 @@ fn migration_on_a_lost_node_runs_again_only_with_the_next_deployment() {
         assert_eq!(images(&world), ["v1"]);
     }
 }
+
+#[test]
+fn global_service_whose_nodes_are_all_down_does_not_prove_a_release() {
+    let mut world = running(1, ServiceSpec { mode: model::ServiceMode::Global, ..web(1, UpdateOrder::StopFirst) });
+    world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
+    world.update("web", |spec| spec.container.image = "bad".into());
+    world.finish();
+
+    assert_eq!(status(&world, "web").state, UpdateState::Paused);
+    assert_eq!(world.service("web").serving_spec().container.image, "orca/demo");
+}

@@ -100,7 +100,7 @@ fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
         let has_address = fixed_addresses(&old.network).any(|held| fixed_addresses(&new.network).any(|it| it == held));
         let has_name = old.container_name.is_some() && old.container_name == new.container_name;
 
-        // What the two services have shared so far is no obstacle.
+        // Ignore what the two services have already been sharing.
         let shared = known.map(|known| overlap(old, &known.spec)).unwrap_or_default();
         let is_rival = !overlap(old, new).is_subset(&shared);
 
