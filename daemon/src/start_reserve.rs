@@ -42,7 +42,7 @@ pub fn refill(data_dir: &Path) {
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(data_dir.join(FILE));
     let started = file.and_then(|file| {
         if !try_fill(&file)? {
-            // A thread of its own, because a disk that hangs must not block the runtime.
+            // Use a separate thread, because a disk that hangs must not block the runtime.
             std::thread::Builder::new().name("disk-reserve".into()).spawn(move || {
                 while !try_fill(&file).unwrap_or(false) {
                     std::thread::sleep(REFILL_INTERVAL);

@@ -84,7 +84,7 @@ pub struct Service {
     /// Whether the service is being removed. Orca removes dependent services first, then the service's tasks, and then
     /// the service itself.
     pub removing: bool,
-    /// Whether the service has left its stack, and runs only until the services that take over its routes work.
+    /// Whether the service has left its stack, and runs only until the stack's release has succeeded.
     pub retiring: bool,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     #[serde(default)]

@@ -1,5 +1,5 @@
 //! Kills the running containers that a starting daemon cannot manage, as after its data directory was restored from an
-//! older copy. They would otherwise write to volumes beside their successors.
+//! older copy. They would otherwise write to volumes together with their successors.
 //!
 //! A container is this daemon's only if it is in both its run directory and its cgroup.
 

@@ -186,7 +186,7 @@ impl Store {
         std::mem::replace(&mut *self.needed.lock(), needed.clone()) != *needed
     }
 
-    /// Locks the catalog, and tells it which images the cluster needs now.
+    /// Locks the catalog, and updates its list of needed images.
     fn catalog_with_needs(&self) -> MutexGuard<'_, Catalog> {
         let mut catalog = self.catalog.lock();
         let needed = self.needed.lock().clone();
