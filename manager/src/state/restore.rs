@@ -15,6 +15,7 @@ const UNREPORTED_LISTED: usize = 5;
 /// The progress and the findings of the last restore. Empty if there was none.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Restore {
+    /// When the cluster was last restored, or forced to a single manager.
     pub at: Timestamp,
     /// The nodes of the backup that have not reported their tasks yet.
     pub unreported: OrdSet<NodeId>,

@@ -161,3 +161,24 @@ fn singleton_waits_for_old_leases_and_gets_a_higher_token_after_each_restore() {
         assert!(world.live("web")[0].fencing_token > token);
     }
 }
+
+#[test]
+fn singleton_of_a_lost_manager_waits_for_its_lease_in_a_forced_cluster() {
+    let mut world = TestCluster::joined();
+    world.up(stack([ServiceSpec { singleton: true, ..web() }])).unwrap();
+    world.converge();
+    let old = world.task("web");
+    let mut lost = world.state.nodes[&node(1)].clone();
+    lost.spec.role = model::NodeRole::Manager;
+    world.state.nodes.insert(lost.id, lost);
+
+    let manager = RaftMember { raft: 2, address: "10.0.0.2:2377".into() };
+    let seed = ForceNewCluster { node: node(2), key: vec![2], manager, address: "10.0.0.2".into() };
+    let register = Command::RegisterNode { node: node(2), description: crate::test_fixture::description() };
+    world.apply([Command::ForceNewCluster(Box::new(seed)), register]);
+    world.converge();
+    assert!(world.tasks("web").iter().all(|task| task.id == old.id));
+
+    world.finish();
+    assert_eq!(world.live("web")[0].node, Some(node(2)));
+}
