@@ -20,7 +20,10 @@ impl Draft<'_> {
             update.canary = update.canary.take().or_else(|| before.unfinished_canary().cloned().map(Box::new));
             return after;
         }
-        let has_replicas = before.wants_containers() && after.spec.mode.slots() != Some(0);
+        // If the first deployment does not serve, there is nothing to compare the canary with.
+        let mut replicas = self.state.tasks_of(before.id).filter(|task| task.is_live());
+        let may_serve = replicas.any(|task| task.status.is_serving()) || before.previous.is_some();
+        let has_replicas = may_serve && before.wants_containers() && after.spec.mode.slots() != Some(0);
         let has_stable = after.is_candidate && (before.stable().is_some() || has_replicas);
         if after.spec.canary().is_none() || !has_stable {
             if update.canary.take().is_some() {
