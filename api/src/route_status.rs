@@ -15,7 +15,7 @@ impl ServiceRoutes {
         Self {
             name: service.spec.name.clone(),
             stack: service.spec.owning_stack().unwrap_or_default().to_owned(),
-            routes: service.active_routes().iter().cloned().map(Into::into).collect(),
+            routes: service.active_routes().cloned().map(Into::into).collect(),
             backends: tasks.filter(|(task, _)| task.is_live()).map(backend).collect(),
         }
     }

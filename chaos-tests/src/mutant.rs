@@ -123,6 +123,8 @@ pub enum Mutant {
     ReapsLabelledSecrets,
     /// An automatic rollback restores a host that another stack has taken. Only [`crate::hosts`] detects this.
     ReclaimsHosts,
+    /// A service takes over traffic before it works. Only [`crate::hosts`] detects this.
+    TakesOverEarly,
     /// Users with the same name have the same credential. Only [`crate::access`] detects this.
     IdentifiesUsersByName,
     /// A removed node keeps its assignments. Only [`crate::simulate_removal`] detects this.
@@ -205,6 +207,12 @@ impl Mutant {
                     && spec.placement == model::Placement::default()
                     && spec.container.resources.reservations == model::Reservations::default()
             }),
+            Self::TakesOverEarly => {
+                let waiting = state.services.values().filter(|it| it.awaits_traffic());
+                commands.extend(
+                    waiting.map(|it| Command::TakeOverTraffic { service: it.id, expected_version: it.meta.version }),
+                );
+            }
             Self::ReapsLabelledSecrets => {
                 let labelled = state.secrets.values().filter(|it| it.spec.labels.contains_key(model::STACK_LABEL));
                 commands.extend(

@@ -86,6 +86,9 @@ fn host_belongs_to_one_stack() {
     assert_eq!(errors(None), [""; 0]);
     let found = errors(Some(Mutant::ReclaimsHosts));
     assert!(found.iter().any(|error| error.contains("both claim")), "{found:?}");
+
+    let found = errors(Some(Mutant::TakesOverEarly));
+    assert!(found.iter().any(|error| error.contains("without a serving task")), "{found:?}");
 }
 
 #[test]

@@ -341,7 +341,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
-        routes: routes::served(service).to_vec(),
+        routes: routes::served(service),
         canary: service.traffic_split(),
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),
         version,

@@ -170,7 +170,10 @@ impl DirtySet {
                 |service: &Service| (service.removing, service.create_only, service.spec_version, service.is_candidate);
             let declares_the_same = match (old, new) {
                 (Some(old), Some(new)) => {
-                    claims(old) == claims(new) && old.spec == new.spec && old.previous == new.previous
+                    claims(old) == claims(new)
+                        && old.spec == new.spec
+                        && old.previous == new.previous
+                        && (&old.incoming, &old.outgoing) == (&new.incoming, &new.outgoing)
                 }
                 _ => false,
             };
@@ -253,7 +256,8 @@ impl DirtySet {
                 let needed: Vec<ServiceId> =
                     keys.filter_map(|key| state.service_of_stack(stack, key)).map(|other| other.id).collect();
                 let has_changed_dependency = needed.iter().any(|id| touched.contains(id));
-                self.services.extend((has_changed_dependency || service.retiring).then_some(service.id));
+                let awaits_others = service.retiring || service.awaits_traffic();
+                self.services.extend((has_changed_dependency || awaits_others).then_some(service.id));
                 if touched.contains(&service.id) || has_changed_dependency {
                     self.services.extend(needed);
                 }

@@ -86,6 +86,12 @@ pub struct Service {
     pub removing: bool,
     /// Whether the service has left its stack, and runs only until the stack's release has succeeded.
     pub retiring: bool,
+    /// What the service has declared, but gets only once it works. Another service has that traffic until then.
+    #[serde(default, skip_serializing_if = "crate::Traffic::is_empty")]
+    pub incoming: crate::Traffic,
+    /// What the service no longer declares, but keeps until another service has taken it over.
+    #[serde(default, skip_serializing_if = "crate::Traffic::is_empty")]
+    pub outgoing: crate::Traffic,
     /// Whether new tasks are only prepared, and wait for a user to start them.
     #[serde(default)]
     pub create_only: bool,
@@ -126,6 +132,8 @@ impl Service {
             endpoint,
             previous,
             retiring: false,
+            incoming: crate::Traffic::default(),
+            outgoing: crate::Traffic::default(),
             is_candidate: false,
             started_version: 0,
             update,

@@ -87,15 +87,24 @@ impl Service {
 
     /// Returns the routes that the proxies serve. The serving revision's routes, if it has any, apply until the
     /// candidate has succeeded or its canary has been promoted.
-    pub fn active_routes(&self) -> &[RouteSpec] {
+    pub fn active_routes(&self) -> impl Iterator<Item = &RouteSpec> + Clone {
         let serving = &self.serving_spec().routes;
-        if serving.is_empty() || self.is_promoting() { &self.spec.routes } else { serving }
+        let declared = if serving.is_empty() || self.is_promoting() { &self.spec.routes } else { serving };
+
+        let own = declared.iter().filter(|route| !self.incoming.routes.contains(route));
+        own.chain(self.outgoing.routes.iter().filter(|kept| !declared.iter().any(|route| route.has_same_name(kept))))
     }
 
-    /// Returns the routes of the serving revision, followed by those that the candidate would add.
+    /// Returns whether the proxies serve any route of the service.
+    pub fn is_routed(&self) -> bool {
+        self.active_routes().next().is_some()
+    }
+
+    /// Returns the routes of the serving revision, followed by those that the candidate would add, and by the outgoing
+    /// ones.
     pub fn claimed_routes(&self) -> impl Iterator<Item = &RouteSpec> {
         let serving = &self.serving_spec().routes;
         let declared = self.serving().into_iter().flat_map(|_| &self.spec.routes);
-        serving.iter().chain(declared.filter(|route| !serving.contains(route)))
+        serving.iter().chain(declared.chain(&self.outgoing.routes).filter(|route| !serving.contains(route)))
     }
 }

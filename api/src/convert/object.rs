@@ -34,6 +34,20 @@ impl TryFrom<types::AddressPool> for model::AddressPool {
     }
 }
 
+impl From<model::Traffic> for types::Traffic {
+    fn from(model::Traffic { routes, ports }: model::Traffic) -> Self {
+        Self { routes: to_wire_list(routes), ports: to_wire_list(ports) }
+    }
+}
+
+impl TryFrom<types::Traffic> for model::Traffic {
+    type Error = Error;
+
+    fn try_from(types::Traffic { routes, ports }: types::Traffic) -> Result<Self, Error> {
+        Ok(Self { routes: from_wire_list(routes)?, ports: from_wire_list(ports)? })
+    }
+}
+
 impl From<model::Service> for types::Service {
     fn from(service: model::Service) -> Self {
         let model::Service {
@@ -49,6 +63,8 @@ impl From<model::Service> for types::Service {
             previous,
             update,
             retiring,
+            incoming,
+            outgoing,
             is_candidate,
             started_version,
             rebalances,
@@ -67,6 +83,8 @@ impl From<model::Service> for types::Service {
             previous: previous.map(|previous| (*previous).into()),
             update: update.map(Into::into),
             retiring,
+            incoming: (!incoming.is_empty()).then(|| incoming.into()),
+            outgoing: (!outgoing.is_empty()).then(|| outgoing.into()),
             is_candidate,
             started_version,
             rebalances,
@@ -93,6 +111,8 @@ impl TryFrom<types::Service> for model::Service {
             previous,
             update,
             retiring,
+            incoming,
+            outgoing,
             is_candidate,
             started_version,
             rebalances,
@@ -112,6 +132,8 @@ impl TryFrom<types::Service> for model::Service {
             previous: previous.map(TryInto::try_into).transpose()?.map(Box::new),
             update: update.map(TryInto::try_into).transpose()?,
             retiring,
+            incoming: or_default(incoming)?,
+            outgoing: or_default(outgoing)?,
             is_candidate,
             started_version,
             rebalances,

@@ -215,3 +215,34 @@ fn name_and_route_of_a_removed_service_can_be_reused_immediately() {
     node.ok(&create);
     assert_eq!(status_of(&node, "http://a.localhost/hosts"), "200");
 }
+
+#[test]
+fn route_and_port_move_only_to_a_service_that_works() {
+    let node = Node::start().with_busybox();
+    let deploy = |name: &str, command: &str| {
+        let text = format!(
+            "services:
+  {name}:
+    image: busybox
+    command: {command}
+    stop_grace_period: 0s
+    ports: ['8080:80']
+    x-orca-routes: [{{host: shop.localhost, target: 80, tls: off}}]
+    deploy: {{restart_policy: {{condition: none}}, update_config: {{monitor: 1s}}}}
+"
+        );
+        node.orca(&["stack", "deploy", "-q", "--prune", "-c", &write(&node, "stack.yml", &text), "shop"]).status
+    };
+    let wait_for = |path: &str| {
+        wait_for_status(&node, &format!("http://shop.localhost{path}"), "200");
+        wait_for_status(&node, &format!("http://127.0.0.1:8080{path}"), "200");
+    };
+
+    assert!(deploy("web", "httpd -f -h /etc").success());
+    assert!(!deploy("renamed", "/missing").success());
+    wait_for("/hosts");
+    assert_contains(&node.ok(&["why", "shop_web"]), &["keeps port 8080"]);
+
+    assert!(deploy("renamed", "httpd -f -h /").success());
+    wait_for("/etc/hosts");
+}

@@ -75,10 +75,10 @@ impl Snapshot {
     /// Returns the routes of `services`, as `orca route ls` would.
     pub fn route_table<'a>(&self, services: impl Iterator<Item = &'a Service>) -> RouteTable {
         let mut reply = ListRoutesResponse::default();
-        for service in services.filter(|service| !service.removing && !service.active_routes().is_empty()) {
+        for service in services.filter(|service| !service.removing && service.is_routed()) {
             let tasks = self.tasks_of(service.id).map(|task| (task, self.node_of(task)));
             reply.services.push(ServiceRoutes::new(service, tasks));
-            let found = service.active_routes().iter().filter_map(|route| self.certificates.get_key_value(&route.host));
+            let found = service.active_routes().filter_map(|route| self.certificates.get_key_value(&route.host));
             reply.certificates.extend(found.map(|(host, status)| (host.clone(), status.clone().into())));
         }
         if !reply.services.is_empty() {

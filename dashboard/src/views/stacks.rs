@@ -53,7 +53,7 @@ pub fn detail(snapshot: &Snapshot, name: &str) -> Result<StackDetail> {
     let missing = || ApiError::not_found(format!("there is no stack or project {name}; it may have been removed"));
     Ok(StackDetail {
         row: row(snapshot, name, &services).ok_or_else(missing)?,
-        has_routes: services.iter().any(|service| !service.active_routes().is_empty()),
+        has_routes: services.iter().any(|service| service.is_routed()),
         services: services.iter().map(|service| ServiceRow::new(snapshot, service)).collect(),
     })
 }

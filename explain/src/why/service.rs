@@ -59,6 +59,12 @@ impl Explainer<'_> {
         } else if service.retiring {
             lines.push("The service has left its stack, and is removed once a release has succeeded.".into());
         }
+        if let Some(traffic) = describe_traffic(&service.incoming).filter(|_| service.awaits_traffic()) {
+            lines.push(format!("The service gets {traffic} once it works, and the current holder has been updated."));
+        }
+        if let Some(traffic) = describe_traffic(&service.outgoing) {
+            lines.push(format!("The service keeps {traffic} until a successor works."));
+        }
         let id = service.id.to_string();
         if let Some(event) = self.state.events().rfind(|event| event.id == id && !event.actor.is_empty()) {
             let at = self.ago(Timestamp(event.at));
@@ -83,4 +89,16 @@ impl Explainer<'_> {
         lines.extend(port_conflicts(service, self.state.nodes()).iter().map(|conflict| format!("The {conflict}.")));
         lines
     }
+}
+
+/// Names the first route or port, and counts the others.
+fn describe_traffic(traffic: &model::Traffic) -> Option<String> {
+    let routes = traffic.routes.iter().map(|route| format!("route {}", route.name()));
+    let mut names = routes.chain(traffic.ports.iter().filter_map(|port| Some(format!("port {}", port.published?))));
+
+    let first = names.next()?;
+    Some(match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    })
 }

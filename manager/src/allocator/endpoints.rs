@@ -33,7 +33,7 @@ impl InUse {
             addresses: services().flat_map(|service| &service.endpoint.vips).map(|vip| vip.address).collect(),
             fixed_ports: services()
                 .filter(|service| service.wants_containers())
-                .flat_map(|service| &service.spec.ports)
+                .flat_map(|service| service.spec.ports.iter().chain(&service.outgoing.ports))
                 .filter_map(port_key)
                 .chain(proxy.map(|port| (Protocol::Tcp, port)))
                 .collect(),
@@ -67,7 +67,8 @@ pub fn allocate(state: &State, scope: &DirtySet, commands: &mut Vec<Command>) {
 /// Returns whether the service has, or may need, a VIP or a published port.
 fn may_need_endpoint(service: &Service) -> bool {
     let Service { spec, endpoint, .. } = service;
-    let is_reachable = !spec.ports.is_empty() || spec.network.attachments().iter().any(|on| on.network != BRIDGE);
+    let has_ports = !spec.ports.is_empty() || !service.outgoing.ports.is_empty();
+    let is_reachable = has_ports || spec.network.attachments().iter().any(|on| on.network != BRIDGE);
     is_reachable && spec.endpoint_mode != EndpointMode::Container || *endpoint != Endpoint::default()
 }
 
@@ -184,7 +185,9 @@ fn published(state: &State, service: &Service, taken: &mut InUse) -> Vec<PortSpe
         taken.ports.extend(given);
         PortSpec { published: given.map(|(_, number)| number), ..port.clone() }
     };
-    let mut ports: Vec<PortSpec> = service.spec.ports.iter().map(publish).collect();
+    let own = service.spec.ports.iter().filter(|port| !service.incoming.ports.contains(port));
+    let kept = service.outgoing.ports.iter().filter(|port| !service.spec.ports.contains(port));
+    let mut ports: Vec<PortSpec> = own.chain(kept).map(publish).collect();
 
     // The serving revision keeps its ports until the candidate has succeeded, unless a service has asked for them.
     let serving = service.serving().map_or(&[][..], |serving| &serving.spec.ports);

@@ -7,7 +7,7 @@ use api::tables::TableId;
 use imbl::ordmap::DiffItem;
 use model::{
     AttachmentSpec, Backend, Endpoint, Network, NetworkId, Node, NodeId, NodeState, Service, ServiceId, ServiceSpec,
-    Task, TaskId, TaskState,
+    Task, TaskId, TaskState, Traffic,
 };
 
 use super::volumes::{global_users, global_volumes};
@@ -403,15 +403,15 @@ fn of_node<T: Copy>(sorted: &[(NodeId, T)], node: NodeId) -> impl Iterator<Item 
 /// Returns whether nodes may need the service's backends. The default bridge has no service discovery or VIPs.
 fn is_routable(service: &Service) -> bool {
     let has_network = service.attachments().any(|on| on.network != BRIDGE);
-    has_network || !service.endpoint.ports.is_empty() || routes::is_routed(service)
+    has_network || !service.endpoint.ports.is_empty() || service.is_routed()
 }
 
 fn has_static_address(on: &AttachmentSpec) -> bool {
     on.ipv4_address.is_some() || on.ipv6_address.is_some()
 }
 
-fn spec_and_endpoint(service: Option<&Service>) -> Option<(&ServiceSpec, &Endpoint)> {
-    service.map(|service| (&service.spec, &service.endpoint))
+fn spec_and_endpoint(service: Option<&Service>) -> Option<(&ServiceSpec, &Endpoint, [&Traffic; 2])> {
+    service.map(|service| (&service.spec, &service.endpoint, [&service.incoming, &service.outgoing]))
 }
 
 fn old_and_new<'a, K, V>(item: DiffItem<'a, 'a, K, V>) -> (Option<&'a V>, Option<&'a V>) {

@@ -216,7 +216,7 @@ fn drain_timeout(state: &State) -> Duration {
 /// Returns whether the task may be a backend of a load balancer.
 fn may_be_backend(state: &State, task: &Task) -> bool {
     let runs = |container: &model::ContainerStatus| container.phase == ContainerPhase::Running;
-    (!task.spec.has_own_endpoint || state.services.get(&task.service).is_some_and(routes::is_routed))
+    (!task.spec.has_own_endpoint || state.services.get(&task.service).is_some_and(model::Service::is_routed))
         && task.status.state == TaskState::Running
         && task.status.container.as_ref().is_some_and(runs)
 }

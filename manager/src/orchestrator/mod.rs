@@ -160,7 +160,7 @@ fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut
         (true, true) => jobs::reconcile(state, service, now, ids, plan),
         (true, false) => canary::reconcile(state, service, now, ids, plan),
     }
-    retire::reconcile(state, service, plan);
+    retire::reconcile(state, service, now, plan);
     reaper::reap_tasks(state, service, state.tasks_of(service.id), plan);
 }
 

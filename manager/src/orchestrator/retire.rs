@@ -1,30 +1,39 @@
-//! Removes services. One that has left its stack runs until the stack's release has succeeded (ADR 83).
+//! Ends a release of a stack: moves traffic to the services that work, and removes those that have left (ADR 83).
 
-use model::{Service, TaskState};
+use model::{Service, Task, TaskState, Timestamp};
 
 use super::slots::DesiredSlots;
 use super::task::{is_available, remove};
 use super::{Plan, dependencies, reaper};
 use crate::state::{Command, State};
 
-/// Removes a retiring service once the release of its stack has succeeded.
-pub fn reconcile(state: &State, service: &Service, plan: &mut Plan) {
-    let Some(member) = service.spec.stack.as_ref().filter(|_| service.retiring) else { return };
+/// Gives a service its incoming traffic once it works, or removes a retiring one once the release has succeeded.
+pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Plan) {
+    let Some(member) = &service.spec.stack else { return };
+    let mut members = state.services_of_stack(&member.stack).filter(|other| !other.retiring && !other.removing);
+    let expected_version = service.meta.version;
 
-    let mut declared = state.services_of_stack(&member.stack).filter(|other| !other.retiring && !other.removing);
-    if declared.all(|other| works(state, other)) && state.has_converged(&member.stack) {
-        plan.commands.push(Command::WithdrawService { service: service.id, expected_version: service.meta.version });
+    if service.retiring {
+        let is_ready = |other: &Service| !other.awaits_traffic() && works(state, other, |_| true);
+        if members.all(is_ready) && state.has_converged(&member.stack) {
+            plan.commands.push(Command::WithdrawService { service: service.id, expected_version });
+        }
+    } else if service.awaits_traffic() && !service.has_candidate() {
+        let is_steady = |task: &Task| plan.has_elapsed(task.meta.updated_at, service.active_config().monitor, now);
+        if !members.any(Service::delays_handover) && works(state, service, is_steady) {
+            plan.commands.push(Command::TakeOverTraffic { service: service.id, expected_version });
+        }
     }
 }
 
-/// Returns whether the service has a task that serves or has done its work, or needs none. A new service has no update
-/// whose result would say so.
-fn works(state: &State, service: &Service) -> bool {
+/// Returns whether the service has a steady task that serves or has done its work, or needs none. A new service has no
+/// update whose result would say so.
+fn works(state: &State, service: &Service, is_steady: impl FnMut(&Task) -> bool) -> bool {
     let is_idle = service.is_scheduled() || DesiredSlots::new(state, service).iter().next().is_none();
     let may_end = service.spec.routes.is_empty() && service.spec.ports.is_empty();
+    let is_working = |task: &&Task| is_available(state, task) || may_end && task.status.state == TaskState::Complete;
 
-    let mut tasks = state.tasks_of(service.id).filter(|task| task.is_live());
-    is_idle || tasks.any(|task| is_available(state, task) || may_end && task.status.state == TaskState::Complete)
+    is_idle || state.tasks_of(service.id).filter(|task| task.is_live()).filter(is_working).any(is_steady)
 }
 
 /// Takes the next step in removing a service of any mode: its dependents go first, then its tasks, then the service.

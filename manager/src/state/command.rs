@@ -214,6 +214,8 @@ pub enum Command {
     RecordCanary(Box<model::proxy::CanaryStats>),
     /// Records the progress of a rolling update.
     SetUpdate { service: ServiceId, status: UpdateStatus, expected_version: u64 },
+    /// Gives a service the routes and ports that a release has moved to it.
+    TakeOverTraffic { service: ServiceId, expected_version: u64 },
     /// Starts or stops moving a service's tasks to less loaded nodes.
     SetRebalance { service: ServiceId, on: bool, expected_version: u64 },
     /// Records that a node has left the cluster.

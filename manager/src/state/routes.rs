@@ -8,7 +8,8 @@ use super::State;
 /// Returns [`Service::claimed_routes`] with duplicates. Removing them takes quadratic time, which is too slow for a
 /// lookup that runs once per host.
 pub(super) fn all_routes(service: &Service) -> impl Iterator<Item = &RouteSpec> {
-    service.serving().into_iter().flat_map(|serving| &serving.spec.routes).chain(&service.spec.routes)
+    let serving = service.serving().into_iter().flat_map(|serving| &serving.spec.routes);
+    serving.chain(&service.spec.routes).chain(&service.outgoing.routes)
 }
 
 impl State {

@@ -106,6 +106,11 @@ impl RouteTls {
 }
 
 impl RouteSpec {
+    /// Returns whether both routes have the same host and path.
+    pub fn has_same_name(&self, other: &Self) -> bool {
+        self.host == other.host && self.path == other.path
+    }
+
     /// Returns `HOST[/PATH]`, which identifies the route in the cluster.
     pub fn name(&self) -> String {
         format!("{}{}", self.host, self.path)

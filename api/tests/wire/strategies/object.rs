@@ -91,10 +91,12 @@ prop_compose! {
         ports in few(port_spec()),
         update in maybe(update_status()),
     ) -> Service {
+        let incoming = Traffic { routes: spec.routes.clone(), ports: Vec::new() };
+        let outgoing = Traffic { routes: Vec::new(), ports: ports.clone() };
         let endpoint = Endpoint { vips, ports };
         let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version }));
         Service {
-            runs, retiring, is_candidate, started_version,
+            runs, retiring, incoming, outgoing, is_candidate, started_version,
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
             slots: model::SlotHistory { skipped: skipped.into_iter().collect(), added: added.into_iter().collect() },
         }

@@ -51,7 +51,9 @@ fn has_succeeded(service: &Service) -> bool {
 impl Deployed {
     fn check_success(&self, state: &State, service: &Service) -> Result<(), String> {
         let name = &service.spec.name;
-        if service.has_candidate() || service.active_routes() != service.spec.routes {
+        // A client also waits for the incoming routes.
+        let own = service.spec.routes.iter().filter(|route| !service.incoming.routes.contains(route));
+        if service.has_candidate() || service.active_routes().ne(own.chain(&service.outgoing.routes)) {
             return Err(format!("the deployment of {name} succeeded without replacing its revision and routes"));
         }
 

@@ -1,4 +1,5 @@
-//! The requests for a host can reach the services of only one stack, and each route has only one service.
+//! The requests for a host can reach the services of only one stack, and each route has only one service. A
+//! service takes requests from another one of its stack only when it has a task that serves.
 
 use super::{Invariant, Observation};
 use crate::world::World;
@@ -8,15 +9,23 @@ pub struct HostOwnership;
 
 impl Invariant for HostOwnership {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
-        let Observation::Entry { .. } = observation else { return Ok(()) };
+        let Observation::Entry { before, base_state, .. } = observation else { return Ok(()) };
         let services = world.state().services.values().filter(|service| !service.removing);
-        let routes = Vec::from_iter(services.flat_map(|it| it.active_routes().iter().map(move |route| (it, route))));
+        let routes = Vec::from_iter(services.flat_map(|it| it.active_routes().map(move |route| (it, route))));
         for (one, route) in &routes {
             for (other, held) in
                 routes.iter().filter(|(other, held)| other.id != one.id && covers(&held.host, &route.host))
             {
                 if one.spec.owning_stack() != other.spec.owning_stack() || route.name() == held.name() {
                     return Err(format!("{} and {} both claim {}", one.spec.name, other.spec.name, route.name()));
+                }
+
+                let had = |id, route| {
+                    before.services.get(id).is_some_and(|it| it.active_routes().any(|it| it.has_same_name(route)))
+                };
+                let is_taken = one.spec.stack.is_some() && had(&other.id, held) && !had(&one.id, route);
+                if is_taken && !base_state.tasks_of(one.id).any(|task| task.status.is_serving()) {
+                    return Err(format!("{} took over {} without a serving task", one.spec.name, route.name()));
                 }
             }
         }

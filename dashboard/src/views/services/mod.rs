@@ -92,7 +92,7 @@ pub fn detail(snapshot: &Snapshot, name: &str) -> Result<ServiceDetail> {
         created_at: millis(service.meta.created_at),
         virtual_ips: vips.map(|vip| Address::new(snapshot, vip.network, vip.address)).collect(),
         ports: Port::list(service),
-        has_routes: !service.active_routes().is_empty(),
+        has_routes: service.is_routed(),
         tasks: current.into_iter().take(OVERVIEW_TASKS).map(|task| TaskRow::new(snapshot, task)).collect(),
         task_count: snapshot.tasks_of(service.id).count(),
         rollout: Rollout::of(snapshot, service),

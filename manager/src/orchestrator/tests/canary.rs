@@ -209,10 +209,13 @@ fn blue_green_switches_backends_and_routes_in_one_step() {
     spec.routes[0].target = 9000;
     let (mut world, _) = start(spec);
     world.finish();
-    assert_eq!((status(&world).1, world.service("web").active_routes()[0].target), (CanaryPhase::Waiting, 80));
+    assert_eq!(
+        (status(&world).1, world.service("web").active_routes().next().unwrap().target),
+        (CanaryPhase::Waiting, 80)
+    );
     assert_eq!(balanced(&world), ["v1", "v1"]);
     promote(&mut world).unwrap();
-    assert_eq!(world.service("web").active_routes()[0].target, 9000);
+    assert_eq!(world.service("web").active_routes().next().unwrap().target, 9000);
     for _ in 0..20 {
         let images = balanced(&world);
         assert!(images.len() >= 2 && images.iter().all(|image| image == "v2"), "{images:?}");
@@ -291,4 +294,15 @@ fn requests_are_counted_once_across_proxy_restarts_and_leader_changes() {
         assert_eq!(world.service("web").canary().unwrap().evidence.canary.requests(), expected, "{case}");
     }
     assert_eq!(world.service("web").meta.version, version);
+}
+
+#[test]
+fn correction_of_a_failed_first_deployment_needs_no_canary() {
+    let mut world = TestCluster::new(3);
+    deploy(&mut world, web("v1"));
+    world.live("web").iter().for_each(|task| world.run(task, Health::Unhealthy));
+
+    deploy(&mut world, web("v2"));
+    world.finish();
+    assert_eq!(balanced(&world), ["v2", "v2"]);
 }

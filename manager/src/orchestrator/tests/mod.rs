@@ -6,6 +6,7 @@ mod compose;
 mod depends;
 mod eviction;
 mod global;
+mod handover;
 mod jobs;
 mod orphans;
 mod placement;

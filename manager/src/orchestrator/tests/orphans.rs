@@ -5,7 +5,8 @@ use model::{AttachmentSpec, NetworkMode, SHARED_VOLUME_LABEL, ServiceSpec};
 use super::placement::running;
 use super::revisions::{deploy, end_migration, migrating, release, with_volume};
 use crate::assignment::assignments;
-use crate::test_fixture::{NET, TestCluster, node, on, port, rolling, stack};
+use crate::state::{Command, IdSource};
+use crate::test_fixture::{NET, TestCluster, node, on, port, rolling, service, stack};
 
 fn named(key: &str) -> ServiceSpec {
     rolling(key, |_| ())
@@ -69,4 +70,34 @@ fn alias_stays_until_the_candidate_has_succeeded() {
         let assigned = assignments(&world.state, node(1));
         assert_eq!(assigned.endpoints[&world.service("web").id].networks[0].aliases, aliases);
     }
+}
+
+#[test]
+fn renamed_writer_is_recognized_without_a_list_of_services() {
+    let mut world = running(1, with_volume(named("web")));
+    let labels = [(model::STACK_LABEL.into(), "shop".into())].into();
+    let mut spec = Box::new(ServiceSpec { name: "shop_db".into(), stack: None, labels, ..with_volume(named("db")) });
+    let error = world.try_apply([Command::CreateService { spec: spec.clone(), ids: IdSource::new(7) }]).unwrap_err();
+    assert!(error.to_string().contains("--prune"), "{error}");
+
+    spec.container.image = "backup".into();
+    world.apply([Command::CreateService { spec, ids: IdSource::new(7) }]);
+
+    let mut world = running(1, with_volume(service("web")));
+    let error = world.up(stack([with_volume(service("db"))])).unwrap_err();
+    assert!(error.to_string().contains("--remove-orphans"), "{error}");
+    world.clone().up(stack(["web", "db"].map(service).map(with_volume))).unwrap();
+    world.up_with(stack([with_volume(service("db"))]), |apply| apply.remove_orphans = true).unwrap();
+}
+
+#[test]
+fn renamed_migration_does_not_overlap_its_predecessor() {
+    let mut world = migrating(named("web"), named("web"));
+    let old = world.service("migrate").spec.clone();
+    let renamed = ServiceSpec { mode: old.mode, container: old.container, ..named("upgrade") };
+    let error = world.up(stack([renamed.clone()])).unwrap_err();
+    assert!(error.to_string().contains("running migration"), "{error}");
+
+    end_migration(&mut world, 0);
+    world.up(stack([renamed])).unwrap();
 }

@@ -270,7 +270,7 @@ fn routes_and_ports_are_given_up_only_when_the_release_has_succeeded() {
     next.services.push(ServiceSpec { routes, ..rolling("site", |_| ()) });
     deploy(&mut world, next);
 
-    for (code, routes, ports) in [(1, [1, 1], vec![9090, 8080]), (0, [0, 1], vec![9090])] {
+    for (code, routes, ports) in [(1, [1, 0], vec![9090, 8080]), (0, [0, 1], vec![9090])] {
         let mut world = world.clone();
         end_migration(&mut world, code);
         world.finish();

@@ -219,7 +219,9 @@ impl Draft<'_> {
             let are_apart = std::cell::LazyCell::new(|| self.are_scheduled_apart(service, other));
             // Within a stack, a release may hand a port over to another service.
             let serving = other.serving().map(|it| &it.spec).filter(|_| !are_in_one_stack(service, other));
-            let serving_ports = serving.into_iter().flat_map(|spec| &spec.ports).map(|port| (port, false));
+            let outgoing = other.outgoing.ports.iter().filter(|_| !are_in_one_stack(service, other));
+            let serving_ports =
+                serving.into_iter().flat_map(|spec| &spec.ports).chain(outgoing).map(|port| (port, false));
             let is_requested = |port: &PortSpec| {
                 requests_port(&other.spec, port) || serving.is_some_and(|spec| requests_port(spec, port))
             };

@@ -6,6 +6,7 @@ mod certificates;
 mod cluster;
 mod conflicts;
 mod error;
+mod handover;
 mod import;
 mod ipam;
 mod moves;
@@ -177,6 +178,9 @@ impl Draft<'_> {
             Command::RecordCanary(stats) => self.record_canary(stats),
             Command::SetUpdate { service, status, expected_version } => {
                 self.set_update(*service, status, *expected_version)
+            }
+            Command::TakeOverTraffic { service, expected_version } => {
+                self.take_over_traffic(*service, *expected_version)
             }
             Command::SetRebalance { service, on, expected_version } => {
                 self.set_rebalance(*service, *on, *expected_version)

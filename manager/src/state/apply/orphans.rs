@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use model::{Mount, MountSource, NetworkMode, Reservations, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+use model::{Mount, MountSource, NetworkMode, PortSpec, Reservations, SHARED_VOLUME_LABEL, Service, ServiceSpec};
 
 use super::conflicts::{fixed_addresses, ports_conflict};
+use super::handover::can_hand_over;
 use super::{ApplyError, Draft};
 use crate::state::State;
 use crate::state::running::is_running_migration;
@@ -23,24 +24,67 @@ impl Draft<'_> {
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing).cloned();
         let (declared, orphans): (Vec<_>, Vec<_>) = members.partition(|service| names.contains(&service.spec.name));
 
+        let added = || declared.iter().filter(|service| !before.services.contains_key(&service.id));
+        let adds_migration = added().any(|service| self.state.is_one_off(service) && !service.is_scheduled());
+
         for orphan in orphans {
+            if prune || adds_migration {
+                check_not_migrating(before, &orphan)?;
+            }
             if !prune && !orphan.retiring {
                 declared.iter().try_for_each(|service| check_one_writer(before, &orphan, service))?;
                 continue;
             }
-            check_not_migrating(before, &orphan)?;
 
             // Nothing is served by a job, and it must not start again.
             let retiring = orphan.spec.uses_rolling_updates()
                 && !before.is_one_off(&orphan)
                 && specs.iter().any(ServiceSpec::uses_rolling_updates)
                 && !declared.iter().any(|service| is_in_the_way(before, &orphan, &service.spec));
-            if !(retiring && orphan.retiring) {
-                self.put_service(Service { retiring, removing: !retiring, ..orphan });
+            let mut after = Service { retiring, removing: !retiring, ..orphan.clone() };
+            let is_wanted = |held: &PortSpec| specs.iter().flat_map(|it| &it.ports).any(|it| can_hand_over(held, it));
+            after.spec.ports.retain(|held| !retiring || !is_wanted(held));
+            if after != orphan {
+                self.put_service(after);
             }
         }
-        Ok(())
+
+        added().try_for_each(|service| check_no_twin(&self.state, &service.spec, specs))
     }
+}
+
+/// Rejects a new service that runs the same program on the same volume as another one of its stack or project, unless
+/// that is `declared` with it. This recognizes a rename by a client that does not say which services it has dropped.
+pub(super) fn check_no_twin(state: &State, spec: &ServiceSpec, declared: &[ServiceSpec]) -> Result<(), ApplyError> {
+    let new = &spec.container;
+    let volume = new.mounts.iter().filter_map(Mount::exclusive_volume).find(|name| !name.contains("{{"));
+    let writes = spec.has_exclusive_volume() && !spec.mode.is_job() && spec.mode.slots() != Some(0);
+    let Some((member, volume)) = spec.stack.as_ref().zip(volume).filter(|_| writes) else { return Ok(()) };
+
+    let repository = |image: &str| image.rsplit('/').next()?.split([':', '@']).next().map(str::to_owned);
+    let is_twin = |other: &&Service| {
+        let old = &other.spec.container;
+        let mut tasks = state.tasks_of(other.id).filter(|task| task.is_live() && !task.intent.stopped);
+        !other.removing
+            && other.spec.has_exclusive_volume()
+            && declared.iter().all(|spec| spec.name != other.spec.name)
+            && repository(&old.image) == repository(&new.image)
+            && (&old.entrypoint, &old.command, &old.env, &old.mounts)
+                == (&new.entrypoint, &new.command, &new.env, &new.mounts)
+            && tasks.any(|task| !task.status.state.is_terminal())
+    };
+    let twin = state.services_of_stack(&member.stack).find(is_twin);
+    twin.map_or(Ok(()), |twin| Err(second_writer(spec, volume, twin)))
+}
+
+fn second_writer(spec: &ServiceSpec, volume: &str, writer: &Service) -> ApplyError {
+    let flag = if spec.uses_rolling_updates() { "--prune" } else { "--remove-orphans" };
+    let reason = format!(
+        "it would write to volume {volume} together with service {}. If it replaces that service, add `{flag}`. \
+         Otherwise allow both writers with the label {SHARED_VOLUME_LABEL}=true",
+        writer.spec.name
+    );
+    ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason }
 }
 
 /// Rejects a service that starts to write a volume of an orphan, as after a rename. Compose projects are exempt,
@@ -48,14 +92,8 @@ impl Draft<'_> {
 fn check_one_writer(before: &State, orphan: &Service, service: &Service) -> Result<(), ApplyError> {
     let known = before.service_named(&service.spec.name).map(exclusive_volumes).unwrap_or_default();
     let added = &exclusive_volumes(service) - &known;
-    let Some(volume) = (&added & &exclusive_volumes(orphan)).pop_first() else { return Ok(()) };
-
-    let reason = format!(
-        "it would write to volume {volume} together with service {}, which the stack no longer declares. Remove that \
-         service with `--prune`, or allow both writers with the label {SHARED_VOLUME_LABEL}=true",
-        orphan.spec.name
-    );
-    Err(ApplyError::Invalid { kind: "service", name: service.spec.name.clone(), reason })
+    let volume = (&added & &exclusive_volumes(orphan)).pop_first();
+    volume.map_or(Ok(()), |volume| Err(second_writer(&service.spec, volume, orphan)))
 }
 
 /// Returns the volumes that a revision of a swarm service writes, and that are not marked as shared.
@@ -66,7 +104,7 @@ fn exclusive_volumes(service: &Service) -> BTreeSet<&str> {
     writers.flat_map(|spec| &spec.container.mounts).filter_map(Mount::exclusive_volume).collect()
 }
 
-/// Rejects the removal of a stack's running migration.
+/// Rejects the removal or replacement of a stack's running migration.
 fn check_not_migrating(before: &State, orphan: &Service) -> Result<(), ApplyError> {
     let is_guarded = orphan.spec.uses_rolling_updates() && !orphan.is_scheduled();
     if !is_guarded || !before.tasks_of(orphan.id).any(|task| is_running_migration(before, orphan, task)) {
@@ -75,7 +113,7 @@ fn check_not_migrating(before: &State, orphan: &Service) -> Result<(), ApplyErro
 
     let name = orphan.spec.name.clone();
     let reason = format!(
-        "it is a running migration, which this release would remove. Try again when it has ended, or cancel it with \
+        "it is a running migration, which this release drops. Try again when it has ended, or cancel it with \
          `orca service rm {name}`"
     );
     Err(ApplyError::Invalid { kind: "service", name, reason })
@@ -96,7 +134,8 @@ fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
 
     [&orphan.spec, orphan.serving_spec()].into_iter().any(|old| {
         let mut ports = old.ports.iter().chain(&orphan.endpoint.ports);
-        let has_port = ports.any(|held| new.ports.iter().any(|port| ports_conflict(held, port)));
+        let has_port =
+            ports.any(|held| new.ports.iter().any(|port| ports_conflict(held, port) && !can_hand_over(held, port)));
         let has_address = fixed_addresses(&old.network).any(|held| fixed_addresses(&new.network).any(|it| it == held));
         let has_name = old.container_name.is_some() && old.container_name == new.container_name;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::{Release, Service, ServiceId, ServiceSpec, TaskState, UpdateState, UpdateStatus};
 
+use super::handover::Unclaimed;
 use super::stack::{ChangedObjects, check_owner, keep_replicas, recreation};
 use super::{ApplyError, Draft};
 use crate::state::{IdSource, Recreate, State};
@@ -91,6 +92,7 @@ impl Draft<'_> {
             recreated.extend(self.restore_service(&spec, &scaled, &changed, &mut ids)?);
         }
         self.settle_orphans(&before, stack, &found.services, true)?;
+        self.plan_handover(&before, stack, Unclaimed::Drop);
         self.check_size_of_routes()?;
         for spec in &found.services {
             self.check_conflicts(&spec.name)?;

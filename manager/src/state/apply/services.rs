@@ -1,7 +1,8 @@
 //! Commands on individual services: create, update, roll back and remove.
 
-use model::{Revision, Service, ServiceId, ServiceSpec, UpdateState, UpdateStatus};
+use model::{Revision, Service, ServiceId, ServiceSpec, Traffic, UpdateState, UpdateStatus};
 
+use super::handover::Unclaimed;
 use super::scale_down::slots_after;
 use super::{ApplyError, Draft};
 use crate::state::{IdSource, Recreate};
@@ -22,8 +23,22 @@ impl Draft<'_> {
         self.check_service(&spec)?;
         let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
         let id = ServiceId::from_random(ids.next_unused(is_taken));
-        let name = spec.name.clone();
-        self.put_service(Service::new(id, self.new_meta(), spec, false));
+        super::orphans::check_no_twin(&self.state, &spec, &[])?;
+        self.submit_service(Service::new(id, self.new_meta(), spec, false))
+    }
+
+    /// Stores a service that a client has created or changed on its own, and checks it against the others.
+    fn submit_service(&mut self, service: Service) -> Result<(), ApplyError> {
+        let before = self.state.clone();
+        let traffic = |it: &Service| Traffic { routes: it.spec.routes.clone(), ports: it.spec.ports.clone() };
+        let moves_traffic = before.services.get(&service.id).map(traffic).unwrap_or_default() != traffic(&service);
+        let member = service.spec.stack.clone().filter(|_| moves_traffic);
+        let name = service.spec.name.clone();
+
+        self.put_service(service);
+        if let Some(member) = member {
+            self.plan_handover(&before, &member.stack, Unclaimed::Drop);
+        }
         self.check_size_of_routes()?;
         self.check_conflicts(&name)
     }
@@ -48,7 +63,6 @@ impl Draft<'_> {
         let mut spec = spec.clone();
         self.pin_secrets_and_configs(&mut spec)?;
         self.check_service(&spec)?;
-        let name = spec.name.clone();
         let recreate = if before.spec.needs_recreate(&spec) { Recreate::Changed } else { Recreate::Never };
         let is_changed = before.spec != spec;
         let is_same_release =
@@ -61,9 +75,7 @@ impl Draft<'_> {
         after.update = paused.filter(|_| after.is_candidate).or(after.update);
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
         after.update.take_if(|update| is_changed && update.state == UpdateState::Completed);
-        self.put_service(after);
-        self.check_size_of_routes()?;
-        self.check_conflicts(&name)
+        self.submit_service(after)
     }
 
     pub(super) fn rollback_service(
@@ -103,6 +115,9 @@ impl Draft<'_> {
         };
         self.keep_placed_tasks(&before, &mut after);
         self.put_service(after);
+        if let Some(member) = &before.spec.stack {
+            self.plan_handover(&backup, &member.stack, Unclaimed::Keep);
+        }
 
         let checked = checked.and_then(|()| self.check_size_of_routes());
         match (checked.and_then(|()| self.check_conflicts(&name)), failed) {

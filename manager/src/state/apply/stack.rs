@@ -7,6 +7,7 @@ use model::{
     TaskState, compose_label,
 };
 
+use super::handover::Unclaimed;
 use super::{ApplyError, Draft};
 use crate::state::{ApplyStack, IdSource, IntentAction, Recreate, State};
 
@@ -89,6 +90,8 @@ impl Draft<'_> {
         self.remove_former_steps(&apply.stack);
         self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, apply.remove_orphans)?;
         self.roll_other_users(apply, &changed, &mut recreated)?;
+        self.check_stay_connected(&before, &apply.stack.services)?;
+        self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {
             self.check_conflicts(&spec.name)?;

@@ -272,6 +272,10 @@ impl Command {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetUpdate { service, status: required(status, "status")?, expected_version }
             }
+            Wire::TakeOverTraffic(service) => {
+                let (service, expected_version) = object(service)?;
+                Self::TakeOverTraffic { service, expected_version }
+            }
             Wire::SetRebalance(wire::SetRebalance { service, on }) => {
                 let (service, expected_version) = object(required_field(service, "service")?)?;
                 Self::SetRebalance { service, on, expected_version }

@@ -190,6 +190,9 @@ impl Command {
                 service: Some(object(service, expected_version)),
                 status: Some(status.into()),
             }),
+            Command::TakeOverTraffic { service, expected_version } => {
+                Wire::TakeOverTraffic(object(service, expected_version))
+            }
             Command::SetRebalance { service, on, expected_version } => {
                 Wire::SetRebalance(wire::SetRebalance { service: Some(object(service, expected_version)), on })
             }

@@ -69,13 +69,23 @@ pub struct ConvergenceTracker {
     finished_updates: BTreeMap<ServiceId, Timestamp>,
     /// Global services for which no node is eligible.
     unschedulable: BTreeSet<ServiceId>,
+    /// When to stop waiting for each service's incoming traffic.
+    handover_deadlines: BTreeMap<ServiceId, Duration>,
 }
 
 impl ConvergenceTracker {
     /// Creates a tracker for a change that the cluster state includes from version `since` onwards.
     pub fn new(since: u64, operation: Operation) -> Self {
         let (task_progress, rollback_reasons, finished_updates, unschedulable) = Default::default();
-        Self { since, operation, task_progress, rollback_reasons, finished_updates, unschedulable }
+        Self {
+            since,
+            operation,
+            task_progress,
+            rollback_reasons,
+            finished_updates,
+            unschedulable,
+            handover_deadlines: BTreeMap::new(),
+        }
     }
 
     /// Sets the completion times of updates that finished before the change. Their outcome is ignored.
@@ -160,10 +170,30 @@ impl ConvergenceTracker {
         let is_current = |task: &&Task| task.spec_version == service.spec_version;
         let tasks: Vec<&Task> = view.service_tasks(id).iter().filter(is_current).collect();
         if service.spec.mode.is_job() {
-            self.check_job(view, service, &tasks, now)
-        } else {
-            self.check_tasks(view, service, &tasks, now)
+            return self.check_job(view, service, &tasks, now);
         }
+
+        match self.check_tasks(view, service, &tasks, now) {
+            Convergence::Converged if self.operation != Operation::Scale => self.check_handover(view, service, now),
+            other => other,
+        }
+    }
+
+    /// Waits for the traffic that a release moves to the service. A watched service that delays it reports why itself.
+    fn check_handover(&mut self, view: &ProjectState, service: &Service, now: Duration) -> Convergence {
+        if !service.awaits_traffic() || view.services.iter().any(Service::delays_handover) {
+            return Convergence::Converged;
+        }
+
+        let config = service.active_config();
+        let limit = now.saturating_add(config.progress_deadline).saturating_add(config.monitor);
+        let deadline = *self.handover_deadlines.entry(service.id).or_insert(limit);
+        if now < deadline {
+            return Convergence::Pending(Some(deadline));
+        }
+
+        let name = &service.spec.name;
+        Convergence::failed(format!("service {name} has not taken over its routes and ports; see `orca why {name}`"))
     }
 
     /// Returns the service's status if its update is in progress, paused or rolled back. Otherwise returns `None`, and

@@ -148,7 +148,7 @@ async fn converge(
         }
     };
     if outcome.is_none() {
-        let routed = view.services.iter().filter(|service| !service.active_routes().is_empty());
+        let routed = view.services.iter().filter(|service| service.is_routed());
         let routed = routed.map(|service| service.spec.name.clone()).collect();
         compose::routes::wait_for_proxies(&reporter::session(client), routed).await;
 

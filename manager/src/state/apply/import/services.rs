@@ -61,7 +61,13 @@ impl Draft<'_> {
 
     fn import_service(&mut self, node: NodeId, service: &Service, imported: &Imported) -> Result<(), ApplyError> {
         let name = &service.spec.name;
-        let mut own = Service { meta: self.imported_meta(service.meta), rebalances: false, ..service.clone() };
+        let mut own = Service {
+            meta: self.imported_meta(service.meta),
+            rebalances: false,
+            incoming: Default::default(),
+            outgoing: Default::default(),
+            ..service.clone()
+        };
         self.adopt_spec(node, &mut own.spec, imported)?;
         self.check_service(&own.spec)?;
         if self.state.service_named(name).or(self.state.services.get(&service.id)).is_some() {

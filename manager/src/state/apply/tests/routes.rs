@@ -172,10 +172,10 @@ fn new_target_is_a_candidate() {
     world.finish();
 
     world.up(stack([routed("web", "a.test:2")])).unwrap();
-    assert_eq!(world.service("web").active_routes()[0].target, 1);
+    assert_eq!(world.service("web").active_routes().next().unwrap().target, 1);
 
     world.finish();
-    assert_eq!(world.service("web").active_routes()[0].target, 2);
+    assert_eq!(world.service("web").active_routes().next().unwrap().target, 2);
     assert_eq!(world.live("web")[0].spec.required_ports, [2].into());
 }
 

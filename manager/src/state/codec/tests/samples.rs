@@ -222,6 +222,8 @@ pub fn state() -> State {
         create_only: false,
         runs: Default::default(),
         retiring: false,
+        incoming: Default::default(),
+        outgoing: Default::default(),
         is_candidate: false,
         started_version: 1,
         rebalances: false,
@@ -445,6 +447,7 @@ pub fn service_commands() -> Vec<Command> {
         Command::RollbackService { service: SERVICE, failed, expected_version },
         Command::RollbackService { service: SERVICE, failed: None, expected_version },
         Command::WithdrawService { service: SERVICE, expected_version },
+        Command::TakeOverTraffic { service: SERVICE, expected_version },
         Command::SetUpdate { service: SERVICE, status: update_status(), expected_version },
     ]
 }

@@ -1,0 +1,113 @@
+//! Tests for releases that move routes, ports and networks between services.
+
+use model::{FailureAction, NetworkMode, RouteSpec, ServiceSpec, Stack, TaskState};
+
+use super::placement::running;
+use super::revisions::wait_briefly;
+use crate::assignment::assignments;
+use crate::assignment::test_agents::TestAgents;
+use crate::test_fixture::{NET, TestCluster, network, node, on, port, rolling, stack};
+
+/// Returns a service with `traffic`: port numbers and route names.
+fn with(key: &str, traffic: &[&str]) -> ServiceSpec {
+    let mut spec = rolling(key, |update| update.failure_action = FailureAction::Rollback);
+    for name in traffic {
+        match name.parse() {
+            Ok(number) => spec.ports.push(port(Some(number))),
+            Err(_) => spec.routes.push(RouteSpec { target: 80, ..RouteSpec::named(name) }),
+        }
+    }
+    spec
+}
+
+fn unplaceable(mut spec: ServiceSpec) -> ServiceSpec {
+    spec.force_update += 1;
+    spec.placement.constraints.push("node.labels.typo==1".parse().unwrap());
+    spec
+}
+
+/// Returns the routes and ports that a node sends to the service.
+fn traffic(world: &TestCluster, key: &str) -> Vec<String> {
+    let assigned = assignments(&world.state, node(1));
+    let own = assigned.endpoints.values().filter(|it| it.name == format!("shop-{key}"));
+    let ports = own.clone().flat_map(|it| &it.ports).map(|port| port.published.unwrap().to_string());
+    own.flat_map(|it| &it.routes).map(RouteSpec::name).chain(ports).collect()
+}
+
+fn deploy(world: &mut TestCluster, services: impl IntoIterator<Item = ServiceSpec>) {
+    let mut agents = TestAgents::new([node(1)].into_iter());
+    world.up_with(stack(services), |apply| apply.remove_orphans = true).unwrap();
+    world.converge();
+    agents.sync(&world.state);
+
+    world.finish();
+    agents.sync(&world.state);
+}
+
+#[test]
+fn traffic_moves_only_to_a_service_that_works() {
+    let moves = [("a.test", "a.test"), ("a.test", "a.test/api"), ("*.x.test", "a.x.test"), ("8080", "8080")];
+    for (old, new) in moves {
+        for (is_renamed, is_known) in [(false, false), (true, false), (false, true), (true, true)] {
+            let mut world = TestCluster::new(1);
+            deploy(&mut world, [with("web", &[old])].into_iter().chain(is_known.then(|| with("next", &[]))));
+            let release = |next| [next].into_iter().chain((!is_renamed).then(|| with("web", &[])));
+
+            for _ in 0..2 {
+                deploy(&mut world, release(unplaceable(with("next", &[new]))));
+                assert_eq!(traffic(&world, "web"), [old], "{is_renamed} {is_known}");
+                assert_eq!(traffic(&world, "next"), [""; 0]);
+            }
+
+            let mut reverted = world.clone();
+            deploy(&mut reverted, [with("web", &[old])]);
+            assert_eq!(traffic(&reverted, "web"), [old]);
+
+            deploy(&mut world, release(with("next", &[new])));
+            assert_eq!(traffic(&world, "web"), [""; 0]);
+            assert_eq!(traffic(&world, "next"), [new]);
+        }
+    }
+}
+
+#[test]
+fn services_can_swap_their_traffic() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, [with("web", &["a.test", "8080"]), with("next", &["b.test", "8081"])]);
+    deploy(&mut world, [with("next", &["a.test", "8080"]), with("web", &["b.test", "8081"])]);
+
+    assert_eq!(traffic(&world, "next"), ["a.test", "8080"]);
+    assert_eq!(traffic(&world, "web"), ["b.test", "8081"]);
+}
+
+#[test]
+fn service_that_runs_only_briefly_gets_no_traffic() {
+    let mut world = running(1, with("web", &["8080"]));
+    world.up(stack([with("web", &[]), with("next", &["8080"])])).unwrap();
+    world.converge();
+    world.exit(&world.task("next"), TaskState::Failed, 1);
+    wait_briefly(&mut world);
+
+    assert_eq!(traffic(&world, "web"), ["8080"]);
+}
+
+#[test]
+fn services_change_their_common_network_in_two_releases() {
+    let release = |networks: &[&str], min_available| {
+        let attached = NetworkMode::Networks(networks.iter().map(|name| on(name)).collect());
+        let services =
+            ["web", "db"].map(|key| ServiceSpec { network: attached.clone(), min_available, ..with(key, &[]) });
+        Stack { networks: networks.iter().map(|name| network(name, &[])).collect(), ..stack(services) }
+    };
+    let mut world = TestCluster::new(1);
+    world.up(release(&[NET], None)).unwrap();
+    world.finish();
+
+    let error = world.up(release(&["back"], None)).unwrap_err();
+    assert!(error.to_string().contains("x-orca-min-available: 0"), "{error}");
+    world.clone().up(release(&["back"], Some(0))).unwrap();
+
+    world.up(release(&[NET, "back"], None)).unwrap();
+    world.finish();
+    world.up(release(&["back"], None)).unwrap();
+}

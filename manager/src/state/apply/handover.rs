@@ -1,0 +1,170 @@
+//! Keeps a stack reachable while a release moves routes, ports and networks between its services (ADR 83).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{PortSpec, PublishMode, RouteSpec, Service, ServiceId, ServiceSpec, Traffic};
+
+use super::conflicts::ports_conflict;
+use super::{ApplyError, Draft};
+use crate::state::State;
+
+/// What happens to outgoing traffic that no service is waiting for any more.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unclaimed {
+    /// The operator has withdrawn it.
+    Drop,
+    /// Its successor has been rolled back.
+    Keep,
+}
+
+impl Draft<'_> {
+    /// Records which traffic the stack's services must take over from each other, to get from what they served
+    /// `before` to what they now declare.
+    pub(super) fn plan_handover(&mut self, before: &State, stack: &str, unclaimed: Unclaimed) {
+        let is_member = |service: &&Service| !service.removing && service.spec.uses_rolling_updates();
+        let members = Vec::from_iter(self.state.services_of_stack(stack).filter(is_member).cloned());
+
+        let staying = members.iter().filter(|service| service.spec.mode.slots() != Some(0));
+        let holders = staying.filter_map(|service| before.services.get(&service.id)).filter(|old| !old.removing);
+        let held = Held::new(holders);
+
+        let incoming = Vec::from_iter(members.iter().map(|service| held.incoming(service)));
+        let taken = Vec::from_iter(members.iter().zip(&incoming).filter(|(it, _)| !it.retiring).map(|(_, it)| it));
+        for (service, incoming) in members.iter().zip(&incoming) {
+            let kept = Some(&service.outgoing).filter(|_| unclaimed == Unclaimed::Keep);
+            let mut outgoing = held.dropped_by(service);
+            outgoing.routes.retain(|route| taken.iter().chain(&kept).any(|traffic| has_host(traffic, route)));
+            outgoing.ports.retain(|port| taken.iter().chain(&kept).any(|traffic| has_port(traffic, port)));
+
+            if service.incoming != *incoming || service.outgoing != outgoing {
+                self.put_service(Service { incoming: incoming.clone(), outgoing, ..service.clone() });
+            }
+        }
+    }
+
+    pub(super) fn take_over_traffic(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
+        let service = self.service_at_version(id, expected_version)?;
+        let taken = service.incoming.clone();
+        let stack = service.spec.stack.as_ref().map(|member| member.stack.clone()).unwrap_or_default();
+        self.put_service(Service { incoming: Traffic::default(), ..service });
+
+        let members = Vec::from_iter(self.state.services_of_stack(&stack).cloned());
+        // A route that is split among several services stays until all of them have taken their parts.
+        let is_replaced = |route: &RouteSpec| {
+            taken.routes.iter().any(|new| new.has_same_name(route))
+                || has_host(&taken, route)
+                    && !members.iter().any(|other| other.awaits_traffic() && has_host(&other.incoming, route))
+        };
+        for holder in &members {
+            let mut outgoing = holder.outgoing.clone();
+            outgoing.routes.retain(|route| !is_replaced(route));
+            outgoing.ports.retain(|port| !has_port(&taken, port));
+
+            if outgoing != holder.outgoing {
+                self.put_service(Service { outgoing, ..holder.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects a release in which two services that need a common network would have none while only one of them is
+    /// updated. If the other one's update then failed, they would stay apart.
+    pub(super) fn check_stay_connected(&self, before: &State, specs: &[ServiceSpec]) -> Result<(), ApplyError> {
+        let is_guarded = |spec: &&ServiceSpec| spec.uses_rolling_updates() && spec.mode.slots() != Some(0);
+        let members = Vec::from_iter(specs.iter().filter(is_guarded).filter_map(|spec| {
+            let old = before.service_named(&spec.name).filter(|old| !old.removing && !before.is_one_off(old))?;
+            let serves = before.tasks_of(old.id).any(|task| task.is_live() && task.status.is_serving());
+            serves.then(|| (spec, networks(old.serving_spec()), networks(spec)))
+        }));
+
+        for (spec, old, new) in members.iter().filter(|(_, old, new)| !old.is_subset(new)) {
+            for (other, other_old, other_new) in members.iter().filter(|(other, ..)| other.name != spec.name) {
+                let is_allowed = spec.min_available == Some(0) || other.min_available == Some(0);
+                let is_split = !new.is_disjoint(other_new) && new.is_disjoint(other_old) && !is_allowed;
+                let Some(network) = old.intersection(other_old).next().filter(|_| is_split) else { continue };
+
+                let reason = format!(
+                    "it would leave network {network} before service {} has joined the new one, and a failed update \
+                     would keep them apart. First deploy both services on both networks, or allow the interruption \
+                     with `deploy.x-orca-min-available: 0`",
+                    other.name
+                );
+                return Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The traffic that the services of a stack have now.
+struct Held<'a> {
+    routes_by_host: BTreeMap<&'a str, Vec<(ServiceId, &'a RouteSpec)>>,
+    ports_by_number: BTreeMap<Option<u16>, Vec<(ServiceId, &'a PortSpec)>>,
+}
+
+impl<'a> Held<'a> {
+    fn new(services: impl Iterator<Item = &'a Service>) -> Self {
+        let mut held = Self { routes_by_host: BTreeMap::new(), ports_by_number: BTreeMap::new() };
+        for service in services {
+            for route in service.active_routes() {
+                held.routes_by_host.entry(&route.host).or_default().push((service.id, route));
+            }
+            for port in &service.endpoint.ports {
+                held.ports_by_number.entry(port.published).or_default().push((service.id, port));
+            }
+        }
+        held
+    }
+
+    /// Returns what `service` would take from the others.
+    fn incoming(&self, service: &Service) -> Traffic {
+        let takes_route = |route: &&RouteSpec| {
+            let held = self.routes_by_host.get(route.host.as_str());
+            let mut held = held.or_else(|| self.routes_by_host.get(wildcard(route)?.as_str())).into_iter().flatten();
+            held.clone().any(|(holder, _)| *holder != service.id)
+                && !held.any(|(holder, held)| *holder == service.id && held.has_same_name(route))
+        };
+        let takes_port = |port: &&PortSpec| {
+            let mut held = self.ports_by_number.get(&port.published).into_iter().flatten();
+            held.any(|(holder, held)| *holder != service.id && can_hand_over(held, port))
+        };
+
+        Traffic {
+            routes: service.spec.routes.iter().filter(takes_route).cloned().collect(),
+            ports: service.spec.ports.iter().filter(takes_port).cloned().collect(),
+        }
+    }
+
+    /// Returns what `service` has, but no longer declares.
+    fn dropped_by(&self, service: &Service) -> Traffic {
+        let names = BTreeSet::from_iter(service.spec.routes.iter().map(|route| (&route.host, &route.path)));
+        let routes = self.routes_by_host.values().flatten().filter(|(holder, _)| *holder == service.id);
+        let routes = routes.map(|(_, route)| *route).filter(|route| !names.contains(&(&route.host, &route.path)));
+
+        let ports = self.ports_by_number.values().flatten().filter(|(holder, _)| *holder == service.id);
+        let ports = ports.map(|(_, port)| *port).filter(|port| !service.spec.ports.contains(port));
+        Traffic { routes: routes.cloned().collect(), ports: ports.cloned().collect() }
+    }
+}
+
+/// Returns whether `port` takes the traffic of `held`, and both services can run meanwhile.
+pub(super) fn can_hand_over(held: &PortSpec, port: &PortSpec) -> bool {
+    ports_conflict(held, port) && held.mode == PublishMode::Ingress && port.mode == PublishMode::Ingress
+}
+
+fn wildcard(route: &RouteSpec) -> Option<String> {
+    route.host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
+}
+
+fn has_host(traffic: &Traffic, held: &RouteSpec) -> bool {
+    let covers = |route: &RouteSpec| held.host.starts_with('*') && wildcard(route).as_ref() == Some(&held.host);
+    traffic.routes.iter().any(|route| route.host == held.host || covers(route))
+}
+
+fn has_port(traffic: &Traffic, held: &PortSpec) -> bool {
+    traffic.ports.iter().any(|port| can_hand_over(held, port))
+}
+
+fn networks(spec: &ServiceSpec) -> BTreeSet<&str> {
+    spec.network.attachments().iter().map(|on| on.network.as_str()).collect()
+}

@@ -1,0 +1,32 @@
+//! Routes and published ports that a release moves from one service of a stack to another (ADR 83).
+
+use serde::{Deserialize, Serialize};
+
+use crate::{PortSpec, RouteSpec, Service};
+
+/// Routes and ingress ports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Traffic {
+    pub routes: Vec<RouteSpec>,
+    pub ports: Vec<PortSpec>,
+}
+
+impl Traffic {
+    /// Returns whether there are neither routes nor ports.
+    pub fn is_empty(&self) -> bool {
+        self.routes.is_empty() && self.ports.is_empty()
+    }
+}
+
+impl Service {
+    /// Returns whether the service will take over traffic once it works.
+    pub fn awaits_traffic(&self) -> bool {
+        !self.incoming.is_empty() && !self.retiring && !self.removing
+    }
+
+    /// Returns whether the service's update must succeed before others take over its traffic. They may forward the
+    /// traffic to its new revision.
+    pub fn delays_handover(&self) -> bool {
+        !self.outgoing.is_empty() && self.has_candidate() && !self.retiring && !self.removing
+    }
+}
