@@ -91,7 +91,7 @@ fn first_use(
     let may_spread = !is_shared || placement.max_replicas > 0;
     let may_add_copy = uses_all && may_spread;
     if !recorded.is_empty() && !may_add_copy {
-        return Some(affinity(state, &name, &recorded, &[]));
+        return Some(affinity(state, &name, &current_copies(state, placement, wanted, recorded), &[]));
     }
 
     // An operator may have created or restored the volume.
@@ -121,6 +121,30 @@ fn first_use(
         location: format!("its copy of volume {name} was given up, and it needs a node without another replica's copy"),
         remedy: "add such a node, or make one available to the task".into(),
     })
+}
+
+/// Narrows the copies that a slot may share with other services. Those of replicas that were scaled away are outdated,
+/// and only that of the first replica stays in use whatever the number of replicas.
+fn current_copies<'a>(
+    state: &State,
+    placement: &Placement,
+    wanted: &SlotVolume<'_>,
+    mut copies: Vec<&'a ClusterVolume>,
+) -> Vec<&'a ClusterVolume> {
+    let mut prefer = |is_better: &dyn Fn(&ClusterVolume, &VolumeUser) -> bool| {
+        let has_user = |copy: &&ClusterVolume| copy.users.iter().any(|user| is_better(copy, user));
+        if copies.iter().any(has_user) {
+            copies.retain(has_user);
+        }
+    };
+
+    prefer(&|_, user| user.slot <= 1 || state.service_named(&user.service).is_some_and(|it| it.has_slot(user.slot)));
+    if wanted.user().slot <= 1 {
+        prefer(&|copy, user| {
+            user.slot <= 1 && state.nodes.get(&copy.node).is_none_or(|it| placement.unmet(it).is_none())
+        });
+    }
+    copies
 }
 
 /// Returns the nodes whose copy belongs to other replicas than those that used the `lost` copy.

@@ -377,3 +377,15 @@ fn volume_of_the_rollback_target_stays_in_use() {
     mount_volumes(&mut world, &[]);
     assert!(world.state.volumes.get("data", node(1)).unwrap().id.is_some());
 }
+
+#[test]
+fn later_service_shares_the_copy_that_outlasts_scaling() {
+    for count in [1, 2] {
+        let mut world = with_database();
+        deploy(&mut world, [with_volumes("db", 2, &["data"])]);
+        deploy(&mut world, [with_volumes("db", count, &["data"])]);
+
+        deploy(&mut world, [("db", count), ("a", 1), ("b", 1)].map(|(key, count)| with_volumes(key, count, &["data"])));
+        assert_eq!(["a", "b"].map(|key| nodes(&world, key)).concat(), [Some(node(1)); 2]);
+    }
+}
