@@ -8,7 +8,7 @@ mod retarget;
 mod routes;
 mod shared;
 mod tracker;
-pub(crate) mod volumes;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

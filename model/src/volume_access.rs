@@ -1,8 +1,8 @@
 //! Which volumes are local to a node, and which of them allow only one writer per slot (ADR 80).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Mount, MountSource, ServiceSpec, VolumeSpec};
+use crate::{CACHE_VOLUME_LABEL, Mount, MountSource, Node, Service, ServiceSpec, TemplateContext, VolumeSpec};
 
 /// The label that lets a task write to a volume while its predecessor still does, if it is `true`. On a service, it
 /// applies to all volumes.
@@ -62,4 +62,33 @@ impl ServiceSpec {
     pub fn has_exclusive_volume(&self) -> bool {
         !has_shared_label(&self.labels) && self.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some())
     }
+}
+
+/// Returns the names on `node` of the volumes in which either revision of a global service keeps data. Compose projects
+/// have none, because their volumes follow Docker's rules.
+pub fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
+    if !service.spec.mode.is_global() || !service.spec.uses_rolling_updates() || service.removing {
+        return BTreeSet::new();
+    }
+
+    let context = |revision: &ServiceSpec| TemplateContext {
+        node_id: node.id.to_string(),
+        node_hostname: node.description.hostname.clone(),
+        service_id: service.id.to_string(),
+        service_name: service.spec.name.clone(),
+        service_labels: revision.labels.clone(),
+        task_slot: node.id.to_string(),
+        ..TemplateContext::default()
+    };
+    let revisions = [&service.spec, service.serving_spec()].into_iter();
+    revisions.flat_map(|revision| data_volumes(revision).map(move |name| context(revision).expand(name))).collect()
+}
+
+/// Returns the unexpanded names of the local volumes of `service` that are not caches.
+fn data_volumes(service: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let is_cache = |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
+    service.container.mounts.iter().filter_map(move |mount| {
+        let MountSource::Volume { name: Some(name), spec, .. } = &mount.source else { return None };
+        (spec.is_local() && !is_cache(&spec.labels) && !is_cache(&service.labels)).then_some(name.as_str())
+    })
 }

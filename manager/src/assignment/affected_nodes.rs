@@ -7,10 +7,10 @@ use api::tables::TableId;
 use imbl::ordmap::DiffItem;
 use model::{
     AttachmentSpec, Backend, Endpoint, Network, NetworkId, Node, NodeId, NodeState, Service, ServiceId, ServiceSpec,
-    Task, TaskId, TaskState, Traffic,
+    Task, TaskId, TaskState, Traffic, global_volumes,
 };
 
-use super::volumes::{global_users, global_volumes};
+use super::volumes::global_users;
 use super::{images, is_per_node, orphaned_addresses, peer, routes, visible_containers};
 use crate::state::{BRIDGE, State};
 

@@ -2,10 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{
-    CACHE_VOLUME_LABEL, ClusterVolume, MountSource, Node, NodeId, Service, ServiceSpec, TemplateContext, VolumeBinding,
-    VolumeId,
-};
+use model::{ClusterVolume, NodeId, VolumeBinding, VolumeId, global_volumes};
 
 use crate::state::State;
 
@@ -44,35 +41,6 @@ pub(super) fn global_users(state: &State, node: NodeId) -> BTreeMap<String, BTre
     users
 }
 
-/// Returns the names on `node` of the volumes in which either revision of a global service keeps data. Compose projects
-/// have none, because their volumes follow Docker's rules.
-pub(crate) fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
-    if !service.spec.mode.is_global() || !service.spec.uses_rolling_updates() || service.removing {
-        return BTreeSet::new();
-    }
-
-    let context = |revision: &ServiceSpec| TemplateContext {
-        node_id: node.id.to_string(),
-        node_hostname: node.description.hostname.clone(),
-        service_id: service.id.to_string(),
-        service_name: service.spec.name.clone(),
-        service_labels: revision.labels.clone(),
-        task_slot: node.id.to_string(),
-        ..TemplateContext::default()
-    };
-    let revisions = [&service.spec, service.serving_spec()].into_iter();
-    revisions.flat_map(|revision| data_volumes(revision).map(move |name| context(revision).expand(name))).collect()
-}
-
-/// Returns the unexpanded names of the local volumes of `service` that are not caches.
-fn data_volumes(service: &ServiceSpec) -> impl Iterator<Item = &str> {
-    let is_cache = |labels: &BTreeMap<String, String>| labels.get(CACHE_VOLUME_LABEL).is_some_and(|it| it == "true");
-    service.container.mounts.iter().filter_map(move |mount| {
-        let MountSource::Volume { name: Some(name), spec, .. } = &mount.source else { return None };
-        (spec.is_local() && !is_cache(&spec.labels) && !is_cache(&service.labels)).then_some(name.as_str())
-    })
-}
-
 /// Describes one volume. It contains no ID of a copy that is in use on another node, which a worker could claim.
 fn binding(state: &State, node: NodeId, name: &str) -> VolumeBinding {
     let is_used = |copy: &&ClusterVolume| services(state, copy).next().is_some();
@@ -106,7 +74,7 @@ fn predecessor(state: &State, copy: &ClusterVolume) -> Option<VolumeId> {
 
 #[cfg(test)]
 mod tests {
-    use model::{Mount, ServiceMode, VolumeSpec};
+    use model::{Mount, MountSource, ServiceMode, ServiceSpec, VolumeSpec};
 
     use super::*;
     use crate::assignment::AffectedNodes;

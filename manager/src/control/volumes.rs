@@ -8,7 +8,6 @@ use model::{ClusterVolume, MoveId, MovePhase, VolumeMove, VolumeUser};
 use tonic::Status;
 
 use super::{ControlApi, parse};
-use crate::assignment::volumes::global_volumes;
 use crate::grpc_status::to_status;
 use crate::scheduler::volume_move::prepare;
 use crate::state::{Command, State};
@@ -36,7 +35,7 @@ fn global_copies(state: &State) -> Vec<api::types::ClusterVolume> {
     let mut copies = Vec::new();
     for service in state.services.values().filter(|service| service.spec.mode.is_global()) {
         for node in state.nodes.values() {
-            for name in global_volumes(service, node).intersection(&node.description.volumes) {
+            for name in model::global_volumes(service, node).intersection(&node.description.volumes) {
                 let mut copy = ClusterVolume::new(name.clone(), node.id, node.name());
                 copy.users.insert(VolumeUser { service: service.spec.name.clone(), slot: 0 });
                 copies.push(copy.into());

@@ -236,6 +236,12 @@ impl Draft<'_> {
         }
     }
 
+    /// Returns the volumes in which global services have data on `node`. No slot is bound to them.
+    fn global_data(&self, node: &Node) -> Vec<String> {
+        let names = self.state.services.values().flat_map(|service| model::global_volumes(service, node));
+        names.filter(|name| node.description.volumes.contains(name)).collect()
+    }
+
     /// Removes a node at a user's request, and applies `policy` to the records of its volumes.
     pub(super) fn remove_node_and_volumes(
         &mut self,
@@ -245,11 +251,12 @@ impl Draft<'_> {
     ) -> Result<(), ApplyError> {
         let node = self.state.nodes.get(&id).map(Node::name).unwrap_or_default();
         let singleton = self.state.leased_tasks_on(id).next().map(|task| task.name.clone());
+        let of_global = self.state.nodes.get(&id).map(|node| self.global_data(node)).unwrap_or_default();
         self.remove_node(id, force)?;
         self.fail_moves_to(id)?;
         let volumes: Vec<String> = self.state.volumes.on(id).map(|volume| volume.name.clone()).collect();
         let used = self.state.volumes.on(id).filter(|volume| self.state.is_volume_in_use(volume));
-        let used: Vec<String> = used.map(|volume| volume.name.clone()).collect();
+        let used = Vec::from_iter(BTreeSet::from_iter(used.map(|volume| volume.name.clone()).chain(of_global)));
 
         match policy {
             NodeVolumes::Protect if !used.is_empty() => Err(ApplyError::NodeHasVolumes { node, volumes: used }),
