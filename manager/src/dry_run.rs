@@ -138,7 +138,7 @@ pub fn dry_run(
         if !commands.is_empty() {
             apply(&mut draft, &Entry::new(now, commands))?;
         }
-        if draft.version == version && !is_due {
+        if draft.version == version && !is_due && !remove_retiring(&mut draft, stack, now)? {
             if !std::mem::take(&mut awaits_deadline) {
                 break;
             }
@@ -155,6 +155,14 @@ pub fn dry_run(
     let services = service_diff::diff_services(state, &declared, &draft, &touched);
     let warnings = crate::volume_warnings::between(state, &declared);
     Ok(DryRunResult { steps, services, restored, interrupted, warnings })
+}
+
+/// Removes the services that have left the stack, as the success of its release would. Returns whether there were any.
+fn remove_retiring(draft: &mut State, stack: &str, now: Timestamp) -> Result<bool, ApplyError> {
+    let retiring = draft.services_of_stack(stack).filter(|service| service.retiring && !service.removing);
+    let commands = retiring.map(|it| Command::WithdrawService { service: it.id, expected_version: it.meta.version });
+    let entry = Entry::new(now, commands.collect());
+    Ok(!apply(draft, &entry)?.is_empty())
 }
 
 /// Returns the names of those `services` that have a serving task in `before`, but none in `after`. Ignores jobs.

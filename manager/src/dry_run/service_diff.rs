@@ -280,6 +280,10 @@ mod tests {
         let rest = stack([rolling("db", |_| ())]);
         let pruned = world.apply_command(rest, |apply| apply.remove_orphans = true);
         assert_eq!(summarize(&world, pruned), ["shop-web Removed [] [\"Stopped 1-0\"] kept 0"]);
+
+        let updated = stack([rolling("db", |update| update.parallelism = 2)]);
+        let pruned = world.apply_command(updated, |apply| apply.remove_orphans = true);
+        assert_eq!(summarize(&world, pruned)[1], "shop-web Removed [] [\"Stopped 1-0\"] kept 0");
     }
 
     #[test]
