@@ -56,6 +56,7 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
             (may_retry && is_swarm).then_some(backoff.max(policy.delay.unwrap_or_default()))
         }
         (Ready | Running, Failed) if was_unhealthy(task) => may_retry.then_some(after_exit),
+        (Running, Failed) if restarts && is_swarm && has_missed_dependency(state, service, task) => Some(after_exit),
         // The node has already restarted the container as often as the restart policy allows.
         (Ready | Running, Failed | Complete) => None,
 
@@ -79,6 +80,21 @@ pub fn attempts_after(task: &Task) -> u32 {
     let is_blameless =
         matches!((task.desired, task.status.state), (_, TaskState::Orphaned) | (TaskState::Ready, TaskState::Shutdown));
     consecutive_failures(task).saturating_add(u32::from(!is_blameless))
+}
+
+/// Returns whether a service that the task needs has become available since the task's last attempt began. After a
+/// reboot, all containers start together, and a client may use up its attempts before its database is ready.
+fn has_missed_dependency(state: &State, service: &Service, task: &Task) -> bool {
+    let find = |key: &String| state.service_of_stack(&service.spec.stack.as_ref()?.stack, key);
+    let needed = service.spec.depends_on.keys().filter_map(find).filter(|other| !state.is_one_off(other));
+    let is_newer = |other: &Task| {
+        let since = other.meta.updated_at;
+        since > task.meta.created_at && since.plus(last_run(task)) > task.meta.updated_at
+    };
+
+    let mut tasks = needed.flat_map(|other| state.tasks_of(other.id));
+    let has_exited = task.status.error.is_none() && !state.is_one_off(service);
+    has_exited && tasks.any(|other| other.is_live() && other.status.is_serving() && is_newer(other))
 }
 
 /// Returns whether the task keeps crashing on its node, would be restarted there forever, and could run elsewhere.
