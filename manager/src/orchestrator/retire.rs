@@ -1,10 +1,13 @@
 //! Ends a release of a stack: moves traffic to the services that work, and removes those that have left (ADR 83).
 
+use std::collections::BTreeMap;
+
 use model::{Service, Task, TaskState, Timestamp};
 
 use super::slots::DesiredSlots;
 use super::task::{is_available, remove};
 use super::{Plan, dependencies, reaper};
+use crate::scheduler;
 use crate::state::{Command, State};
 
 /// Gives a service its incoming traffic once it works, or removes a retiring one once the release has succeeded.
@@ -15,7 +18,7 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Pl
 
     if service.retiring {
         let is_ready = |other: &Service| !other.awaits_traffic() && works(state, other, |_| true);
-        if members.all(is_ready) && state.has_converged(&member.stack) {
+        if members.all(is_ready) && state.has_converged(&member.stack) || takes_needed_room(state, service) {
             plan.commands.push(Command::WithdrawService { service: service.id, expected_version });
         }
     } else if service.awaits_traffic() && !service.has_candidate() {
@@ -24,6 +27,23 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Pl
             plan.commands.push(Command::TakeOverTraffic { service: service.id, expected_version });
         }
     }
+}
+
+/// Returns whether a task of the stack fits on a node only once those of the `retiring` service have stopped.
+fn takes_needed_room(state: &State, retiring: &Service) -> bool {
+    let is_declared = |other: &Service| !other.retiring && other.spec.owning_stack() == retiring.spec.owning_stack();
+    let waiting = state.unassigned_tasks().filter(|task| state.services.get(&task.service).is_some_and(is_declared));
+
+    BTreeMap::from_iter(waiting.map(|task| (task.service, task))).into_values().any(|task| {
+        let mut stopped =
+            Vec::from_iter(state.tasks_in_slot(task.service, task.slot_key()).filter(|it| it.id != task.id));
+        if scheduler::check_fit(state, task, &stopped).is_ok() {
+            return false;
+        }
+
+        stopped.extend(state.tasks_of(retiring.id));
+        scheduler::check_fit(state, task, &stopped).is_ok()
+    })
 }
 
 /// Returns whether the service has a steady task that serves or has done its work, or needs none. A new service has no

@@ -101,3 +101,18 @@ fn renamed_migration_does_not_overlap_its_predecessor() {
     end_migration(&mut world, 0);
     world.up(stack([renamed])).unwrap();
 }
+
+#[test]
+fn pruned_service_gives_up_its_reservation_only_if_that_is_needed() {
+    for (divisor, stays) in [(2, true), (1, false)] {
+        let reserving = |key| {
+            let mut spec = named(key);
+            spec.container.resources.reservations.memory = crate::test_fixture::description().memory / divisor;
+            spec
+        };
+        let mut world = running(1, reserving("web"));
+        world.up_with(stack([reserving("next")]), |apply| apply.remove_orphans = true).unwrap();
+        world.reconcile();
+        assert_eq!(world.service("web").removing, !stays);
+    }
+}

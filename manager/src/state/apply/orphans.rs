@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{Mount, MountSource, NetworkMode, PortSpec, Reservations, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+use model::{Mount, MountSource, NetworkMode, PortSpec, SHARED_VOLUME_LABEL, Service, ServiceSpec};
 
 use super::conflicts::{fixed_addresses, ports_conflict};
 use super::handover::can_hand_over;
@@ -122,9 +122,6 @@ fn check_not_migrating(before: &State, orphan: &Service) -> Result<(), ApplyErro
 /// Returns whether `new` cannot, or must not, start while the orphan runs.
 fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
     let known = before.service_named(&new.name).filter(|service| service.wants_containers());
-    let reserved = |spec: &ServiceSpec| (spec.mode, spec.container.resources.reservations.clone());
-    let reserves = |spec: &ServiceSpec| spec.container.resources.reservations != Reservations::default();
-    let needs_room = reserves(new) && known.is_none_or(|known| reserved(&known.spec) != reserved(new));
 
     let proxy = before.proxy_ports();
     let blocks_proxy = |one: &ServiceSpec, other: &ServiceSpec| {
@@ -143,13 +140,7 @@ fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
         let shared = known.map(|known| overlap(old, &known.spec)).unwrap_or_default();
         let is_rival = !overlap(old, new).is_subset(&shared);
 
-        has_port
-            || has_address
-            || has_name
-            || is_rival
-            || blocks_proxy(old, new)
-            || blocks_proxy(new, old)
-            || needs_room && reserves(old)
+        has_port || has_address || has_name || is_rival || blocks_proxy(old, new) || blocks_proxy(new, old)
     })
 }
 
