@@ -10,6 +10,8 @@ use crate::{Error, types};
 pub const TASKS_MAX: usize = 4000;
 /// The maximum length of a name in bytes.
 pub const NAME_MAX: usize = 100;
+/// The maximum number of volumes that are reported for a task.
+const VOLUMES_MAX: usize = 16;
 
 /// A task that a node still wants to run, or that has completed there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +27,18 @@ pub struct HeldTask {
     pub desired: TaskState,
     /// The number of restart requests that the node has received.
     pub restarts: u32,
+    /// The digests of the names of its first local volumes.
+    pub volumes: Vec<u32>,
+}
+
+impl HeldTask {
+    /// Returns the volume of `earlier` in whose place this task mounts another one, if any.
+    pub fn replaced_volume<'a>(&self, earlier: &'a Task) -> Option<&'a str> {
+        let mut names = earlier.volumes.keys().map(String::as_str);
+        let has_other = self.volumes.iter().any(|own| names.clone().all(|name| name_digest(name) != *own));
+        let is_known = has_other && self.volumes.len() < VOLUMES_MAX;
+        names.find(|name| is_known && !self.volumes.contains(&name_digest(name)))
+    }
 }
 
 /// Returns the report of a node with these assignments.
@@ -38,6 +52,7 @@ pub fn report(assigned: &Assignments, is_complete: impl Fn(TaskId) -> bool) -> V
         spec_digest: spec_digest(&task.spec),
         desired: task.desired,
         restarts: u32::try_from(task.intent.restarts).unwrap_or(u32::MAX),
+        volumes: task.volumes.keys().take(VOLUMES_MAX).map(|name| name_digest(name)).collect(),
     };
 
     assigned.tasks.values().map(|task| &**task).filter(is_held).take(TASKS_MAX).map(summarize).collect()
@@ -45,12 +60,20 @@ pub fn report(assigned: &Assignments, is_complete: impl Fn(TaskId) -> bool) -> V
 
 /// Returns a number that identifies a spec. Its version does not, because a restore makes versions repeat.
 pub fn spec_digest(spec: &TaskSpec) -> u64 {
-    let digest = ring::digest::digest(&ring::digest::SHA256, &types::TaskSpec::from(spec.clone()).encode_to_vec());
+    digest(&types::TaskSpec::from(spec.clone()).encode_to_vec())
+}
+
+fn name_digest(name: &str) -> u32 {
+    digest(name.as_bytes()) as u32
+}
+
+fn digest(data: &[u8]) -> u64 {
+    let digest = ring::digest::digest(&ring::digest::SHA256, data);
     u64::from_le_bytes(digest.as_ref().first_chunk().copied().unwrap_or_default())
 }
 
 impl From<HeldTask> for types::HeldTask {
-    fn from(HeldTask { id, service, slot, name, spec_digest, desired, restarts }: HeldTask) -> Self {
+    fn from(HeldTask { id, service, slot, name, spec_digest, desired, restarts, volumes }: HeldTask) -> Self {
         Self {
             id: id.to_string(),
             service: service.to_string(),
@@ -59,6 +82,7 @@ impl From<HeldTask> for types::HeldTask {
             spec_digest,
             desired: desired as u32,
             restarts,
+            volumes,
         }
     }
 }
@@ -67,7 +91,7 @@ impl TryFrom<types::HeldTask> for HeldTask {
     type Error = Error;
 
     fn try_from(task: types::HeldTask) -> Result<Self, Error> {
-        let types::HeldTask { id, service, slot, name, spec_digest, desired, restarts } = task;
+        let types::HeldTask { id, service, slot, name, spec_digest, desired, restarts, volumes } = task;
         let state = u16::try_from(desired).ok().and_then(TaskState::from_number);
 
         Ok(Self {
@@ -78,6 +102,7 @@ impl TryFrom<types::HeldTask> for HeldTask {
             spec_digest,
             desired: state.ok_or_else(|| Error::Invalid { field: "held_task.desired", value: desired.to_string() })?,
             restarts,
+            volumes: volumes.into_iter().take(VOLUMES_MAX).collect(),
         })
     }
 }

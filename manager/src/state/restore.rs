@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use imbl::OrdSet;
-use model::{Availability, ClusterVolume, Node, NodeId, NodeState, Timestamp};
+use model::{Availability, ClusterVolume, Node, NodeId, NodeState, Service, TaskState, Timestamp};
 
 use super::State;
 
@@ -70,6 +70,16 @@ impl State {
         self.restore.unreported.iter().filter_map(|id| self.nodes.get(id)).any(|node| node.state == NodeState::Ready)
     }
 
+    /// Returns whether a service has yet to show that its image is available.
+    pub fn is_preparing_tasks(&self) -> bool {
+        let starts_now = |it: &&Service| it.wants_containers() && !it.spec.mode.is_job() && !it.spec.needs_lease();
+        self.services.values().filter(starts_now).any(|service| {
+            let mut live = self.tasks_of(service.id).filter(|task| task.is_live());
+            let had_tasks = self.tasks_of(service.id).next().is_some();
+            had_tasks && live.all(|task| task.node.is_some() && task.status.state < TaskState::Ready)
+        })
+    }
+
     /// Returns the volumes in use of which a node has a spare copy that may be newer than the restored records. Only a
     /// copy on which a task has run has an identity. Any worker can claim one, so the result is for display only.
     pub fn volume_conflicts(&self) -> BTreeSet<&String> {
@@ -91,6 +101,15 @@ impl State {
     /// Describes how the cluster differs from the restored backup, one line for each finding.
     pub fn restore_differences(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(self.restore.differences.iter().cloned());
+
+        for service in self.services.values() {
+            let rejected = self.tasks_of(service.id).filter(|task| task.status.state == TaskState::Rejected);
+            let error =
+                rejected.filter(|task| task.meta.created_at >= self.restore.at).find_map(|it| it.status.error.as_ref());
+            let name = &service.spec.name;
+            lines
+                .extend(error.map(|it| format!("service {name}: cannot start ({it}); deploy its current version now")));
+        }
 
         let inactive = self.nodes.values().filter(|node| node.spec.availability != Availability::Active);
         for node in inactive.filter(|node| !self.has_left(node)) {

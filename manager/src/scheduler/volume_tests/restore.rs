@@ -97,3 +97,46 @@ fn operator_decides_about_drained_nodes_before_the_restore() {
     run(&mut world, Command::RebuildTasks { node: node(9), tasks: Vec::new() });
     assert_eq!(nodes(&world, "db"), [Some(node(1))]);
 }
+
+#[test]
+fn database_does_not_return_to_a_volume_that_a_later_release_has_replaced() {
+    let mut world = swarm();
+    set_availability(&mut world, 9, Availability::Pause);
+    let backup = world.state.clone();
+    deploy(&mut world, [with_volumes("db", 1, &["newer"])]);
+
+    restore(&mut world, &backup);
+    run(&mut world, Command::RebuildTasks { node: node(9), tasks: Vec::new() });
+    assert_eq!(world.task("db").status.state, TaskState::Failed);
+    assert!(world.state.restore_differences().concat().contains("in place of data"));
+
+    deploy(&mut world, [with_volumes("db", 1, &["newer"])]);
+    assert!(world.live("db")[0].status.is_serving());
+}
+
+#[test]
+fn restore_names_a_service_whose_image_is_gone() {
+    let mut world = swarm();
+    let backup = world.state.clone();
+    redeploy(&mut world);
+
+    restore(&mut world, &backup);
+    world.apply([Command::RebuildTasks { node: node(9), tasks: Vec::new() }]);
+    assert!(world.state.is_preparing_tasks());
+
+    world.reconcile();
+    world.report(&world.live("db")[0], TaskState::Rejected, |status| status.error = Some("no such image".into()));
+    assert!(!world.state.is_preparing_tasks());
+    assert!(world.state.restore_differences().concat().contains("no such image"));
+}
+
+#[test]
+fn node_with_the_data_of_a_global_service_is_protected() {
+    let mut world = swarm();
+    deploy(&mut world, [ServiceSpec { mode: model::ServiceMode::Global, ..with_volumes("agent", 1, &["own"]) }]);
+    report_volumes(&mut world, 9, &["own"]);
+
+    let remove = |volumes| [Command::RemoveNode { node: node(9), force: true, volumes }];
+    assert!(matches!(world.try_apply(remove(NodeVolumes::Protect)), Err(ApplyError::NodeHasVolumes { .. })));
+    world.apply(remove(NodeVolumes::Abandon));
+}

@@ -103,7 +103,7 @@ impl Draft<'_> {
 
             match same.copied().or_else(|| take_successor(task, &mut unknown)) {
                 Some(held) => self.adopt_held_task(task, held),
-                None => self.settle_missing_task(service, task, &host),
+                None => self.settle_missing_task(service, task, &host, held),
             }
         }
 
@@ -118,6 +118,9 @@ impl Draft<'_> {
             let is_changed = recorded.is_some_and(|task| spec_digest(&task.spec) != held.spec_digest);
             let what = if is_changed { "another version" } else { "a task that is not in the backup" };
             self.note(service, &format!("{host} runs {what}, which is removed"));
+            if let Some(volume) = recorded.filter(|it| it.slot == held.slot).and_then(|it| held.replaced_volume(it)) {
+                self.note(service, &format!("volume {volume} may be outdated, because {host} uses another one"));
+            }
         }
 
         // A task that was pending in the backup may have started since, with addresses that the backup does not know.
@@ -154,12 +157,22 @@ impl Draft<'_> {
     }
 
     /// Handles a task that was live in the backup, and that its node has given up since.
-    fn settle_missing_task(&mut self, service: &Service, task: &Task, host: &str) {
+    fn settle_missing_task(&mut self, service: &Service, task: &Task, host: &str, held: &[HeldTask]) {
+        let mut successors = held.iter().filter(|it| it.service == task.service && it.slot == task.slot);
+
         if task.status.state.is_terminal() || task.intent.stopped {
             // The node starts neither.
         } else if is_one_off(&self.state, service) {
             self.fail_without_result(task, "the cluster was restored from a backup");
             self.note(service, &format!("the result of its task on {host} is unknown, and counts as a failure"));
+        } else if let Some(volume) = successors.find_map(|it| it.replaced_volume(task)) {
+            let reason = format!(
+                "a later version on {host} uses another volume in place of {volume}, so it does not start. Deploy that \
+                 version, or return to the older data with `orca service update --force {}`",
+                service.spec.name
+            );
+            self.note(service, &reason);
+            self.fail(task, reason);
         } else {
             self.vacate_slot(service, task.id);
             self.note(service, &format!("a task of the backup no longer runs on {host}, and is replaced"));
@@ -168,8 +181,11 @@ impl Draft<'_> {
 
     /// Ends a task that may have run, so that its node does not start it again.
     fn fail_without_result(&mut self, task: &Task, cause: &str) {
-        let error = Some(format!("its result is unknown, because {cause}"));
-        let status = TaskStatus { state: TaskState::Failed, at: self.now, error, ..task.status.clone() };
+        self.fail(task, format!("its result is unknown, because {cause}"));
+    }
+
+    fn fail(&mut self, task: &Task, error: String) {
+        let status = TaskStatus { state: TaskState::Failed, at: self.now, error: Some(error), ..task.status.clone() };
         self.put_task(Task { status, ..task.clone() });
     }
 
