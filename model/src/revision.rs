@@ -10,12 +10,42 @@ pub struct Revision {
     pub spec: ServiceSpec,
     /// The `spec_version` of the revision's tasks. Those that remain need not be recreated on rollback.
     pub spec_version: u64,
+    pub outcome: RevisionOutcome,
+}
+
+/// Why a revision is no longer the newest.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RevisionOutcome {
+    /// Another revision was deployed.
+    #[default]
+    Replaced,
+    /// It was replaced while the service had no replicas, so it serves again until its successor has worked.
+    Standby,
+    /// It was rolled back before it had succeeded, so it is no target for a rollback.
+    Rejected,
+}
+
+impl Revision {
+    /// Creates the record of a revision that another one has replaced.
+    pub fn new(spec: ServiceSpec, spec_version: u64) -> Self {
+        Self { spec, spec_version, outcome: RevisionOutcome::Replaced }
+    }
 }
 
 impl Service {
     /// Returns the revision that serves while `spec` is a candidate, or `None` if `spec` itself serves.
     pub fn serving(&self) -> Option<&Revision> {
         self.previous.as_deref().filter(|_| self.is_candidate)
+    }
+
+    /// Like [`serving`](Self::serving), but also returns a revision that is on standby.
+    pub fn fallback(&self) -> Option<&Revision> {
+        self.previous.as_deref().filter(|previous| self.is_candidate || previous.outcome == RevisionOutcome::Standby)
+    }
+
+    /// Returns whether there is a revision that a rollback may restore.
+    pub fn can_roll_back(&self) -> bool {
+        self.previous.as_ref().is_some_and(|previous| previous.outcome != RevisionOutcome::Rejected)
     }
 
     /// Returns whether `spec` has yet to succeed, so that an earlier revision serves.

@@ -168,6 +168,7 @@ enums! {
     FailureAction { Pause, Continue, Rollback }
     UpdateOrder { StopFirst, StartFirst }
     Promotion { Auto, Manual }
+    RevisionOutcome { Replaced, Standby, Rejected }
     CanaryPhase { Starting, Observing, Waiting, Inconclusive, Promoted, Failed, Aborted }
     UpdateState { Updating, Paused, Completed, RollbackStarted, RollbackPaused, RollbackCompleted }
     ContainerPhase { Created, Running, Paused, Restarting, Exited, Removing, Dead }

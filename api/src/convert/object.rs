@@ -182,16 +182,17 @@ impl TryFrom<types::LocalState> for model::LocalState {
 }
 
 impl From<model::Revision> for types::Revision {
-    fn from(model::Revision { spec, spec_version }: model::Revision) -> Self {
-        Self { spec: Some(spec.into()), spec_version }
+    fn from(model::Revision { spec, spec_version, outcome }: model::Revision) -> Self {
+        Self { spec: Some(spec.into()), spec_version, outcome: outcome.number() }
     }
 }
 
 impl TryFrom<types::Revision> for model::Revision {
     type Error = Error;
 
-    fn try_from(types::Revision { spec, spec_version }: types::Revision) -> Result<Self, Error> {
-        Ok(Self { spec: required(spec, "previous.spec")?, spec_version })
+    fn try_from(types::Revision { spec, spec_version, outcome }: types::Revision) -> Result<Self, Error> {
+        let outcome = WireEnum::from_number("previous.outcome", outcome)?;
+        Ok(Self { spec: required(spec, "previous.spec")?, spec_version, outcome })
     }
 }
 

@@ -32,17 +32,13 @@ pub fn applicable(service: &Service) -> Vec<&'static str> {
     let spec = &service.spec;
     let (has_tasks, has_canary) = (spec.mode.slots() != Some(0), service.stable().is_some());
     let phase = service.canary().map(|canary| canary.phase);
-    // The managers refuse to roll back to a rejected canary.
-    let was_rejected = phase.is_some_and(|phase| phase.is_rejected());
-    let has_previous =
-        service.previous.as_ref().is_some_and(|it| !was_rejected || it.spec_version <= service.spec_version);
     let actions = [
         ("promote", has_canary && phase.is_some_and(|phase| phase.is_observed())),
         ("abort", has_canary),
         ("run", spec.mode.is_job() && has_tasks),
         ("scale", !spec.mode.is_global()),
         ("restart", !spec.mode.is_job() && has_tasks && !has_canary),
-        ("rollback", has_previous && !has_canary),
+        ("rollback", service.can_roll_back() && !has_canary),
     ];
     let is_managed = service.removing || spec.step_of.is_some();
     actions.into_iter().filter(|(_, applies)| *applies && !is_managed).map(|(name, _)| name).collect()

@@ -16,7 +16,7 @@ fn with_canary(phase: CanaryPhase) -> Service {
     let service = web(ServiceMode::default());
     let canary = Some(Box::new(CanaryStatus { phase, ..CanaryStatus::default() }));
     let update = Some(UpdateStatus { canary, ..UpdateStatus::started(UpdateState::Updating, Timestamp(1)) });
-    let previous = Some(Box::new(Revision { spec: service.spec.clone(), spec_version: 1 }));
+    let previous = Some(Box::new(Revision::new(service.spec.clone(), 1)));
     Service { update, previous, is_candidate: true, spec_version: 2, ..service }
 }
 

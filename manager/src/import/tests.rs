@@ -43,7 +43,7 @@ fn description_shows_privileges_and_hides_secret_values() {
     let mut projects = shop().state.projects();
     projects.networks[0].spec.attachable = true;
     let web = &mut projects.services[0];
-    web.previous = Some(Box::new(Revision { spec: web.spec.clone(), spec_version: 0 }));
+    web.previous = Some(Box::new(Revision::new(web.spec.clone(), 0)));
     let container = &mut web.spec.container;
     (container.image, container.privileged) = ("web\u{1b}[2J\nSecrets:".into(), true);
     (container.cap_add, container.pid) = (vec!["SYS_ADMIN".into()], model::PidMode::Host);
@@ -104,7 +104,7 @@ fn prune_drops_leftover_objects() {
     let mut stale = valid.services[0].spec.clone();
     stale.container.secrets = vec![secret_file("deleted")];
     projects.releases.push(Release { stack: STACK.into(), services: vec![stale.clone()], ..Release::default() });
-    projects.services[0].previous = Some(Box::new(Revision { spec: stale, spec_version: 0 }));
+    projects.services[0].previous = Some(Box::new(Revision::new(stale, 0)));
     projects.services.push(model::Service { removing: true, ..valid.services[0].clone() });
     projects.services[0].spec.placement.constraints.push(format!("node.id=={}", node(8)).parse().unwrap());
     prune::prune(&mut projects);

@@ -31,7 +31,7 @@ pub fn reap_tasks<'a>(state: &State, service: &Service, tasks: impl Iterator<Ite
     for tasks in by_slot.values_mut().filter(|tasks| tasks.len() > history_limit) {
         tasks.sort_by_key(|task| (std::cmp::Reverse(task.meta.created_at), task.id));
         // The last writer shows whether the slot may go back to the serving revision.
-        let writer = service.serving().and_then(|serving| last_writer(&serving.spec, tasks.iter().copied()));
+        let writer = service.fallback().and_then(|serving| last_writer(&serving.spec, tasks.iter().copied()));
         let excess = tasks.iter().skip(history_limit).filter(|task| writer.is_none_or(|writer| writer.id != task.id));
         plan.commands.extend(excess.map(|task| delete(task)));
     }

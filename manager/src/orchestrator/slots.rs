@@ -150,9 +150,9 @@ pub fn replicas_among<'a>(
     tasks_by_slot.into_iter().map(|(key, tasks)| Slot::new(state, service, key, tasks)).collect()
 }
 
-/// Returns whether a task of a global service must stay in the history when its node loses its slot. If the node gets
-/// the slot back, the history shows which revision wrote its volumes last.
+/// Returns whether a task must stay in the history when its slot is given up. If the slot comes back, the history shows
+/// which revision wrote its volumes last.
 fn must_remember(state: &State, service: &Service, task: &Task) -> bool {
-    let may_return = task.pinned_node.is_some_and(|node| state.nodes.contains_key(&node));
-    may_return && service.serving().is_some_and(|serving| serving.spec.has_exclusive_volume())
+    let may_return = task.pinned_node.is_none_or(|node| state.nodes.contains_key(&node));
+    may_return && service.fallback().is_some_and(|serving| serving.spec.has_exclusive_volume())
 }

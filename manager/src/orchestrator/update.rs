@@ -182,7 +182,7 @@ pub fn set_status(service: &Service, status: UpdateStatus) -> Command {
 /// Returns the command that applies the failure action: a rollback if one is wanted and possible, or else a pause.
 pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: String) -> Command {
     // An older migration must not run again.
-    let may_roll_back = !update.state.is_rollback() && service.previous.is_some() && !state.is_one_off(service);
+    let may_roll_back = !update.state.is_rollback() && service.can_roll_back() && !state.is_one_off(service);
     if may_roll_back && service.active_config().failure_action == FailureAction::Rollback {
         let expected_version = service.meta.version;
         return Command::RollbackService { service: service.id, failed: Some(reason), expected_version };

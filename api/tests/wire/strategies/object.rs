@@ -94,7 +94,8 @@ prop_compose! {
         let incoming = Traffic { routes: spec.routes.clone(), ports: Vec::new() };
         let outgoing = Traffic { routes: Vec::new(), ports: ports.clone() };
         let endpoint = Endpoint { vips, ports };
-        let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version }));
+        let outcome = if retiring { RevisionOutcome::Rejected } else { RevisionOutcome::Standby };
+        let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version, outcome }));
         Service {
             runs, retiring, incoming, outgoing, is_candidate, started_version,
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,

@@ -5,6 +5,7 @@ mod canary;
 mod compose;
 mod depends;
 mod eviction;
+mod fallback;
 mod global;
 mod handover;
 mod jobs;

@@ -37,7 +37,7 @@ impl Draft<'_> {
         }
         // A promoted version is the new baseline, unless its rolling update has failed.
         if before.is_promoting() {
-            after.previous = Some(Box::new(Revision { spec: before.spec.clone(), spec_version: before.spec_version }));
+            after.previous = Some(Box::new(Revision::new(before.spec.clone(), before.spec_version)));
         }
         after
     }
@@ -86,17 +86,6 @@ pub(super) fn rolled_back(service: &Service, failed: Option<&str>) -> Option<Box
     let canary = service.stable().and(service.canary())?.clone();
     let phase = if failed.is_some() { CanaryPhase::Failed } else { CanaryPhase::Aborted };
     Some(Box::new(CanaryStatus { phase, reason: failed.unwrap_or("requested by a user").into(), ..canary }))
-}
-
-/// Rejects a rollback to a rejected canary. A user who reacts just after the automatic rollback would otherwise deploy
-/// the bad version to every replica.
-pub(super) fn check_rollback(service: &Service) -> Result<(), ApplyError> {
-    let is_newer = service.previous.as_ref().is_some_and(|previous| previous.spec_version > service.spec_version);
-    if is_newer && service.canary().is_some_and(|canary| canary.phase.is_rejected()) {
-        let reason = "the canary was already rolled back. To try that version again, deploy it again";
-        return Err(refusal(&service.spec, reason));
-    }
-    Ok(())
 }
 
 /// Checks that the stable tasks keep working during the service's canary release, and that their routes fit the canary.

@@ -8,7 +8,7 @@ use model::{Release, Service, ServiceId, ServiceSpec, TaskState, UpdateState, Up
 use super::handover::Unclaimed;
 use super::stack::{ChangedObjects, check_owner, keep_replicas, recreation};
 use super::{ApplyError, Draft};
-use crate::state::{IdSource, Recreate, State};
+use crate::state::{Event, IdSource, Recreate, State};
 
 /// Number of releases retained per stack, including the current one.
 pub(super) const MAX_RELEASES: usize = 10;
@@ -48,7 +48,14 @@ impl Draft<'_> {
         }
         releases.push_back(Arc::new(release));
         if releases.len() > MAX_RELEASES {
-            releases.pop_front();
+            // Failed releases must not push out the last one that worked.
+            let is_last_good = releases.iter().rposition(|release| release.converged) == Some(0);
+            releases.remove(usize::from(is_last_good));
+        }
+
+        // An entry without events is discarded, and after a rollback the services may already be as declared.
+        if self.events.is_empty() {
+            self.events.extend(self.state.services_of_stack(&stack).next().map(|service| Event::Service(service.id)));
         }
         self.state.releases.insert(stack, releases);
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    Availability, ContainerPhase, Node, NodeState, RestartCondition, Revision, Service, ServiceId, ServiceMode,
-    ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
+    Availability, ContainerPhase, Node, NodeState, RestartCondition, Revision, RevisionOutcome, Service, ServiceId,
+    ServiceMode, ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
 };
 
 use super::scale_down::slots_after;
@@ -14,9 +14,15 @@ use crate::state::{Event, Recreate};
 impl Draft<'_> {
     /// Returns the service with a new spec. `recreate` says whether its containers differ (`Changed`), must be replaced
     /// for another reason (`Force`), or stay (`Never`).
-    pub(super) fn with_new_spec(&mut self, before: Service, spec: ServiceSpec, recreate: Recreate) -> Service {
+    pub(super) fn with_new_spec(&mut self, mut before: Service, spec: ServiceSpec, recreate: Recreate) -> Service {
         if !spec.uses_rolling_updates() {
             return self.with_compose_spec(before, spec, recreate != Recreate::Never);
+        }
+
+        // A revision that has never had a replica becomes a candidate again.
+        if !before.is_candidate && before.fallback().is_some() {
+            before.is_candidate = true;
+            before.update = Some(self.start_update(before.id, UpdateState::Updating));
         }
 
         let is_new = recreate != Recreate::Never
@@ -115,7 +121,7 @@ impl Draft<'_> {
             && replicas.any(|task| self.is_displaced(task, spec))
     }
 
-    /// Rejects constraints that would stop every task of a global service, and start none.
+    /// Rejects constraints that would stop every task of a global service, and start none that has its data.
     pub(super) fn check_global_placement(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
         let is_guarded =
             spec.mode == ServiceMode::Global && spec.uses_rolling_updates() && spec.min_available != Some(0);
@@ -124,18 +130,38 @@ impl Draft<'_> {
         let Some(before) = self.state.service_named(&spec.name).filter(is_changed) else { return Ok(()) };
 
         let is_eligible = |node: &Node| {
+            let volumes = model::global_volumes(before, node);
             node.state != NodeState::Down
                 && node.spec.availability != Availability::Drain
                 && spec.placement.unmet(node).is_none()
+                && (volumes.is_empty() || !volumes.is_disjoint(&node.description.volumes))
         };
-        let serves = self.state.tasks_of(before.id).any(|task| task.is_live() && task.status.is_serving());
-        if !serves || self.state.nodes.values().any(is_eligible) {
+        let serving = || self.state.tasks_of(before.id).filter(|task| task.is_live() && task.status.is_serving());
+        let stops_all = serving().next().is_some() && serving().all(|task| self.is_displaced(task, spec));
+        if !stops_all || self.state.nodes.values().any(is_eligible) {
             return Ok(());
         }
 
-        let reason = "no available node meets the new constraints, so every task would stop. Correct them, or allow \
-                      this with `--min-available 0` (`deploy.x-orca-min-available: 0` in a stack file)";
+        let reason = "no available node meets the new constraints and has the service's volumes, so every task would \
+                      stop. Correct them, or allow this with `--min-available 0` (`deploy.x-orca-min-available: 0` in \
+                      a stack file)";
         Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason: reason.into() })
+    }
+
+    /// Rejects another mode for a swarm service that serves or has data, as Swarm does. Its tasks would have other
+    /// slots, so an update could neither replace them one by one nor fall back to them.
+    pub(super) fn check_mode(&self, before: &Service, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let is_changed = before.spec.mode.as_str() != spec.mode.as_str();
+        let is_guarded = before.spec.uses_rolling_updates() && !before.removing && !self.state.is_one_off(before);
+        let serves = || self.state.tasks_of(before.id).any(|task| task.is_live() && task.status.is_serving());
+        let has_data = || before.has_started() && before.spec.has_exclusive_volume() && !spec.mode.is_job();
+        if !is_changed || !is_guarded || !(serves() || has_data()) {
+            return Ok(());
+        }
+
+        let name = spec.name.clone();
+        let reason = format!("its mode cannot change. Give it another name, or first run `orca service rm {name}`");
+        Err(ApplyError::Invalid { kind: "service", name, reason })
     }
 
     fn is_displaced(&self, task: &Task, spec: &ServiceSpec) -> bool {
@@ -193,11 +219,14 @@ fn rollback_target(before: &Service, after: &Service, is_new: bool) -> Option<Bo
     let is_unchanged = before.spec == after.spec && !is_new;
     let is_kept = before.has_candidate() || !after.is_candidate && (is_unproven || is_unchanged);
     if !is_kept {
-        return Some(Box::new(Revision { spec: before.spec.clone(), spec_version: before.spec_version }));
+        return Some(Box::new(Revision::new(before.spec.clone(), before.spec_version)));
     }
 
     // Scaling during an update also applies to the rollback target, so that a rollback does not undo it.
     let mut previous = before.previous.clone()?;
+    if previous.outcome == RevisionOutcome::Standby {
+        previous.outcome = RevisionOutcome::Replaced;
+    }
     if !is_new && before.spec.mode != after.spec.mode {
         previous.spec.mode = after.spec.mode;
     }

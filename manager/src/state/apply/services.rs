@@ -1,6 +1,6 @@
 //! Commands on individual services: create, update, roll back and remove.
 
-use model::{Revision, Service, ServiceId, ServiceSpec, Traffic, UpdateState, UpdateStatus};
+use model::{Revision, RevisionOutcome, Service, ServiceId, ServiceSpec, Traffic, UpdateState, UpdateStatus};
 
 use super::handover::Unclaimed;
 use super::scale_down::slots_after;
@@ -89,16 +89,24 @@ impl Draft<'_> {
         let Some(previous) = before.previous.clone().filter(|_| !before.removing) else {
             return Err(ApplyError::NoPreviousSpec { service: name });
         };
-        super::canary::check_rollback(&before)?;
+        // A script or a second operator may react just after the automatic rollback.
+        if !before.can_roll_back() && failed.is_none() {
+            let reason = "it was already rolled back. To try the rejected version again, deploy it again".into();
+            return Err(ApplyError::Invalid { kind: "service", name, reason });
+        }
+
         let canary = super::canary::rolled_back(&before, failed);
         let backup = self.state.clone();
-        let left = Revision { spec: before.spec.clone(), spec_version: before.spec_version };
+        let mut left = Revision::new(before.spec.clone(), before.spec_version);
+        if before.has_candidate() || failed.is_some() {
+            left.outcome = RevisionOutcome::Rejected;
+        }
         let mut update = self.start_update(id, UpdateState::RollbackStarted);
         update.canary.clone_from(&canary);
         if let Some(reason) = failed {
             update.message = format!("rollback in progress: {reason}");
         }
-        let Revision { spec, spec_version } = *previous;
+        let Revision { spec, spec_version, .. } = *previous;
         let checked = self.check_service(&spec);
         let slots = slots_after(&self.state, &before, &spec);
         // Dropping a candidate returns to the serving revision. An older revision must prove itself again.
@@ -160,6 +168,9 @@ impl Draft<'_> {
             if service.is_candidate && status.state.is_finished() {
                 service.is_candidate = false;
                 service.started_version = service.spec_version;
+                if let Some(previous) = service.previous.as_mut().filter(|_| service.spec.mode.slots() == Some(0)) {
+                    previous.outcome = RevisionOutcome::Standby;
+                }
             }
             self.put_service(service);
         }

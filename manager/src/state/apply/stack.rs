@@ -206,6 +206,7 @@ impl Draft<'_> {
         if before.spec.uses_rolling_updates() && !spec.uses_rolling_updates() {
             return Err(ApplyError::Immutable { service: spec.name, what: "update strategy" });
         }
+        self.check_mode(&before, &spec)?;
         let declared_labels = spec.container.labels.clone();
         copy_descriptive_labels(&mut spec.container, &before.spec.container);
         let is_forced = apply.force.iter().any(|key| key == spec.key()) || changed.affects(&spec);

@@ -410,7 +410,7 @@ pub mod tests {
     #[test]
     fn scaling_after_a_failed_release_waits_for_the_serving_revision() {
         let mut web = service(ServiceMode::Replicated { replicas: 2 });
-        web.previous = Some(Box::new(model::Revision { spec: web.spec.clone(), spec_version: 1 }));
+        web.previous = Some(Box::new(model::Revision::new(web.spec.clone(), 1)));
         web.spec_version = 2;
         web.is_candidate = true;
         web.update = Some(UpdateStatus::started(UpdateState::Paused, Timestamp(1)));

@@ -491,7 +491,7 @@ pub fn secret_state() -> State {
 pub fn service_state() -> State {
     let mut state = state();
     let spec = ServiceSpec { mode: ServiceMode::GlobalJob, ..rolling_spec() };
-    let previous = Revision { spec: rolling_spec(), spec_version: 13 };
+    let previous = Revision::new(rolling_spec(), 13);
     let service = state.services.get(&SERVICE).cloned().unwrap();
     let (previous, update) = (Some(Box::new(previous)), Some(update_status()));
     state.put_service(Service { spec, previous, update, ..service });

@@ -1,0 +1,121 @@
+//! Tests that later commands and events do not lose the last revision that worked.
+
+use std::time::Duration;
+
+use model::{
+    DependencyCondition, FailureAction, Health, RestartCondition, ServiceMode, ServiceSpec, TaskState, UpdateOrder,
+};
+
+use super::placement::{running, web};
+use super::revisions::{deploy_crashing, images, wait_briefly, with_volume};
+use crate::state::{ApplyError, Command};
+use crate::test_fixture::{STACK, TestCluster, dependency, node, replicas, rolling, stack};
+
+fn rolls_back() -> ServiceSpec {
+    rolling("web", |update| update.failure_action = FailureAction::Rollback)
+}
+
+fn roll_back(world: &mut TestCluster) -> Result<(), ApplyError> {
+    let service = world.service("web");
+    let command =
+        Command::RollbackService { service: service.id, failed: None, expected_version: service.meta.version };
+    world.try_apply([command])?;
+    world.finish();
+    Ok(())
+}
+
+#[test]
+fn rollback_returns_only_to_a_revision_that_has_worked() {
+    let mut world = running(1, web(1, UpdateOrder::StopFirst));
+    deploy_crashing(&mut world);
+    roll_back(&mut world).unwrap();
+    assert!(roll_back(&mut world).unwrap_err().to_string().contains("already rolled back"));
+
+    world.update("web", |spec| spec.container.image = "good".into());
+    world.finish();
+    for image in ["orca/demo", "good"] {
+        roll_back(&mut world).unwrap();
+        assert_eq!(images(&world), [image]);
+    }
+}
+
+#[test]
+fn revision_that_was_deployed_without_replicas_must_still_succeed() {
+    let mut world = running(1, rolls_back());
+    world.update("web", |spec| spec.mode = replicas(0));
+    for image in ["bad", "worse"] {
+        world.update("web", |spec| spec.container.image = image.into());
+        world.finish();
+        assert!(!world.service("web").has_candidate());
+    }
+
+    world.update("web", |spec| spec.mode = replicas(1));
+    world.converge();
+    assert_eq!(images(&world), ["worse"]);
+
+    world.exit(&world.live("web")[0], TaskState::Failed, 1);
+    world.finish();
+    assert_eq!(images(&world), ["orca/demo"]);
+}
+
+#[test]
+fn scaling_does_not_forget_that_the_candidate_has_written_a_volume() {
+    let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
+    deploy_crashing(&mut world);
+    for count in [0, 1] {
+        world.update("web", |spec| spec.mode = replicas(count));
+        wait_briefly(&mut world);
+    }
+    assert_eq!(images(&world), ["bad"]);
+}
+
+#[test]
+fn release_cannot_take_every_slot_from_the_serving_revision() {
+    let global_on = |number| {
+        let mut spec = ServiceSpec { mode: ServiceMode::Global, ..with_volume(rolls_back()) };
+        spec.placement.constraints.push(format!("node.id=={}", node(number)).parse().unwrap());
+        spec
+    };
+    let mut world = running(2, global_on(1));
+
+    assert!(world.up(stack([rolls_back()])).unwrap_err().to_string().contains("mode cannot change"));
+    assert!(world.up(stack([global_on(2)])).unwrap_err().to_string().contains("--min-available 0"));
+    world.up(stack([ServiceSpec { min_available: Some(0), ..global_on(2) }])).unwrap();
+}
+
+#[test]
+fn history_keeps_the_last_good_release_and_records_the_return_to_it() {
+    let mut world = running(1, rolls_back());
+    for force_update in 1..=12 {
+        world.up(stack([ServiceSpec { force_update, ..rolls_back() }])).unwrap();
+    }
+    assert_eq!(world.state.releases[STACK][0].number, 1);
+
+    roll_back(&mut world).unwrap();
+    world.up(stack([rolls_back()])).unwrap();
+    assert_eq!(world.state.releases[STACK].back().unwrap().number, 14);
+}
+
+#[test]
+fn task_that_gave_up_while_its_dependency_was_down_is_replaced_once() {
+    let mut client = rolls_back();
+    client.container.restart.condition = RestartCondition::OnFailure;
+    client.depends_on.insert("db".into(), dependency(DependencyCondition::ServiceStarted));
+    let mut world = TestCluster::new(1);
+    world.up(stack([rolling("db", |_| ()), client])).unwrap();
+    world.finish();
+
+    world.run(&world.task("db"), Health::Starting);
+    world.exit(&world.task("web"), TaskState::Failed, 1);
+    world.now = world.now.plus(Duration::from_secs(60));
+    world.reconcile();
+    assert_eq!(world.tasks("web").len(), 1);
+
+    world.run(&world.task("db"), Health::Healthy);
+    world.finish();
+    assert_eq!(images(&world), ["orca/demo"]);
+
+    world.exit(&world.live("web")[0], TaskState::Failed, 1);
+    world.finish();
+    assert_eq!(world.tasks("web").len(), 2);
+}
