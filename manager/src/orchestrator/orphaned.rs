@@ -131,10 +131,13 @@ fn leave_failed_disk(state: &State, node: &Node, task: &Task) -> Option<Command>
     let phase = task.status.container.as_ref().map(|container| container.phase);
     let should_start = !matches!(phase, Some(ContainerPhase::Running | ContainerPhase::Paused)) && !task.intent.stopped;
     let should_stop = task.desired > TaskState::Running;
-    let is_stuck = should_stop || should_start && !is_immovable(state, node, task);
+    // The node may be unable to report the end of a scheduled run, which would hold up all later runs.
+    let is_scheduled = task.run.is_some();
+    let is_stuck = should_stop || is_scheduled || should_start && !is_immovable(state, node, task);
 
     let expected_version = task.meta.version;
-    if must_not_overlap(task) {
+    // The next task of a global job runs on the same node, which admits one writer.
+    if must_not_overlap(task) && !(is_scheduled && task.pinned_node.is_some()) {
         // The replacement waits until the node reports the end of the task, for which it needs no disk.
         let shut_down = Command::SetDesired { task: task.id, desired: TaskState::Shutdown, expected_version };
         return (is_stuck && !should_stop).then_some(shut_down);
@@ -391,6 +394,8 @@ mod tests {
         let is_orphaned =
             |task: &Task| leave_failed_disk(&world.state, &world.state.nodes[&task.node.unwrap()], task).is_some();
         assert!(!is_orphaned(&task));
+
+        assert!(is_orphaned(&Task { run: Some(1), ..task.clone() }), "it would block its schedule");
 
         task.desired = TaskState::Shutdown;
         assert!(is_orphaned(&task));
