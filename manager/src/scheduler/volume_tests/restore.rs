@@ -100,18 +100,24 @@ fn operator_decides_about_drained_nodes_before_the_restore() {
 
 #[test]
 fn database_does_not_return_to_a_volume_that_a_later_release_has_replaced() {
-    let mut world = swarm();
-    set_availability(&mut world, 9, Availability::Pause);
-    let backup = world.state.clone();
-    deploy(&mut world, [with_volumes("db", 1, &["newer"])]);
+    for key in ["db", "renamed"] {
+        let release = |world: &mut TestCluster| {
+            world.up_with(stack([with_volumes(key, 1, &["newer"])]), |apply| apply.remove_orphans = true).unwrap();
+            world.finish();
+        };
+        let mut world = swarm();
+        set_availability(&mut world, 9, Availability::Pause);
+        let backup = world.state.clone();
+        release(&mut world);
 
-    restore(&mut world, &backup);
-    run(&mut world, Command::RebuildTasks { node: node(9), tasks: Vec::new() });
-    assert_eq!(world.task("db").status.state, TaskState::Failed);
-    assert!(world.state.restore_differences().concat().contains("in place of data"));
+        restore(&mut world, &backup);
+        run(&mut world, Command::RebuildTasks { node: node(9), tasks: Vec::new() });
+        assert_eq!(world.task("db").status.state, TaskState::Failed);
+        assert!(world.state.restore_differences().concat().contains("in place of data"));
 
-    deploy(&mut world, [with_volumes("db", 1, &["newer"])]);
-    assert!(world.live("db")[0].status.is_serving());
+        release(&mut world);
+        assert!(world.live(key)[0].status.is_serving());
+    }
 }
 
 #[test]

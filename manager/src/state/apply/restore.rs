@@ -158,14 +158,12 @@ impl Draft<'_> {
 
     /// Handles a task that was live in the backup, and that its node has given up since.
     fn settle_missing_task(&mut self, service: &Service, task: &Task, host: &str, held: &[HeldTask]) {
-        let mut successors = held.iter().filter(|it| it.service == task.service && it.slot == task.slot);
-
         if task.status.state.is_terminal() || task.intent.stopped {
             // The node starts neither.
         } else if is_one_off(&self.state, service) {
             self.fail_without_result(task, "the cluster was restored from a backup");
             self.note(service, &format!("the result of its task on {host} is unknown, and counts as a failure"));
-        } else if let Some(volume) = successors.find_map(|it| it.replaced_volume(task)) {
+        } else if let Some(volume) = self.superseded_volume(task, held) {
             let reason = format!(
                 "a later version on {host} uses another volume in place of {volume}, so it does not start. Deploy that \
                  version, or return to the older data with `orca service update --force {}`",
@@ -177,6 +175,17 @@ impl Draft<'_> {
             self.vacate_slot(service, task.id);
             self.note(service, &format!("a task of the backup no longer runs on {host}, and is replaced"));
         }
+    }
+
+    /// Returns a volume of `task` that its node still has, although the task's successor there uses another one.
+    fn superseded_volume<'t>(&self, task: &'t Task, held: &[HeldTask]) -> Option<&'t str> {
+        let in_slot = held.iter().find(|it| it.service == task.service && it.slot == task.slot);
+        // A service that the backup lacks may be the same one under another name.
+        let renamed = held.iter().filter(|it| in_slot.is_none() && !self.state.services.contains_key(&it.service));
+
+        let volume = in_slot.into_iter().chain(renamed).find_map(|it| it.replaced_volume(task))?;
+        let is_left = self.state.nodes.get(&task.node?)?.description.volumes.contains(volume);
+        (in_slot.is_some() || is_left).then_some(volume)
     }
 
     /// Ends a task that may have run, so that its node does not start it again.
