@@ -256,7 +256,8 @@ impl DirtySet {
                 let needed: Vec<ServiceId> =
                     keys.filter_map(|key| state.service_of_stack(stack, key)).map(|other| other.id).collect();
                 let has_changed_dependency = needed.iter().any(|id| touched.contains(id));
-                let awaits_others = service.retiring || service.awaits_traffic();
+                let awaits_others =
+                    service.retiring || service.awaits_traffic() || service.is_scheduled() && service.has_candidate();
                 self.services.extend((has_changed_dependency || awaits_others).then_some(service.id));
                 if touched.contains(&service.id) || has_changed_dependency {
                     self.services.extend(needed);

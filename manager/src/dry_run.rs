@@ -153,7 +153,7 @@ pub fn dry_run(
     let restored = restored.map(|service| service.spec.clone()).collect();
     interrupted.extend(interrupted_services(state, &draft, touched.iter()));
     let services = service_diff::diff_services(state, &declared, &draft, &touched);
-    let warnings = crate::volume_warnings::between(state, &declared);
+    let warnings = crate::warnings::between(state, &declared);
     Ok(DryRunResult { steps, services, restored, interrupted, warnings })
 }
 

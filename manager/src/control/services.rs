@@ -12,7 +12,7 @@ use tonic::Status;
 use super::{ControlApi, parse, to_status, wait_until};
 use crate::state::{Command, State};
 use crate::store::id_source;
-use crate::volume_warnings;
+use crate::warnings;
 
 /// How long a new service waits for a removed service to release its name.
 const NAME_TIMEOUT: Duration = Duration::from_secs(45);
@@ -76,7 +76,7 @@ pub async fn create(api: &ControlApi, request: CreateServiceRequest) -> Result<C
     let service = applied.after.service_named(&name);
     let service =
         service.ok_or_else(|| Status::aborted(format!("service {name} was removed right after it was created")))?;
-    let warnings = volume_warnings::between(&applied.before, &applied.after);
+    let warnings = warnings::between(&applied.before, &applied.after);
     Ok(CreateServiceResponse { id: service.id.to_string(), version: applied.after.version, warnings })
 }
 
@@ -94,7 +94,7 @@ pub fn update_command(request: UpdateServiceRequest) -> Result<Command, Status> 
 pub async fn update(api: &ControlApi, request: UpdateServiceRequest) -> Result<UpdateServiceResponse, Status> {
     let command = update_command(request)?;
     let applied = api.propose(command).await?;
-    let warnings = volume_warnings::between(&applied.before, &applied.after);
+    let warnings = warnings::between(&applied.before, &applied.after);
     Ok(UpdateServiceResponse { version: applied.after.version, warnings })
 }
 

@@ -1,8 +1,10 @@
 //! Evaluates `depends_on`: when a service's containers may start, and when those of a removed service may stop.
 
+use std::collections::BTreeSet;
+
 use model::{
-    ContainerPhase, Dependency, DependencyCondition, FailureAction, Health, Service, Task, TaskState, UpdateState,
-    UpdateStatus,
+    ContainerPhase, Dependency, DependencyCondition, FailureAction, Health, MountSource, Service, ServiceSpec, Task,
+    TaskState, UpdateState, UpdateStatus,
 };
 
 use super::restart::replacement_delay;
@@ -50,10 +52,23 @@ pub fn of<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a S
 }
 
 /// Returns whether the dependencies of a scheduled job are met, and serve the release that the job was deployed with.
+/// A job that gives up a volume, such as a backup, also depends on the services that still have it.
 pub fn have_succeeded(state: &State, job: &Service) -> bool {
     let is_later_rollback = |it: &UpdateStatus| it.state.is_rollback() && it.started_at > job.meta.updated_at;
     let is_behind = |other: &Service| other.has_candidate() || other.update.as_ref().is_some_and(is_later_rollback);
-    evaluate(state, job).is_met() && !of(state, job).any(is_behind)
+
+    let dropped = &volumes(job.serving_spec()) - &volumes(&job.spec);
+    let members = job.spec.stack.iter().flat_map(|member| state.services_of_stack(&member.stack));
+    let sharing = members.filter(|other| !other.is_scheduled() && !volumes(other.serving_spec()).is_disjoint(&dropped));
+    evaluate(state, job).is_met() && !of(state, job).chain(sharing).any(is_behind)
+}
+
+fn volumes(spec: &ServiceSpec) -> BTreeSet<&String> {
+    let names = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Volume { name, .. } => name.as_ref(),
+        _ => None,
+    });
+    names.collect()
 }
 
 /// Evaluates all dependencies of a service. Dependencies that are not deployed (`up --no-deps`) are ignored.

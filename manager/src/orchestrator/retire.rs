@@ -49,7 +49,9 @@ fn takes_needed_room(state: &State, retiring: &Service) -> bool {
 /// Returns whether the service has a steady task that serves or has done its work, or needs none. A new service has no
 /// update whose result would say so.
 fn works(state: &State, service: &Service, is_steady: impl FnMut(&Task) -> bool) -> bool {
-    let is_idle = service.is_scheduled() || DesiredSlots::new(state, service).iter().next().is_none();
+    let incoming = &service.incoming;
+    let needs_task = !incoming.ports.is_empty() || incoming.routes.iter().any(|route| route.redirect.is_none());
+    let is_idle = service.is_scheduled() || !needs_task && DesiredSlots::new(state, service).iter().next().is_none();
     let may_end = service.spec.routes.is_empty() && service.spec.ports.is_empty();
     let is_working = |task: &&Task| is_available(state, task) || may_end && task.status.state == TaskState::Complete;
 

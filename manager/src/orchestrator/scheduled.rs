@@ -18,8 +18,8 @@ use crate::state::{Command, IdSource, State};
 
 /// Reconciles one scheduled job. Changes the schedule state at most once, and leaves further steps to the next round.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
-    let awaits_dependencies =
-        service.spec.uses_rolling_updates() && !service.spec.depends_on.is_empty() && !service.has_started();
+    let has_dependencies = !service.spec.depends_on.is_empty() || service.has_candidate();
+    let awaits_dependencies = service.spec.uses_rolling_updates() && has_dependencies && !service.has_started();
     if awaits_dependencies && dependencies::have_succeeded(state, service) {
         return plan
             .commands

@@ -389,3 +389,27 @@ fn later_service_shares_the_copy_that_outlasts_scaling() {
         assert_eq!(["a", "b"].map(|key| nodes(&world, key)).concat(), [Some(node(1)); 2]);
     }
 }
+
+#[test]
+fn new_global_service_does_not_start_away_from_its_data() {
+    let mut renamed = ServiceSpec { mode: model::ServiceMode::Global, ..with_volumes("pg", 1, &["data"]) };
+    renamed.placement.constraints.push("node.hostname==n2".parse().unwrap());
+    let error = with_database().up_with(stack([renamed]), |apply| apply.remove_orphans = true).unwrap_err();
+    assert!(error.to_string().contains("volume data is on n1"), "{error}");
+}
+
+#[test]
+fn scheduled_job_changes_its_volume_together_with_the_database() {
+    let release = |name| [with_volumes("db", 1, &[name]), hourly(with_volumes("backup", 1, &[name]))];
+    let mut world = cluster();
+    world.up(stack(release("data"))).unwrap();
+    world.converge();
+
+    world.up(stack(release("newer"))).unwrap();
+    world.converge();
+    assert!(world.service("backup").has_candidate(), "the database is still being monitored");
+
+    world.advance_to_deadline();
+    world.converge();
+    assert!(!world.service("backup").has_candidate());
+}

@@ -111,3 +111,83 @@ fn services_change_their_common_network_in_two_releases() {
     world.finish();
     world.up(release(&["back"], None)).unwrap();
 }
+
+#[test]
+fn other_services_of_a_release_do_not_prevent_a_rollback() {
+    let without_tls = |mut spec: ServiceSpec| {
+        spec.routes.iter_mut().for_each(|route| route.tls = model::RouteTls::Off);
+        spec
+    };
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, [with("web", &["a.test", "b.test", "8080"]), with("next", &["a.test/api"])].map(without_tls));
+    deploy(&mut world, [unplaceable(with("web", &["a.test"])), with("next", &["a.test/api", "b.test", "8080"])]);
+
+    assert_eq!(super::revisions::status(&world, "web").state, model::UpdateState::RollbackCompleted);
+    assert_eq!(traffic(&world, "web"), ["a.test"]);
+    assert_eq!(traffic(&world, "next"), ["a.test/api", "b.test", "8080"]);
+}
+
+#[test]
+fn release_whose_new_service_never_worked_has_not_converged() {
+    let mut world = running(1, with("web", &[]));
+    deploy(&mut world, [with("web", &[]), unplaceable(with("next", &[]))]);
+    deploy(&mut world, [with("web", &[]), with("next", &[])]);
+
+    let releases = world.state.releases.values().flatten().take(2);
+    assert_eq!(Vec::from_iter(releases.map(|release| release.converged)), [true, false]);
+}
+
+#[test]
+fn skipped_canary_and_route_that_a_rollback_drops_cause_warnings() {
+    let mut world = running(1, with("web", &[]));
+    deploy(&mut world, [with("web", &["a.test"])]);
+
+    let mut renamed = with("next", &["a.test"]);
+    renamed.update.as_mut().unwrap().canary = Some(Default::default());
+    for (spec, expected) in [(renamed, "without a canary"), (with("web", &[]), "no service has route a.test")] {
+        let mut after = world.clone();
+        after.up_with(stack([spec]), |apply| apply.remove_orphans = true).unwrap();
+        assert!(crate::warnings::between(&world.state, &after.state).concat().contains(expected));
+    }
+}
+
+#[test]
+fn stopping_a_failed_successor_does_not_remove_the_old_service() {
+    for names in [&["a.test"][..], &[]] {
+        let mut world = running(1, with("web", names));
+        deploy(&mut world, [unplaceable(with("next", names))]);
+        world.update("next", |spec| spec.mode = crate::test_fixture::replicas(0));
+        world.finish();
+        assert_eq!(traffic(&world, "next"), [""; 0]);
+
+        let next = world.service("next");
+        let remove = crate::state::Command::WithdrawService { service: next.id, expected_version: next.meta.version };
+        world.apply([remove]);
+        world.finish();
+        assert!(world.task("web").status.is_serving());
+    }
+}
+
+#[test]
+fn release_is_refused_if_an_old_revision_could_not_work_next_to_it() {
+    let plain = |key| with(key, &[]);
+    let updated = |key| ServiceSpec { force_update: 1, ..plain(key) };
+    let writer = |key| super::revisions::with_volume(plain(key));
+    let host_port = model::PortSpec { mode: model::PublishMode::Host, ..port(Some(8080)) };
+    let listener = |key| ServiceSpec { ports: vec![host_port.clone()], ..plain(key) };
+    let known_as = |alias: &str| {
+        let attachment = model::AttachmentSpec { aliases: vec![alias.into()], ..on(NET) };
+        ServiceSpec { network: NetworkMode::Networks(vec![attachment]), ..plain("web") }
+    };
+
+    for (old, new, expected) in [
+        (writer("web"), [plain("web"), writer("next")], "volume data"),
+        (listener("web"), [updated("web"), listener("next")], "host-mode port 8080"),
+        (known_as("old"), [known_as("new"), updated("next")], "alias old"),
+    ] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, [old, plain("next")]);
+        let error = world.up(stack(new)).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -116,3 +116,15 @@ fn pruned_service_gives_up_its_reservation_only_if_that_is_needed() {
         assert_eq!(world.service("web").removing, !stays);
     }
 }
+
+#[test]
+fn writer_is_not_renamed_in_a_release_that_could_fail_elsewhere() {
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, release("v1", with_volume(named("web"))));
+    end_migration(&mut world, 0);
+
+    let mut rename =
+        |version| world.up_with(release(version, with_volume(named("app"))), |it| it.remove_orphans = true);
+    assert!(rename("v2").unwrap_err().to_string().contains("orca service rm shop-web"));
+    rename("v1").unwrap();
+}

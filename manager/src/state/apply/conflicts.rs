@@ -44,6 +44,7 @@ impl Draft<'_> {
         super::schedules::check_schedule(spec)?;
         self.check_update_settings(spec)?;
         self.check_global_placement(spec)?;
+        self.check_global_volumes(spec)?;
         spec.validate_canary().map_err(|reason| super::canary::refusal(spec, reason))?;
         if let Some(reason) = singleton_violation(spec) {
             return Err(ApplyError::Singleton { service: service(), reason });

@@ -1,4 +1,4 @@
-//! Keeps a stack reachable while a release moves routes, ports and networks between its services (ADR 83).
+//! Keeps a stack reachable while a release moves routes and ports between its services (ADR 83).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +42,23 @@ impl Draft<'_> {
         }
     }
 
+    /// Adapts the traffic of a serving revision to the rest of the failed release, which could otherwise prevent the
+    /// rollback. What another service of the stack declares stays with this one only until it is taken over.
+    pub(super) fn yield_to_stack(&self, spec: &mut ServiceSpec) {
+        let Some(member) = &spec.stack else { return };
+        let others = self.state.services_of_stack(&member.stack).filter(|it| !it.removing && !it.retiring);
+
+        for other in others.map(|other| &other.spec).filter(|other| other.name != spec.name) {
+            spec.ports.retain(|own| !other.ports.iter().any(|port| can_hand_over(own, port)));
+            spec.routes.retain(|own| !other.routes.iter().any(|route| route.has_same_name(own)));
+            for own in &mut spec.routes {
+                if let Some(route) = other.routes.iter().find(|route| route.host == own.host) {
+                    own.tls = route.tls.clone();
+                }
+            }
+        }
+    }
+
     pub(super) fn take_over_traffic(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
         let taken = service.incoming.clone();
@@ -62,34 +79,6 @@ impl Draft<'_> {
 
             if outgoing != holder.outgoing {
                 self.put_service(Service { outgoing, ..holder.clone() });
-            }
-        }
-        Ok(())
-    }
-
-    /// Rejects a release in which two services that need a common network would have none while only one of them is
-    /// updated. If the other one's update then failed, they would stay apart.
-    pub(super) fn check_stay_connected(&self, before: &State, specs: &[ServiceSpec]) -> Result<(), ApplyError> {
-        let is_guarded = |spec: &&ServiceSpec| spec.uses_rolling_updates() && spec.mode.slots() != Some(0);
-        let members = Vec::from_iter(specs.iter().filter(is_guarded).filter_map(|spec| {
-            let old = before.service_named(&spec.name).filter(|old| !old.removing && !before.is_one_off(old))?;
-            let serves = before.tasks_of(old.id).any(|task| task.is_live() && task.status.is_serving());
-            serves.then(|| (spec, networks(old.serving_spec()), networks(spec)))
-        }));
-
-        for (spec, old, new) in members.iter().filter(|(_, old, new)| !old.is_subset(new)) {
-            for (other, other_old, other_new) in members.iter().filter(|(other, ..)| other.name != spec.name) {
-                let is_allowed = spec.min_available == Some(0) || other.min_available == Some(0);
-                let is_split = !new.is_disjoint(other_new) && new.is_disjoint(other_old) && !is_allowed;
-                let Some(network) = old.intersection(other_old).next().filter(|_| is_split) else { continue };
-
-                let reason = format!(
-                    "it would leave network {network} before service {} has joined the new one, and a failed update \
-                     would keep them apart. First deploy both services on both networks, or allow the interruption \
-                     with `deploy.x-orca-min-available: 0`",
-                    other.name
-                );
-                return Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason });
             }
         }
         Ok(())
@@ -163,8 +152,4 @@ fn has_host(traffic: &Traffic, held: &RouteSpec) -> bool {
 
 fn has_port(traffic: &Traffic, held: &PortSpec) -> bool {
     traffic.ports.iter().any(|port| can_hand_over(held, port))
-}
-
-fn networks(spec: &ServiceSpec) -> BTreeSet<&str> {
-    spec.network.attachments().iter().map(|on| on.network.as_str()).collect()
 }

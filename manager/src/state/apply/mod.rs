@@ -13,6 +13,7 @@ mod moves;
 mod networks;
 mod objects;
 mod orphans;
+mod partial_release;
 mod releases;
 mod replicas;
 mod restore;

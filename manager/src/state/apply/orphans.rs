@@ -97,7 +97,7 @@ fn check_one_writer(before: &State, orphan: &Service, service: &Service) -> Resu
 }
 
 /// Returns the volumes that a revision of a swarm service writes, and that are not marked as shared.
-fn exclusive_volumes(service: &Service) -> BTreeSet<&str> {
+pub(super) fn exclusive_volumes(service: &Service) -> BTreeSet<&str> {
     let runs = service.wants_containers() && service.spec.uses_rolling_updates();
     let writers =
         [&service.spec, service.serving_spec()].into_iter().filter(|spec| runs && spec.has_exclusive_volume());
@@ -120,7 +120,7 @@ fn check_not_migrating(before: &State, orphan: &Service) -> Result<(), ApplyErro
 }
 
 /// Returns whether `new` cannot, or must not, start while the orphan runs.
-fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
+pub(super) fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
     let known = before.service_named(&new.name).filter(|service| service.wants_containers());
 
     let proxy = before.proxy_ports();

@@ -193,6 +193,9 @@ impl State {
     pub(crate) fn has_converged(&self, stack: &str) -> bool {
         let serves = |spec: &ServiceSpec| {
             let service = self.service_named(&spec.name).filter(|service| self.has_succeeded(service));
+            // Stopping a new service does not prove it.
+            let service =
+                service.filter(|it| it.spec_version > 1 || it.wants_containers() || it.spec.mode == spec.mode);
             service.is_some_and(|service| service.spec == ServiceSpec { mode: service.spec.mode, ..spec.clone() })
         };
 
@@ -201,14 +204,25 @@ impl State {
     }
 
     /// Returns whether the newest spec of the service has been rolled out or, for a one-off, has completed.
-    fn has_succeeded(&self, service: &Service) -> bool {
+    pub(super) fn has_succeeded(&self, service: &Service) -> bool {
         if service.has_candidate() || service.update.as_ref().is_some_and(|update| !update.state.is_finished()) {
             return false;
         }
 
         let must_complete =
             self.is_release_step(service) && !service.is_scheduled() && service.spec.mode.slots() != Some(0);
-        !must_complete || self.is_completed_one_off(service)
+        if must_complete { self.is_completed_one_off(service) } else { service.spec_version > 1 || self.works(service) }
+    }
+
+    /// Returns whether the service has a task that works, or needs none. A new service has no update to show that.
+    fn works(&self, service: &Service) -> bool {
+        let spec = &service.spec;
+        let has_no_node = spec.mode.is_global() && self.nodes.values().all(|node| spec.placement.unmet(node).is_some());
+        let is_idle = service.is_scheduled() || spec.mode.slots() == Some(0) || has_no_node;
+        is_idle
+            || self
+                .tasks_of(service.id)
+                .any(|task| task.status.is_serving() || task.status.state == TaskState::Complete)
     }
 
     fn is_completed_one_off(&self, service: &Service) -> bool {

@@ -85,7 +85,9 @@ impl Draft<'_> {
         let has_revision = service.has_started() || service.has_candidate();
         if next.schedule.is_some() {
             let is_ready = has_revision || service.spec.depends_on.is_empty();
-            return service.is_scheduled() && !service.removing && is_ready && !next.depends_on.is_empty();
+            let awaits_others =
+                !next.depends_on.is_empty() || service.serving_spec().container.mounts != next.container.mounts;
+            return service.is_scheduled() && !service.removing && is_ready && awaits_others;
         }
 
         let ends = next.mode.is_job() || self.state.is_one_off(service) || self.has_run_once(service, next);
@@ -146,6 +148,32 @@ impl Draft<'_> {
                       stop. Correct them, or allow this with `--min-available 0` (`deploy.x-orca-min-available: 0` in \
                       a stack file)";
         Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason: reason.into() })
+    }
+
+    /// Rejects a new global service whose volume has data only on nodes that it may not use, as after a rename.
+    pub(super) fn check_global_volumes(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
+        let is_guarded = spec.mode == ServiceMode::Global && spec.uses_rolling_updates() && spec.has_exclusive_volume();
+        if !is_guarded || self.state.service_named(&spec.name).is_some() {
+            return Ok(());
+        }
+
+        for volume in spec.container.mounts.iter().filter_map(model::Mount::exclusive_volume) {
+            let mut allowed = self.state.nodes.values().filter(|node| spec.placement.unmet(node).is_none());
+            let has_copy = |node: &Node| {
+                node.description.volumes.contains(volume) || self.state.volumes.get(volume, node.id).is_some()
+            };
+            if let Some(copy) = self.state.volumes.named(volume).find(|it| it.may_have_data)
+                && !allowed.any(has_copy)
+            {
+                let reason = format!(
+                    "volume {volume} is on {}, where it may not run. Correct its constraints, move the data with \
+                     `orca volume move`, or create an empty volume on one of its nodes with `orca volume create`",
+                    copy.hostname
+                );
+                return Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason });
+            }
+        }
+        Ok(())
     }
 
     /// Rejects another mode for a swarm service that serves or has data, as Swarm does. Its tasks would have other

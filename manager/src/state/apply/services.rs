@@ -106,8 +106,11 @@ impl Draft<'_> {
         if let Some(reason) = failed {
             update.message = format!("rollback in progress: {reason}");
         }
-        let Revision { spec, spec_version, .. } = *previous;
+        let Revision { mut spec, spec_version, .. } = *previous;
         let checked = self.check_service(&spec);
+        if before.has_candidate() {
+            self.yield_to_stack(&mut spec);
+        }
         let slots = slots_after(&self.state, &before, &spec);
         // Dropping a candidate returns to the serving revision. An older revision must prove itself again.
         let is_older = !before.has_candidate() && spec_version != before.spec_version;

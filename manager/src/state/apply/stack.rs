@@ -90,7 +90,7 @@ impl Draft<'_> {
         self.remove_former_steps(&apply.stack);
         self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, apply.remove_orphans)?;
         self.roll_other_users(apply, &changed, &mut recreated)?;
-        self.check_stay_connected(&before, &apply.stack.services)?;
+        super::partial_release::check(&before, &self.state, &apply.stack.name)?;
         self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);
         self.check_size_of_routes()?;
         for spec in &apply.stack.services {

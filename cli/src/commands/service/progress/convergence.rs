@@ -185,8 +185,10 @@ impl ConvergenceTracker {
             return Convergence::Converged;
         }
 
+        // A service without tasks can take over only redirects, and does so immediately.
         let config = service.active_config();
-        let limit = now.saturating_add(config.progress_deadline).saturating_add(config.monitor);
+        let patience = if self.min_tasks(service) == 0 { Duration::from_secs(5) } else { config.progress_deadline };
+        let limit = now.saturating_add(patience).saturating_add(config.monitor);
         let deadline = *self.handover_deadlines.entry(service.id).or_insert(limit);
         if now < deadline {
             return Convergence::Pending(Some(deadline));

@@ -1,0 +1,159 @@
+//! Refuses a release that would break its stack if only some of its services were updated (ADR 83).
+//!
+//! Each service succeeds or fails on its own, so every old revision must be able to work next to the new ones.
+
+use std::collections::BTreeSet;
+
+use model::{Mount, PortSpec, PublishMode, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+
+use super::ApplyError;
+use super::conflicts::ports_conflict;
+use super::orphans::{exclusive_volumes, is_in_the_way};
+use crate::state::State;
+
+const OVERRIDE: &str = "or accept that risk with `deploy.x-orca-min-available: 0`";
+
+/// Checks the deployment of `stack` that leads from `before` to `after`.
+pub(super) fn check(before: &State, after: &State, stack: &str) -> Result<(), ApplyError> {
+    let members = Vec::from_iter(after.services_of_stack(stack).filter(|it| it.spec.uses_rolling_updates()));
+    let release = Release { before, after, members };
+
+    for &new in &release.members {
+        let Some(old) = release.working(new) else { continue };
+        let reason = if new.removing {
+            release.early_removal(old)
+        } else if !new.has_candidate() || old.is_scheduled() {
+            None
+        } else {
+            let interruption =
+                || release.moved_host_port(new).or(release.left_network(new)).or(release.renamed_alias(new));
+            release.moved_volume(new).or_else(|| interruption().filter(|_| new.spec.min_available != Some(0)))
+        };
+
+        if let Some(reason) = reason {
+            return Err(ApplyError::Invalid { kind: "service", name: new.spec.name.clone(), reason });
+        }
+    }
+    Ok(())
+}
+
+/// A deployment. Each method that returns a string gives a reason to refuse it.
+struct Release<'a> {
+    before: &'a State,
+    after: &'a State,
+    members: Vec<&'a Service>,
+}
+
+impl<'a> Release<'a> {
+    /// Returns the service as it was before the deployment, if it was serving or scheduled.
+    fn working(&self, service: &Service) -> Option<&'a Service> {
+        let old = self.before.services.get(&service.id).filter(|old| !old.removing)?;
+        let serves = self.before.tasks_of(old.id).any(|task| task.is_live() && task.status.is_serving());
+        (old.is_scheduled() || serves && !self.before.is_one_off(old)).then_some(old)
+    }
+
+    /// Returns the services other than `service` that stay in the stack.
+    fn others(&self, service: &Service) -> impl Iterator<Item = &'a Service> {
+        self.members.iter().copied().filter(|other| other.id != service.id && !other.removing && !other.retiring)
+    }
+
+    /// Returns the other services whose old revision serves on if the release fails.
+    fn survivors(&self, service: &Service) -> impl Iterator<Item = &'a Service> {
+        let others = self.members.iter().copied().filter(|other| other.id != service.id && !other.removing);
+        others.filter(|other| (other.has_candidate() || other.retiring) && self.working(other).is_some())
+    }
+
+    fn is_added(&self, service: &Service) -> bool {
+        !self.before.services.contains_key(&service.id)
+    }
+
+    fn early_removal(&self, old: &Service) -> Option<String> {
+        let is_successor = |new: &&Service| {
+            if old.is_scheduled() {
+                return new.is_scheduled() && self.is_added(new) && !new.spec.depends_on.is_empty();
+            }
+            is_in_the_way(self.before, old, &new.spec)
+        };
+        let (successors, others): (Vec<_>, Vec<_>) = self.others(old).partition(is_successor);
+        let successor = successors.first()?;
+        let other = others.iter().find(|other| other.spec.step_of.is_none() && !self.after.has_succeeded(other))?;
+
+        Some(format!(
+            "it must be removed before {} starts, and would be missing if {} then failed. Replace it in a release of \
+             its own, with the old name as an alias if clients need it, or first run `orca service rm {}`",
+            successor.spec.name, other.spec.name, old.spec.name
+        ))
+    }
+
+    fn moved_volume(&self, service: &Service) -> Option<String> {
+        let kept = BTreeSet::from_iter(service.spec.container.mounts.iter().filter_map(Mount::writable_volume));
+        let dropped = Some(&exclusive_volumes(service) - &kept).filter(|dropped| !dropped.is_empty())?;
+
+        self.others(service).filter(|other| !self.after.is_one_off(other)).find_map(|other| {
+            let known = self.before.services.get(&other.id).map(exclusive_volumes).unwrap_or_default();
+            let volume = (&(&exclusive_volumes(other) - &known) & &dropped).pop_first()?;
+            Some(format!(
+                "it would write to volume {volume} together with {} until its update has succeeded. First scale it to \
+                 0 or deploy it without the volume, or allow both writers with the label {SHARED_VOLUME_LABEL}=true",
+                other.spec.name
+            ))
+        })
+    }
+
+    fn moved_host_port(&self, service: &Service) -> Option<String> {
+        let has = |spec: &ServiceSpec, held: &PortSpec| spec.ports.iter().any(|port| ports_conflict(held, port));
+        let mut ports = service.serving_spec().ports.iter().filter(|port| port.mode == PublishMode::Host);
+
+        ports.find_map(|held| {
+            let had = |other: &Service| self.before.services.get(&other.id).is_some_and(|old| has(&old.spec, held));
+            let other = self
+                .others(service)
+                .find(|other| has(&other.spec, held) && !had(other) && !has(&service.spec, held))?;
+            Some(format!(
+                "it could not recover from a failed update once {} has its host-mode port {}. First deploy it without \
+                 the port, {OVERRIDE}",
+                other.spec.name, held.published?
+            ))
+        })
+    }
+
+    fn left_network(&self, service: &Service) -> Option<String> {
+        let new = networks(&service.spec);
+        let old = Some(networks(service.serving_spec())).filter(|old| !old.is_subset(&new))?;
+        let follows = |other: &Service| !new.is_disjoint(&networks(&other.spec));
+        // A retiring service may have been renamed.
+        let has_added_peer = self.others(service).any(|other| self.is_added(other) && follows(other));
+
+        self.survivors(service).filter(|other| follows(other) || other.retiring && has_added_peer).find_map(|other| {
+            let own = networks(other.serving_spec());
+            let network = old.intersection(&own).next().filter(|_| new.is_disjoint(&own))?;
+            Some(format!(
+                "it would leave network {network} while {} is still there, and a failed update would keep them \
+                 apart. First deploy it on both networks, {OVERRIDE}",
+                other.spec.name
+            ))
+        })
+    }
+
+    fn renamed_alias(&self, service: &Service) -> Option<String> {
+        let old = aliases(service.serving_spec());
+        let new = aliases(&service.spec);
+        let is_dropped = |alias: &&&str| self.others(service).all(|other| !aliases(&other.spec).contains(*alias));
+        let alias = old.difference(&new).find(is_dropped).filter(|_| !new.is_subset(&old))?;
+
+        let other = self.survivors(service).next()?;
+        Some(format!(
+            "it would lose its alias {alias}, which {} may still use if that update fails. First deploy it with both \
+             aliases, {OVERRIDE}",
+            other.spec.name
+        ))
+    }
+}
+
+fn networks(spec: &ServiceSpec) -> BTreeSet<&str> {
+    spec.network.attachments().iter().map(|on| on.network.as_str()).collect()
+}
+
+fn aliases(spec: &ServiceSpec) -> BTreeSet<&str> {
+    spec.network.attachments().iter().flat_map(|on| &on.aliases).map(String::as_str).collect()
+}
