@@ -299,6 +299,11 @@ impl DetachedVolume {
     /// # Errors
     /// Returns [`Error::Io`].
     pub fn delete(&self) -> Result<()> {
+        // Otherwise a power loss could bring the name back, and the old files would count as a copy of the volume.
+        if let Some(root) = self.trash_dir.parent().filter(|root| !self.record.anonymous && root.exists()) {
+            sync_dir(root)?;
+        }
+
         // Unmount first, so that the contents of mounted filesystems are not deleted.
         unmount_all(&self.trash_dir).and_then(|()| remove_tree(&self.trash_dir))
     }
