@@ -38,7 +38,11 @@ pub async fn decide(client: &mut Client, name: &str, operation: Operation, wait:
         let (id, expected_version) = (service.id.to_string(), service.meta.version);
         let request = UpdateServiceRequest { service: id, spec: None, expected_version, rollback, promote };
         let status = match client.control.update_service(request).await {
-            Ok(reply) => break reply.into_inner().version,
+            Ok(reply) => {
+                let reply = reply.into_inner();
+                reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
+                break reply.version;
+            }
             Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => status,
             Err(status) => return Err(change_failed(status)),
         };
