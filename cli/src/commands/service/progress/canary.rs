@@ -17,7 +17,14 @@ pub fn awaits_promotion(view: &ProjectState, service: &Service) -> bool {
         let tasks = || view.service_tasks(service.id).iter().filter(|task| task.is_live());
         if service.canary().is_some_and(|canary| canary.phase == CanaryPhase::Waiting) {
             let is_starting = |task: &Task| {
-                task.node.is_some() && task.desired == TaskState::Running && task.status.state < TaskState::Running
+                let is_unchecked = task
+                    .status
+                    .container
+                    .as_ref()
+                    .is_some_and(|it| it.health == model::Health::Starting && it.restart_count == 0);
+                let is_early =
+                    task.status.state < TaskState::Running || task.status.state == TaskState::Running && is_unchecked;
+                task.node.is_some() && task.desired == TaskState::Running && is_early
             };
             let replicas = tasks().filter(|task| !task.is_canary()).count();
             return replicas >= service.spec.mode.slots().unwrap_or(0) as usize && !tasks().any(is_starting);
