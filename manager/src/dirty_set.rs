@@ -158,6 +158,8 @@ impl DirtySet {
     }
 
     fn mark_service_changes(&mut self, before: &State, after: &State, touched: &mut BTreeSet<ServiceId>) {
+        let is_leaving = |service: &Service| service.removing || service.retiring;
+        let mut has_left = false;
         for item in before.services.diff(&after.services) {
             let (old, new) = match item {
                 DiffItem::Add(_, new) => (None, Some(new)),
@@ -181,6 +183,12 @@ impl DirtySet {
             // A service that is pinned to a node keeps that node's address blocks allocated.
             self.nodes.extend(old.filter(|_| !declares_the_same).and_then(|old| old.spec.placement.node));
             self.needs_gc |= old.is_some() && !declares_the_same;
+            has_left |= old.is_some_and(is_leaving) && !new.is_some_and(is_leaving);
+        }
+
+        if has_left {
+            let waiting = after.services.values().filter(|service| crate::state::succession::may_succeed(service));
+            self.services.extend(waiting.map(|service| service.id));
         }
     }
 

@@ -36,6 +36,10 @@ impl DependencyStatus {
 /// allowed to run, the other tasks and their replacements start regardless of the dependencies. A scheduled job
 /// checks them for each run.
 pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
+    if let Some(old) = state.predecessor_of(service) {
+        return DependencyStatus::Waiting(format!("waiting for the removal of service {}", old.spec.name));
+    }
+
     let is_released = |task: &Task| task.spec_version == service.spec_version && task.desired == TaskState::Running;
     let has_started =
         || service.has_started() && !service.is_scheduled() || state.tasks_of(service.id).any(is_released);

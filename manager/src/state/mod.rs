@@ -18,6 +18,7 @@ mod restore;
 mod ring;
 mod routes;
 pub(crate) mod running;
+pub(crate) mod succession;
 mod tasks;
 mod users;
 mod volumes;

@@ -191,3 +191,17 @@ fn release_is_refused_if_an_old_revision_could_not_work_next_to_it() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn site_is_not_redirected_to_https_before_it_has_a_certificate() {
+    let site = |tls, allow_http| {
+        let mut spec = with("web", &["shop.example.com"]);
+        spec.routes[0].tls = tls;
+        spec.routes[0].allow_http = allow_http;
+        spec
+    };
+    let mut world = running(1, site(model::RouteTls::Off, false));
+
+    assert!(world.up(stack([site(Default::default(), false)])).unwrap_err().to_string().contains("allow_http"));
+    world.up(stack([site(Default::default(), true)])).unwrap();
+}

@@ -23,7 +23,21 @@ fn renamed_writer_needs_prune_or_the_shared_label() {
     world.clone().up(stack([ServiceSpec { labels, ..renamed.clone() }])).unwrap();
 
     world.up_with(stack([renamed]), |apply| apply.remove_orphans = true).unwrap();
+    world.reconcile();
+    assert!(!world.service("web").removing, "its successor is not prepared yet");
+
+    let mut reverted = world.clone();
+    reverted.up(stack([with_volume(named("web"))])).unwrap_err();
+    reverted.up_with(stack([with_volume(named("web"))]), |apply| apply.remove_orphans = true).unwrap();
+    assert!(reverted.service("db").removing);
+
+    world.run_agents();
+    world.reconcile();
     assert!(world.service("web").removing);
+    assert_eq!(world.task("db").desired, model::TaskState::Ready, "its predecessor is still stopping");
+
+    world.converge();
+    assert!(world.task("db").status.is_serving());
 }
 
 #[test]

@@ -52,7 +52,8 @@ impl Draft<'_> {
             spec.ports.retain(|own| !other.ports.iter().any(|port| can_hand_over(own, port)));
             spec.routes.retain(|own| !other.routes.iter().any(|route| route.has_same_name(own)));
             for own in &mut spec.routes {
-                if let Some(route) = other.routes.iter().find(|route| route.host == own.host) {
+                if let Some(route) = other.routes.iter().find(|route| route.host == own.host && route.tls != own.tls) {
+                    own.allow_http = route.allow_http;
                     own.tls = route.tls.clone();
                 }
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{Mount, MountSource, NetworkMode, PortSpec, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+use model::{Mount, PortSpec, SHARED_VOLUME_LABEL, Service, ServiceSpec};
 
 use super::conflicts::{fixed_addresses, ports_conflict};
 use super::handover::can_hand_over;
@@ -36,9 +36,10 @@ impl Draft<'_> {
                 continue;
             }
 
-            // Nothing is served by a job, and it must not start again.
+            // Nothing is served by a job, or by a service that has not started, and neither may start now.
             let retiring = orphan.spec.uses_rolling_updates()
                 && !before.is_one_off(&orphan)
+                && (orphan.has_started() || orphan.has_candidate())
                 && specs.iter().any(ServiceSpec::uses_rolling_updates)
                 && !declared.iter().any(|service| is_in_the_way(before, &orphan, &service.spec));
             let mut after = Service { retiring, removing: !retiring, ..orphan.clone() };
@@ -66,6 +67,7 @@ pub(super) fn check_no_twin(state: &State, spec: &ServiceSpec, declared: &[Servi
         let old = &other.spec.container;
         let mut tasks = state.tasks_of(other.id).filter(|task| task.is_live() && !task.intent.stopped);
         !other.removing
+            && !other.retiring
             && other.spec.has_exclusive_volume()
             && declared.iter().all(|spec| spec.name != other.spec.name)
             && repository(&old.image) == repository(&new.image)
@@ -90,7 +92,8 @@ fn second_writer(spec: &ServiceSpec, volume: &str, writer: &Service) -> ApplyErr
 /// Rejects a service that starts to write a volume of an orphan, as after a rename. Compose projects are exempt,
 /// because `up` may declare only some of their services.
 fn check_one_writer(before: &State, orphan: &Service, service: &Service) -> Result<(), ApplyError> {
-    let known = before.service_named(&service.spec.name).map(exclusive_volumes).unwrap_or_default();
+    let declared = before.service_named(&service.spec.name).filter(|it| !it.retiring);
+    let known = declared.map(exclusive_volumes).unwrap_or_default();
     let added = &exclusive_volumes(service) - &known;
     let volume = (&added & &exclusive_volumes(orphan)).pop_first();
     volume.map_or(Ok(()), |volume| Err(second_writer(&service.spec, volume, orphan)))
@@ -119,10 +122,8 @@ fn check_not_migrating(before: &State, orphan: &Service) -> Result<(), ApplyErro
     Err(ApplyError::Invalid { kind: "service", name, reason })
 }
 
-/// Returns whether `new` cannot, or must not, start while the orphan runs.
+/// Returns whether `new` cannot even be prepared while the orphan runs.
 pub(super) fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec) -> bool {
-    let known = before.service_named(&new.name).filter(|service| service.wants_containers());
-
     let proxy = before.proxy_ports();
     let blocks_proxy = |one: &ServiceSpec, other: &ServiceSpec| {
         let mut ports = one.ports.iter().filter_map(|port| port.published);
@@ -136,36 +137,6 @@ pub(super) fn is_in_the_way(before: &State, orphan: &Service, new: &ServiceSpec)
         let has_address = fixed_addresses(&old.network).any(|held| fixed_addresses(&new.network).any(|it| it == held));
         let has_name = old.container_name.is_some() && old.container_name == new.container_name;
 
-        // Ignore what the two services have already been sharing.
-        let shared = known.map(|known| overlap(old, &known.spec)).unwrap_or_default();
-        let is_rival = !overlap(old, new).is_subset(&shared);
-
-        has_port || has_address || has_name || is_rival || blocks_proxy(old, new) || blocks_proxy(new, old)
+        has_port || has_address || has_name || blocks_proxy(old, new) || blocks_proxy(new, old)
     })
-}
-
-/// Something that a service must not have together with its renamed successor.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Claim<'a> {
-    /// A writable volume or host path.
-    Storage(&'a str),
-    Singleton,
-    HostNetwork,
-}
-
-/// Returns the claims that both specs make.
-fn overlap<'a>(one: &'a ServiceSpec, other: &'a ServiceSpec) -> BTreeSet<Claim<'a>> {
-    &claims(one) & &claims(other)
-}
-
-fn claims(spec: &ServiceSpec) -> BTreeSet<Claim<'_>> {
-    let storage = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Bind { path, .. } if !mount.read_only => Some(path.as_str()),
-        _ => mount.writable_volume(),
-    });
-
-    let mut claims = BTreeSet::from_iter(storage.map(Claim::Storage));
-    claims.extend(spec.singleton.then_some(Claim::Singleton));
-    claims.extend((spec.network == NetworkMode::Host).then_some(Claim::HostNetwork));
-    claims
 }

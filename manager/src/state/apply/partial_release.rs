@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use model::{Mount, PortSpec, PublishMode, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+use model::CertificateSource;
+use model::{Mount, PortSpec, PublishMode, RouteTls, SHARED_VOLUME_LABEL, Service, ServiceSpec};
 
 use super::ApplyError;
 use super::conflicts::ports_conflict;
@@ -20,8 +21,8 @@ pub(super) fn check(before: &State, after: &State, stack: &str) -> Result<(), Ap
 
     for &new in &release.members {
         let Some(old) = release.working(new) else { continue };
-        let reason = if new.removing {
-            release.early_removal(old)
+        let reason = if new.removing || new.retiring {
+            release.early_removal(old, new)
         } else if !new.has_candidate() || old.is_scheduled() {
             None
         } else {
@@ -30,7 +31,7 @@ pub(super) fn check(before: &State, after: &State, stack: &str) -> Result<(), Ap
             release.moved_volume(new).or_else(|| interruption().filter(|_| new.spec.min_available != Some(0)))
         };
 
-        if let Some(reason) = reason {
+        if let Some(reason) = reason.or_else(|| release.early_redirect(old, new)) {
             return Err(ApplyError::Invalid { kind: "service", name: new.spec.name.clone(), reason });
         }
     }
@@ -67,12 +68,12 @@ impl<'a> Release<'a> {
         !self.before.services.contains_key(&service.id)
     }
 
-    fn early_removal(&self, old: &Service) -> Option<String> {
+    fn early_removal(&self, old: &Service, leaving: &Service) -> Option<String> {
         let is_successor = |new: &&Service| {
             if old.is_scheduled() {
                 return new.is_scheduled() && self.is_added(new) && !new.spec.depends_on.is_empty();
             }
-            is_in_the_way(self.before, old, &new.spec)
+            is_in_the_way(self.before, old, &new.spec) || self.after.succeeds(new, leaving)
         };
         let (successors, others): (Vec<_>, Vec<_>) = self.others(old).partition(is_successor);
         let successor = successors.first()?;
@@ -82,6 +83,24 @@ impl<'a> Release<'a> {
             "it must be removed before {} starts, and would be missing if {} then failed. Replace it in a release of \
              its own, with the old name as an alias if clients need it, or first run `orca service rm {}`",
             successor.spec.name, other.spec.name, old.spec.name
+        ))
+    }
+
+    fn early_redirect(&self, old: &Service, new: &Service) -> Option<String> {
+        let plain = old.active_routes().filter(|route| route.tls == RouteTls::Off);
+        let plain = BTreeSet::from_iter(plain.map(|route| &route.host));
+        let has_no_certificate = |host: &str| {
+            self.after.certificate_source(host) == Some(CertificateSource::Acme)
+                && self.after.host_credentials(host).certificate.is_none()
+        };
+
+        let routes = new.spec.routes.iter().filter(|_| new.spec.min_available != Some(0));
+        let mut redirecting = routes.filter(|route| route.tls != RouteTls::Off && !route.allow_http);
+        let route = redirecting.find(|route| plain.contains(&route.host) && has_no_certificate(&route.host))?;
+        Some(format!(
+            "route {} would redirect to HTTPS before it has a certificate. First deploy it with `allow_http: true`, \
+             {OVERRIDE}",
+            route.name()
         ))
     }
 

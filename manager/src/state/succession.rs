@@ -1,0 +1,59 @@
+//! Finds the service whose place a new one takes, as after a rename. The two must never run together (ADR 80).
+
+use std::collections::BTreeSet;
+
+use model::{MountSource, NetworkMode, Service, ServiceSpec, has_shared_label};
+
+use super::State;
+
+impl State {
+    /// Returns whether the newest revision of `new` has yet to start, and claims something that `old` is giving up.
+    pub fn succeeds(&self, new: &Service, old: &Service) -> bool {
+        let is_same_stack = old.spec.owning_stack() == new.spec.owning_stack();
+        let is_leaving = old.removing || old.retiring && is_same_stack;
+        if !is_leaving || !may_succeed(new) || self.is_one_off(new) {
+            return false;
+        }
+
+        // Ignore what the two services have already been sharing.
+        let known = new.serving().map(|serving| claims(&serving.spec)).unwrap_or_default();
+        let held = &claims(&old.spec) | &claims(old.serving_spec());
+        let wanted = &claims(&new.spec) - &known;
+        held.intersection(&wanted).any(|claim| is_same_stack || matches!(claim, Claim::Storage(_)))
+    }
+
+    /// Returns a service that must be gone before `service` starts.
+    pub fn predecessor_of(&self, service: &Service) -> Option<&Service> {
+        if !may_succeed(service) || claims(&service.spec).is_empty() {
+            return None;
+        }
+        self.services.values().find(|old| self.succeeds(service, old))
+    }
+}
+
+/// Returns whether the service could be waiting for a predecessor.
+pub fn may_succeed(service: &Service) -> bool {
+    service.spec.uses_rolling_updates() && !service.has_started() && !service.removing && !service.retiring
+}
+
+/// Something that a service must not have together with its successor.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim<'a> {
+    /// A writable volume or host path.
+    Storage(&'a str),
+    Singleton,
+    HostNetwork,
+}
+
+fn claims(spec: &ServiceSpec) -> BTreeSet<Claim<'_>> {
+    let storage = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Bind { path, .. } if !mount.read_only => Some(path.as_str()),
+        MountSource::Volume { spec, .. } if has_shared_label(&spec.labels) => None,
+        _ => mount.writable_volume(),
+    });
+
+    let mut claims = BTreeSet::from_iter(storage.filter(|_| !has_shared_label(&spec.labels)).map(Claim::Storage));
+    claims.extend(spec.singleton.then_some(Claim::Singleton));
+    claims.extend((spec.network == NetworkMode::Host).then_some(Claim::HostNetwork));
+    claims
+}
