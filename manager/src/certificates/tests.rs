@@ -66,7 +66,11 @@ fn deploy_own(world: &mut TestCluster) -> Option<KeyedCertificate> {
 
 /// Deploys the host without secrets, and returns the certificate that then serves it.
 fn deploy(world: &mut TestCluster, tls: &RouteTls) -> Option<KeyedCertificate> {
-    world.up(web([HOST.into()], tls)).unwrap();
+    let mut stack = web([HOST.into()], tls);
+    // A site without TLS may not start to redirect before it has a certificate.
+    stack.services[0].routes[0].allow_http = *tls != RouteTls::Off;
+
+    world.up(stack).unwrap();
     world.converge();
     world.state.host_credentials(HOST).certificate
 }

@@ -77,6 +77,8 @@ async fn retry_after_lost_response_is_applied_once() {
     control.create_secret(CreateSecretRequest { spec: Some(spec.into()) }).await.unwrap();
     for image in ["good", "bad"] {
         let mut web = rolling("web", |_| ());
+        // No agent runs here, and only a release that has converged is a default target.
+        web.mode = crate::test_fixture::replicas(0);
         web.container.image = image.into();
         let request = ApplyStackRequest { stack: Some(stack([web]).into()), ..ApplyStackRequest::default() };
         control.apply_stack(request).await.unwrap();
