@@ -205,3 +205,13 @@ fn site_is_not_redirected_to_https_before_it_has_a_certificate() {
     assert!(world.up(stack([site(Default::default(), false)])).unwrap_err().to_string().contains("allow_http"));
     world.up(stack([site(Default::default(), true)])).unwrap();
 }
+
+#[test]
+fn new_protected_path_does_not_wait_for_its_service() {
+    let mut admin = unplaceable(with("next", &["a.test/admin"]));
+    admin.routes[0].allow.push("192.0.2.0/24".parse().unwrap());
+
+    let mut world = running(1, with("web", &["a.test"]));
+    deploy(&mut world, [with("web", &["a.test"]), admin]);
+    assert_eq!(traffic(&world, "next"), ["a.test/admin"]);
+}

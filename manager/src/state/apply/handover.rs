@@ -111,7 +111,9 @@ impl<'a> Held<'a> {
         let takes_route = |route: &&RouteSpec| {
             let held = self.routes_by_host.get(route.host.as_str());
             let mut held = held.or_else(|| self.routes_by_host.get(wildcard(route)?.as_str())).into_iter().flatten();
-            held.clone().any(|(holder, _)| *holder != service.id)
+            // A new protected path applies immediately. Its requests would otherwise match a less protected route.
+            let is_protected = route.basic_auth.is_some() || !route.allow.is_empty();
+            held.clone().any(|(holder, held)| *holder != service.id && (!is_protected || held.has_same_name(route)))
                 && !held.any(|(holder, held)| *holder == service.id && held.has_same_name(route))
         };
         let takes_port = |port: &&PortSpec| {
