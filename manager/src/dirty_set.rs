@@ -187,7 +187,7 @@ impl DirtySet {
         }
 
         if has_left {
-            let waiting = after.services.values().filter(|service| crate::state::succession::may_succeed(service));
+            let waiting = after.services.values().filter(|service| crate::state::succession::may_be_successor(service));
             self.services.extend(waiting.map(|service| service.id));
         }
     }

@@ -21,7 +21,7 @@ pub enum RevisionOutcome {
     Replaced,
     /// It was replaced while the service had no replicas, so it serves again until its successor has worked.
     Standby,
-    /// It was rolled back before it had succeeded, so it is no target for a rollback.
+    /// It was rolled back before it had succeeded, so a rollback must not restore it.
     Rejected,
 }
 

@@ -19,16 +19,16 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Pl
     if service.retiring {
         let is_ready = |other: &Service| !other.awaits_traffic() && works(state, other, |_| true);
         let has_succeeded = members.all(is_ready) && state.has_converged(&member.stack);
-        let mut successors = state.services_of_stack(&member.stack).filter(|other| state.succeeds(other, service));
+        let mut successors = state.services_of_stack(&member.stack).filter(|other| state.is_successor(other, service));
         if has_succeeded || successors.any(|other| is_prepared(state, other)) || takes_needed_room(state, service) {
             plan.commands.push(Command::WithdrawService { service: service.id, expected_version });
         }
     } else if service.awaits_traffic() && !service.has_candidate() {
         let is_holder =
             |it: &Service| it.id != service.id && !it.removing && (it.is_routed() || !it.outgoing.is_empty());
-        let is_urgent = !state.services_of_stack(&member.stack).any(is_holder);
+        let is_unserved = !state.services_of_stack(&member.stack).any(is_holder);
         let is_steady =
-            |task: &Task| is_urgent || plan.has_elapsed(task.meta.updated_at, service.active_config().monitor, now);
+            |task: &Task| is_unserved || plan.has_elapsed(task.meta.updated_at, service.active_config().monitor, now);
         if !members.any(Service::delays_handover) && works(state, service, is_steady) {
             plan.commands.push(Command::TakeOverTraffic { service: service.id, expected_version });
         }
@@ -39,9 +39,9 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Pl
 fn is_prepared(state: &State, service: &Service) -> bool {
     let mut tasks =
         state.tasks_of(service.id).filter(|task| task.is_live() && task.spec_version == service.spec_version);
-    // Such a candidate gets its task only when it may start.
-    let is_unknown = service.has_candidate() && service.spec.has_exclusive_container() && !service.is_paused();
-    (is_unknown || tasks.any(|task| task.status.state == TaskState::Ready))
+    // The update of a singleton, or of a service with a fixed name or address, prepares no task in advance.
+    let cannot_prepare = service.has_candidate() && service.spec.has_exclusive_container() && !service.is_paused();
+    (cannot_prepare || tasks.any(|task| task.status.state == TaskState::Ready))
         && dependencies::evaluate(state, service).is_met()
 }
 

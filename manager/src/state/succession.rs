@@ -8,10 +8,10 @@ use super::State;
 
 impl State {
     /// Returns whether the newest revision of `new` has yet to start, and claims something that `old` is giving up.
-    pub fn succeeds(&self, new: &Service, old: &Service) -> bool {
+    pub fn is_successor(&self, new: &Service, old: &Service) -> bool {
         let is_same_stack = old.spec.owning_stack() == new.spec.owning_stack();
         let is_leaving = old.removing || old.retiring && is_same_stack;
-        if !is_leaving || !may_succeed(new) || self.is_one_off(new) {
+        if !is_leaving || !may_be_successor(new) || self.is_one_off(new) {
             return false;
         }
 
@@ -24,15 +24,15 @@ impl State {
 
     /// Returns a service that must be gone before `service` starts.
     pub fn predecessor_of(&self, service: &Service) -> Option<&Service> {
-        if !may_succeed(service) || claims(&service.spec).is_empty() {
+        if !may_be_successor(service) || claims(&service.spec).is_empty() {
             return None;
         }
-        self.services.values().find(|old| self.succeeds(service, old))
+        self.services.values().find(|old| self.is_successor(service, old))
     }
 }
 
 /// Returns whether the service could be waiting for a predecessor.
-pub fn may_succeed(service: &Service) -> bool {
+pub fn may_be_successor(service: &Service) -> bool {
     service.spec.uses_rolling_updates() && !service.has_started() && !service.removing && !service.retiring
 }
 

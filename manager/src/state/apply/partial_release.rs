@@ -4,8 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use model::CertificateSource;
-use model::{Mount, PortSpec, PublishMode, RouteTls, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+use model::{CertificateSource, Mount, PortSpec, PublishMode, RouteTls, SHARED_VOLUME_LABEL, Service, ServiceSpec};
 
 use super::ApplyError;
 use super::conflicts::ports_conflict;
@@ -73,15 +72,15 @@ impl<'a> Release<'a> {
             if old.is_scheduled() {
                 return new.is_scheduled() && self.is_added(new) && !new.spec.depends_on.is_empty();
             }
-            is_in_the_way(self.before, old, &new.spec) || self.after.succeeds(new, leaving)
+            is_in_the_way(self.before, old, &new.spec) || self.after.is_successor(new, leaving)
         };
         let (successors, others): (Vec<_>, Vec<_>) = self.others(old).partition(is_successor);
         let successor = successors.first()?;
         let other = others.iter().find(|other| other.spec.step_of.is_none() && !self.after.has_succeeded(other))?;
 
         Some(format!(
-            "it must be removed before {} starts, and would be missing if {} then failed. Replace it in a release of \
-             its own, with the old name as an alias if clients need it, or first run `orca service rm {}`",
+            "it must be removed before {} starts, and would be missing if {} then failed. Replace it in a separate \
+             release, with the old name as an alias if clients need it, or first run `orca service rm {}`",
             successor.spec.name, other.spec.name, old.spec.name
         ))
     }
