@@ -225,7 +225,8 @@ impl Session {
         let mut mesh = self.mesh.clone();
         let subnets = self.subnets(BTreeMap::new()).await;
         let claims = self.containers.claims().await;
-        let last_sent = NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
+        let last_sent =
+            NodeDescription { subnets, claims, ..self.current_description(managers, *mesh.borrow_and_update()) };
         let node = managers.node.unwrap_or(self.local_id);
         let digests = receiver.start_session();
         let hello = protocol::hello(node, last_sent.clone(), digests, self.is_clone_of(node), self.held_tasks());
@@ -248,15 +249,17 @@ impl Session {
             done = self.acknowledge(session, &outgoing) => done,
             done = self.report(&outgoing) => done,
             done = self.report_canaries(&outgoing) => done,
-            done = self.send_descriptions(&outgoing, &mut mesh, last_sent) => done,
+            done = self.send_descriptions(managers, &outgoing, &mut mesh, last_sent) => done,
             done = send_heartbeats(&outgoing, period) => done,
         }
     }
 
-    fn current_description(&self, mesh: Option<WireGuardEndpoint>) -> NodeDescription {
-        let (images, authority, is_standalone) = {
+    fn current_description(&self, connected: &ManagerEndpoints, mesh: Option<WireGuardEndpoint>) -> NodeDescription {
+        // A node that has just left must not tell its former managers that it has no volumes.
+        let is_standalone = connected.identity.is_none() && self.managers.borrow().identity.is_none();
+        let (images, authority) = {
             let managers = self.managers.borrow();
-            (managers.image_addr, managers.issuer_digest.clone(), managers.identity.is_none())
+            (managers.image_addr, managers.issuer_digest.clone())
         };
         let mesh = mesh.map(|end| WireGuardEndpoint { images, ..end });
         // Read the reports first, so that the volumes are at least as new.
@@ -298,6 +301,7 @@ impl Session {
     /// Sends the node's description whenever it changes.
     async fn send_descriptions(
         &self,
+        connected: &ManagerEndpoints,
         outgoing: &mpsc::Sender<AgentMessage>,
         mesh: &mut watch::Receiver<Option<WireGuardEndpoint>>,
         mut last_sent: NodeDescription,
@@ -349,7 +353,7 @@ impl Session {
             let number = *barrier.borrow_and_update();
             let claims = self.containers.claims().await;
             let description =
-                NodeDescription { subnets, claims, ..self.current_description(*mesh.borrow_and_update()) };
+                NodeDescription { subnets, claims, ..self.current_description(connected, *mesh.borrow_and_update()) };
             if std::mem::replace(&mut last_sent, description.clone()) != description {
                 send(outgoing, ToManager::Description(outgoing::description(description))).await?;
             }
