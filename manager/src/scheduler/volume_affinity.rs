@@ -138,6 +138,9 @@ fn current_copies<'a>(
         }
     };
 
+    // Each replica of a renamed service keeps its own copy.
+    let has_left = |name: &str| state.service_named(name).is_none_or(|it| it.retiring || it.removing);
+    prefer(&|_, user| user.slot > 1 && user.slot == wanted.user().slot && has_left(&user.service));
     prefer(&|_, user| user.slot <= 1 || state.service_named(&user.service).is_some_and(|it| it.has_slot(user.slot)));
     if wanted.user().slot <= 1 {
         prefer(&|copy, user| {
