@@ -31,12 +31,13 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     let Some(schedule) = &service.spec.schedule else { return };
     let running = service.runs.in_state(RunState::Running);
     let (desired, mut current) = (DesiredSlots::new(state, service), BTreeMap::new());
+    let is_outdated = |task: &Task| task.spec_version != service.spec_version || !desired.contains(task.slot_key());
     for task in state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove) {
         match task.run.and_then(|number| service.runs.get(number)) {
             None => plan.commands.push(remove(task)),
             Some(_) if !task.is_live() => {}
             Some(run) if run.status.state.is_finished() => plan.commands.push(shut_down(task)),
-            Some(_) if task.node.is_none() && !desired.contains(task.slot_key()) => plan.commands.push(shut_down(task)),
+            Some(_) if task.node.is_none() && is_outdated(task) => plan.commands.push(shut_down(task)),
             Some(_) => {
                 current.insert(task.slot_key(), task);
             }
