@@ -88,7 +88,7 @@ fn describe_task_change(plan: &Plan, task: &TaskPlan) -> (String, Option<String>
     let (from, to) = (plan.node_name(&task.from).to_owned(), plan.node_name(&task.to).to_owned());
     match (task.action(), &task.pending_reason) {
         (_, Some(reason)) => (format!("# will wait: {}", reason.replace(['#', '@'], "")), None),
-        (PlanAction::Moved, _) => (format!("move # from {from} to {to}"), None),
+        (PlanAction::Moved, _) if !from.is_empty() => (format!("move # from {from} to {to}"), None),
         (action, _) => {
             let node_name = if task.to.is_empty() { from } else { to };
             let action_text = action_name(action);
