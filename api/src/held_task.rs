@@ -32,12 +32,17 @@ pub struct HeldTask {
 }
 
 impl HeldTask {
+    /// Returns whether the task is known to mount the local volume `name`.
+    pub fn mounts(&self, name: &str) -> bool {
+        self.volumes.contains(&name_digest(name))
+    }
+
     /// Returns the volume of `earlier` in whose place this task mounts another one, if any.
     pub fn replaced_volume<'a>(&self, earlier: &'a Task) -> Option<&'a str> {
         let mut names = earlier.volumes.keys().map(String::as_str);
         let has_other = self.volumes.iter().any(|own| names.clone().all(|name| name_digest(name) != *own));
         let is_known = has_other && self.volumes.len() < VOLUMES_MAX;
-        names.find(|name| is_known && !self.volumes.contains(&name_digest(name)))
+        names.find(|name| is_known && !self.mounts(name))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{AttachmentSpec, Placement, RouteSpec, Service, ServiceSpec};
+use crate::{AttachmentSpec, MountSource, Placement, RouteSpec, Service, ServiceSpec};
 
 /// An earlier definition of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,17 @@ impl Revision {
     /// Creates the record of a revision that another one has replaced.
     pub fn new(spec: ServiceSpec, spec_version: u64) -> Self {
         Self { spec, spec_version, outcome: RevisionOutcome::Replaced }
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the images that the revision runs or mounts.
+    pub fn images(&self) -> impl Iterator<Item = &str> {
+        let mounted = self.container.mounts.iter().filter_map(|mount| match &mount.source {
+            MountSource::Image { image, .. } => Some(image),
+            _ => None,
+        });
+        mounted.chain([&self.container.image]).map(String::as_str)
     }
 }
 

@@ -131,6 +131,7 @@ impl ClusterNode {
         drop(running);
         self.wait_for_session(NodeRole::Manager).await?;
         let differences = recovery::await_differences(manager.store()).await;
+        let stopped_services = manager.store().snapshot().stopped_by_restore().map(|(name, _)| name.clone()).collect();
         let own = advertised.to_string();
         let removed = managers(&backup.state).into_iter().filter(|address| *address != own).collect();
         let users = backup.state.users.by_name.values().filter(|user| !user.is_expired(agent::clock::wall()));
@@ -142,6 +143,7 @@ impl ClusterNode {
             removed,
             users,
             differences,
+            stopped_services,
         })
     }
 

@@ -228,6 +228,7 @@ impl AffectedNodes {
         let of_service = |service| Option::map(service, images::of_service).unwrap_or_default();
 
         if services.any(|(old, new)| of_service(old) != of_service(new))
+            || before.backup_images != after.backup_images
             || stacks.any(|stack| images::of_rollback(before, stack) != images::of_rollback(after, stack))
         {
             self.all_nodes = true;

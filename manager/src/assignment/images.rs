@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{MountSource, Release, Service, ServiceSpec};
+use model::{Release, Service, ServiceSpec};
 
 use crate::state::State;
 
@@ -10,6 +10,7 @@ use crate::state::State;
 pub(super) fn needed(state: &State) -> BTreeMap<String, String> {
     let current = state.services.values().flat_map(of_service);
     let earlier = state.releases.keys().flat_map(|stack| of_rollback(state, stack));
+    let earlier = earlier.chain(state.backup_images.iter().map(|(image, service)| (image.as_str(), service.as_str())));
     let is_deployed = |name: &str| state.service_named(name).is_some_and(keeps_images);
 
     let mut needed = BTreeMap::new();
@@ -43,11 +44,7 @@ fn keeps_images(service: &Service) -> bool {
 }
 
 fn of_spec(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
-    let mounted = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Image { image, .. } => Some(image),
-        _ => None,
-    });
-    mounted.chain([&spec.container.image]).map(|image| (image.as_str(), spec.name.as_str()))
+    spec.images().map(|image| (image, spec.name.as_str()))
 }
 
 #[cfg(test)]
@@ -56,7 +53,7 @@ mod tests {
     use crate::test_fixture::{TestCluster, node, rolling, service, stack};
 
     #[test]
-    fn nodes_learn_the_serving_candidate_and_rollback_images() {
+    fn nodes_learn_the_serving_candidate_rollback_and_backup_images() {
         let mut world = TestCluster::new(1);
         let mut agents = TestAgents::new([node(1)].into_iter());
         let mut deploy = |world: &mut TestCluster, image: &str| {
@@ -74,6 +71,16 @@ mod tests {
         world.finish();
         assert_eq!(deploy(&mut world, "app:3"), ["app:1", "app:3"]);
         assert_eq!(deploy(&mut world, "app:4"), ["app:3", "app:4"]);
+
+        for (backup, expected) in [(true, ["app:4", "app:5", "app:6"]), (false, ["app:4", "app:7", "app:8"])] {
+            world.finish();
+            world.apply(backup.then_some(crate::state::Command::RecordBackup));
+            deploy(&mut world, expected[1]);
+            world.finish();
+            assert_eq!(deploy(&mut world, expected[2]), expected);
+        }
+        world.apply([crate::state::Command::RecordBackup]);
+        assert_eq!(deploy(&mut world, "app:8"), ["app:7", "app:8"]);
     }
 
     #[test]

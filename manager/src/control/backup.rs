@@ -8,7 +8,7 @@ use tonic::Status;
 
 use super::{ControlApi, to_status};
 use crate::backup;
-use crate::state::ApplyError;
+use crate::state::{ApplyError, Command};
 use crate::store::now;
 
 /// The stream of backup chunks sent to a client.
@@ -17,10 +17,8 @@ pub type BackupStream = ReceiverStream<Result<BackupChunk, Status>>;
 pub async fn backup(api: &ControlApi, request: BackupRequest) -> Result<BackupStream, Status> {
     let key: [u8; model::UNLOCK_KEY_LEN] =
         request.key.try_into().map_err(|_| Status::invalid_argument("the backup key must be 32 bytes long"))?;
-    // Commit an empty entry first. Otherwise a manager that has unknowingly lost leadership would back up a stale
-    // state.
-    let applied = api.store.propose(Vec::new()).await.map_err(|error| to_status(&error))?;
-    let state = applied.after;
+    // The commit also keeps a manager that has unknowingly lost leadership from backing up a stale state.
+    let state = api.store.propose(vec![Command::RecordBackup]).await.map_err(|error| to_status(&error))?.after;
     if state.cluster.as_ref().is_none_or(|cluster| cluster.identity.is_none()) {
         return Err(to_status(&ApplyError::NotInSwarm.into()));
     }

@@ -235,6 +235,8 @@ pub enum Command {
     RotateCa(RootRotation),
     /// Finishes a CA rotation once every node has a new certificate. The old CA is no longer trusted.
     FinishRotation,
+    /// Keeps the images that the services use now until the next backup, so that this one can be restored.
+    RecordBackup,
     /// Creates a user, or replaces an expired one.
     CreateUser {
         user: Box<model::ApiUser>,

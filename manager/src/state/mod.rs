@@ -73,6 +73,8 @@ pub struct State {
     pub requests: AppliedRequests,
     /// Approvals of `swarm join --import`, by import id.
     pub import_approvals: OrdMap<String, ImportApproval>,
+    /// The images that the last backup needs, each with the name of one service that used it.
+    pub backup_images: OrdMap<String, String>,
     pub restore: Restore,
     pub users: Users,
     pub certificates: certificates::Certificates,

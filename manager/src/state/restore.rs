@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use imbl::OrdSet;
-use model::{Availability, ClusterVolume, Node, NodeId, NodeState, Service, TaskState, Timestamp};
+use model::{Availability, ClusterVolume, Node, NodeId, NodeState, Service, Task, TaskId, TaskState, Timestamp};
 
 use super::State;
 
@@ -19,6 +19,10 @@ pub struct Restore {
     pub at: Timestamp,
     /// The nodes of the backup that have not reported their tasks yet.
     pub unreported: OrdSet<NodeId>,
+    /// The tasks of the backup whose node still has one of their volumes, but no longer mounts it for their slot.
+    pub unmounted: OrdSet<TaskId>,
+    /// The tasks of the backup whose successor, on any node, has another volume in place of one of theirs.
+    pub superseded: OrdSet<TaskId>,
     /// How the nodes' tasks differed from the backup, for the operator.
     pub differences: OrdSet<String>,
 }
@@ -98,18 +102,24 @@ impl State {
         names
     }
 
+    /// Returns the services that cannot run as the restored backup defines them, each with the reason.
+    pub fn stopped_by_restore(&self) -> impl Iterator<Item = (&String, &String)> {
+        let is_stopped = |task: &&Task| match task.status.state {
+            TaskState::Rejected => task.meta.created_at >= self.restore.at,
+            TaskState::Failed => task.is_live() && self.restore.superseded.contains(&task.id),
+            _ => false,
+        };
+        self.services.values().filter_map(move |service| {
+            let error = self.tasks_of(service.id).filter(is_stopped).find_map(|task| task.status.error.as_ref())?;
+            Some((&service.spec.name, error))
+        })
+    }
+
     /// Describes how the cluster differs from the restored backup, one line for each finding.
     pub fn restore_differences(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(self.restore.differences.iter().cloned());
 
-        for service in self.services.values() {
-            let rejected = self.tasks_of(service.id).filter(|task| task.status.state == TaskState::Rejected);
-            let error =
-                rejected.filter(|task| task.meta.created_at >= self.restore.at).find_map(|it| it.status.error.as_ref());
-            let name = &service.spec.name;
-            lines
-                .extend(error.map(|it| format!("service {name}: cannot start ({it}); deploy its current version now")));
-        }
+        lines.extend(self.stopped_by_restore().map(|(name, error)| format!("service {name}: cannot start: {error}")));
 
         let inactive = self.nodes.values().filter(|node| node.spec.availability != Availability::Active);
         for node in inactive.filter(|node| !self.has_left(node)) {

@@ -99,5 +99,13 @@ pub async fn restore(host: &DaemonTarget, args: RestoreArgs) -> Result<()> {
     format::write(&format!(
         "Swarm restored: current node ({}) is now the only manager of {}, at {}.\n{removed_notice}{differences}\n{UNCHECKED}\n",
         reply.node, reply.cluster, reply.address
-    ))
+    ))?;
+
+    if reply.stopped_services.is_empty() {
+        return Ok(());
+    }
+    Err(Error::NotConverged(format!(
+        "the cluster is restored, but these services cannot start: {}. Deploy their current versions now",
+        reply.stopped_services.join(", ")
+    )))
 }

@@ -121,6 +121,27 @@ fn database_does_not_return_to_a_volume_that_a_later_release_has_replaced() {
 }
 
 #[test]
+fn successor_on_another_node_holds_a_database_only_if_its_own_node_has_stopped_it() {
+    for (is_stopped, is_first) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut world = swarm();
+        let backup = world.state.clone();
+        let old = restore(&mut world.clone(), &backup).remove(0);
+        let new = HeldTask { id: TaskId::from_random(7), volumes: vec![7], ..old.clone() };
+        world.state.restore.unreported = [node(1), node(9)].into_iter().collect();
+
+        let mut reports = [(1, Vec::from_iter((!is_stopped).then_some(old))), (9, vec![new])];
+        reports.rotate_left(usize::from(is_first));
+        for (number, tasks) in reports {
+            run(&mut world, Command::RebuildTasks { node: node(number), tasks });
+        }
+        world.finish();
+
+        assert_eq!(world.task("db").status.is_serving(), !is_stopped);
+        assert_eq!(world.state.stopped_by_restore().count(), usize::from(is_stopped));
+    }
+}
+
+#[test]
 fn restore_names_a_service_whose_image_is_gone() {
     let mut world = swarm();
     let backup = world.state.clone();

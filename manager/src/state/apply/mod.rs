@@ -191,6 +191,10 @@ impl Draft<'_> {
             Command::NodeLeft { node } => self.node_left(*node),
             Command::ForceNewCluster(refound) => self.force_new_cluster(refound),
             Command::RotateCa(next) => self.rotate_ca(next),
+            Command::RecordBackup => {
+                self.record_backup();
+                Ok(())
+            }
             Command::FinishRotation => self.finish_rotation(),
             Command::SetLevel { level } => self.set_level(*level),
             Command::SetAgentKey { node, key } => self.set_agent_key(*node, key),

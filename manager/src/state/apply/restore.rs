@@ -59,6 +59,17 @@ impl State {
 }
 
 impl Draft<'_> {
+    pub(super) fn record_backup(&mut self) {
+        let specs = self.state.services.values().flat_map(|service| [&service.spec, service.serving_spec()]);
+        let specs = specs.filter(|spec| spec.uses_rolling_updates());
+        let images = specs.flat_map(|spec| spec.images().map(|image| (image.to_owned(), spec.name.clone()))).collect();
+
+        if self.state.backup_images != images {
+            self.state.backup_images = images;
+            self.events.insert(Event::Cluster);
+        }
+    }
+
     fn resume_from_backup(&mut self, backup: &State, service: &Service) {
         if service.is_scheduled() {
             // The former managers may have run every occurrence since the backup.
@@ -123,6 +134,8 @@ impl Draft<'_> {
             }
         }
 
+        self.hold_superseded_tasks(&before, unknown.into_values());
+
         // A task that was pending in the backup may have started since, with addresses that the backup does not know.
         let started = held.iter().filter_map(|task| before.tasks.get(&task.id));
         for task in started.filter(|task| task.node.is_none() && task.is_live()) {
@@ -163,29 +176,46 @@ impl Draft<'_> {
         } else if is_one_off(&self.state, service) {
             self.fail_without_result(task, "the cluster was restored from a backup");
             self.note(service, &format!("the result of its task on {host} is unknown, and counts as a failure"));
-        } else if let Some(volume) = self.superseded_volume(task, held) {
-            let reason = format!(
-                "a later version on {host} uses another volume in place of {volume}, so it does not start. Deploy that \
-                 version, or return to the older data with `orca service update --force {}`",
-                service.spec.name
-            );
-            self.note(service, &reason);
-            self.fail(task, reason);
         } else {
+            let mounts =
+                |volume: &String| held.iter().any(|it| may_succeed(&self.state, it, task) && it.mounts(volume));
+            let present = task.node.and_then(|node| self.state.nodes.get(&node)).map(|it| &it.description.volumes);
+            if task.volumes.keys().any(|volume| present.is_some_and(|all| all.contains(volume)) && !mounts(volume)) {
+                self.state.restore.unmounted.insert(task.id);
+            }
+
             self.vacate_slot(service, task.id);
-            self.note(service, &format!("a task of the backup no longer runs on {host}, and is replaced"));
+            self.note(service, &format!("a task of the backup no longer runs on {host}"));
         }
     }
 
-    /// Returns a volume of `task` that its node still has, although the task's successor there uses another one.
-    fn superseded_volume<'t>(&self, task: &'t Task, held: &[HeldTask]) -> Option<&'t str> {
-        let in_slot = held.iter().find(|it| it.service == task.service && it.slot == task.slot);
-        // A service that the backup lacks may be the same one under another name.
-        let renamed = held.iter().filter(|it| in_slot.is_none() && !self.state.services.contains_key(&it.service));
+    /// Keeps slots from returning to volumes that a later release has replaced. The node with the old volume must
+    /// confirm that it is unused, so that another worker cannot stop a service with an invented task.
+    fn hold_superseded_tasks<'h>(&mut self, before: &State, unknown: impl Iterator<Item = &'h HeldTask>) {
+        let writers = Vec::from_iter(unknown.filter(|held| !held.volumes.is_empty()));
+        for task in before.tasks.values().filter(|task| !task.volumes.is_empty()) {
+            if writers.iter().any(|held| may_succeed(before, held, task) && held.replaced_volume(task).is_some()) {
+                self.state.restore.superseded.insert(task.id);
+            }
+        }
 
-        let volume = in_slot.into_iter().chain(renamed).find_map(|it| it.replaced_volume(task))?;
-        let is_left = self.state.nodes.get(&task.node?)?.description.volumes.contains(volume);
-        (in_slot.is_some() || is_left).then_some(volume)
+        for id in self.state.restore.unmounted.clone().intersection(self.state.restore.superseded.clone()) {
+            self.state.restore.unmounted.remove(&id);
+            let Some(task) = before.tasks.get(&id) else { continue };
+            let Some(service) = before.services.get(&task.service) else { continue };
+            // A node that was down reports after the slot has been filled.
+            if self.state.tasks_in_slot(service.id, task.slot_key()).any(Task::is_live) {
+                continue;
+            }
+
+            let reason = format!(
+                "a later version uses another volume in place of {}, so it does not start. Deploy that version, or \
+                 return to the older data with `orca service update --force {}`",
+                Vec::from_iter(task.volumes.keys().map(String::as_str)).join(" or "),
+                service.spec.name
+            );
+            self.fail(&Task { desired: TaskState::Running, ..Task::clone(task) }, reason);
+        }
     }
 
     /// Ends a task that may have run, so that its node does not start it again.
@@ -209,6 +239,15 @@ impl Draft<'_> {
     fn note(&mut self, service: &Service, finding: &str) {
         self.state.restore.note(format!("service {}: {finding}", service.spec.name));
     }
+}
+
+/// Returns whether `held` has the slot of `task`. A service that the backup lacks may be the same one under another name.
+fn may_succeed(state: &State, held: &HeldTask, task: &Task) -> bool {
+    let stack = || state.services.get(&task.service)?.spec.stack.as_ref();
+    let is_renamed = || {
+        !state.services.contains_key(&held.service) && stack().is_none_or(|member| held.name.starts_with(&member.stack))
+    };
+    held.slot == task.slot && (held.service == task.service || is_renamed())
 }
 
 /// Removes and returns the task that replaced `task` on its node with the same spec. Claiming one gives a worker

@@ -291,6 +291,7 @@ impl Command {
                 Self::SetFirewallRule { clients, access: (!remove).then_some(access) }
             }
             Wire::RotateCa(next) => Self::RotateCa(next.into()),
+            Wire::RecordBackup(_) => Self::RecordBackup,
             Wire::FinishRotation(_) => Self::FinishRotation,
             Wire::SetLevel(level) => Self::SetLevel { level },
             Wire::SetAgentKey(wire::SetAgentKey { node, key }) => Self::SetAgentKey { node: parse(node)?, key },
@@ -389,6 +390,7 @@ impl TryFrom<wire::State> for State {
             releases,
             requests,
             import_approvals,
+            backup_images,
             restore,
             volumes,
             abandoned_volumes,
@@ -441,10 +443,13 @@ impl TryFrom<wire::State> for State {
             let release = model::Release::try_from(release)?;
             state.releases.entry(release.stack.clone()).or_default().push_back(Arc::new(release));
         }
-        if let Some(wire::Restore { at, unreported, differences }) = restore {
+        state.backup_images = backup_images.into_iter().collect();
+        if let Some(wire::Restore { at, unreported, unmounted, superseded, differences }) = restore {
             state.restore = crate::state::Restore {
                 at: model::Timestamp(at),
                 unreported: parse_all::<model::NodeId>(unreported)?.into_iter().collect(),
+                unmounted: parse_all::<model::TaskId>(unmounted)?.into_iter().collect(),
+                superseded: parse_all::<model::TaskId>(superseded)?.into_iter().collect(),
                 differences: differences.into_iter().collect(),
             };
         }

@@ -208,6 +208,7 @@ impl Command {
                 Wire::SetFirewallRule(wire::SetFirewallRule { rule: Some(rule.into()), remove: access.is_none() })
             }
             Command::RotateCa(next) => Wire::RotateCa(next.into()),
+            Command::RecordBackup => Wire::RecordBackup(true),
             Command::FinishRotation => Wire::FinishRotation(true),
             Command::SetLevel { level } => Wire::SetLevel(level),
             Command::SetAgentKey { node, key } => Wire::SetAgentKey(wire::SetAgentKey { node: node.to_string(), key }),
@@ -322,6 +323,7 @@ impl From<State> for wire::State {
             releases,
             requests,
             import_approvals,
+            backup_images,
             restore,
             volumes,
             moves,
@@ -357,9 +359,12 @@ impl From<State> for wire::State {
             certificates: Some(certificates.into()),
             requests: requests.ids().collect(),
             import_approvals: import_approvals.into_iter().map(approval).collect(),
+            backup_images: backup_images.into_iter().collect(),
             restore: (restore != Default::default()).then(|| wire::Restore {
                 at: restore.at.0,
                 unreported: restore.unreported.iter().map(ToString::to_string).collect(),
+                unmounted: restore.unmounted.iter().map(ToString::to_string).collect(),
+                superseded: restore.superseded.iter().map(ToString::to_string).collect(),
                 differences: restore.differences.iter().cloned().collect(),
             }),
         }
