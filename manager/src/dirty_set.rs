@@ -115,6 +115,10 @@ impl DirtySet {
         let mut touched = BTreeSet::new();
         self.mark_task_changes(before, after, &mut touched);
         self.mark_service_changes(before, after, &mut touched);
+        // A release decides what its services wait for, even if it changes none of them.
+        for release in before.releases.diff(&after.releases).filter_map(new_value).filter_map(|all| all.back()) {
+            self.services.extend(after.services_of_stack(&release.stack).map(|service| service.id));
+        }
         self.mark_node_changes(before, after);
         self.mark_network_changes(before, after);
         // A secret or config needs garbage collection only if it is superseded or belongs to a stack. Others are kept

@@ -49,12 +49,6 @@ pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
     evaluate(state, service)
 }
 
-/// Returns the deployed services on which `service` depends.
-pub fn of<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = &'a Service> {
-    let find = move |key: &String| state.service_of_stack(&service.spec.stack.as_ref()?.stack, key);
-    service.spec.depends_on.keys().filter_map(find)
-}
-
 /// Returns whether the dependencies of a scheduled job are met, and serve the release that the job was deployed with.
 /// A job that gives up a volume, such as a backup, also depends on the services that still have it.
 pub fn have_succeeded(state: &State, job: &Service) -> bool {
@@ -64,7 +58,7 @@ pub fn have_succeeded(state: &State, job: &Service) -> bool {
     let dropped = &volumes(job.serving_spec()) - &volumes(&job.spec);
     let members = job.spec.stack.iter().flat_map(|member| state.services_of_stack(&member.stack));
     let sharing = members.filter(|other| !other.is_scheduled() && !volumes(other.serving_spec()).is_disjoint(&dropped));
-    evaluate(state, job).is_met() && !of(state, job).chain(sharing).any(is_behind)
+    evaluate(state, job).is_met() && !state.dependencies_of(job).chain(sharing).any(is_behind)
 }
 
 fn volumes(spec: &ServiceSpec) -> BTreeSet<&String> {
@@ -80,8 +74,13 @@ pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
     let Some(member) = &service.spec.stack else { return DependencyStatus::Met };
     let mut outcome = DependencyStatus::Met;
     for (key, dependency) in &service.spec.depends_on {
-        let Some(other) = state.service_of_stack(&member.stack, key).filter(|other| !other.removing) else { continue };
-        match evaluate_dependency(state, service, other, dependency) {
+        let other = state.service_of_stack(&member.stack, key).filter(|other| !other.removing);
+        let status = match (missing_from_release(state, service, key, dependency), other) {
+            (Some(reason), _) => DependencyStatus::Failed(reason),
+            (None, Some(other)) => evaluate_dependency(state, service, other, dependency),
+            (None, None) => continue,
+        };
+        match status {
             DependencyStatus::Met => {}
             DependencyStatus::Waiting(why) => outcome = DependencyStatus::Waiting(why),
             DependencyStatus::Failed(_) if !dependency.required => {}
@@ -89,6 +88,24 @@ pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
         }
     }
     outcome
+}
+
+/// Returns why a service of an unfinished release cannot get the dependency that it was released with: its migration
+/// was cancelled, or it is a migration and its database was rolled back.
+fn missing_from_release(state: &State, service: &Service, key: &str, dependency: &Dependency) -> Option<String> {
+    let stack = &service.spec.stack.as_ref()?.stack;
+    let release = state.releases.get(stack)?.back().filter(|release| !release.converged && !service.has_started())?;
+    let released = |key: &str| release.services.iter().find(|spec| spec.key() == key);
+    released(service.spec.key()).filter(|own| !own.needs_recreate(&service.spec))?;
+    let wanted = released(key)?;
+
+    let Some(other) = state.service_of_stack(stack, key).filter(|other| !other.removing) else {
+        let is_migration = dependency.condition == DependencyCondition::ServiceCompletedSuccessfully;
+        return is_migration.then(|| format!("{key} was removed before the release had succeeded; deploy it again"));
+    };
+    let is_rejected = !other.can_roll_back() && other.previous_spec() == Some(wanted) && other.spec != *wanted;
+    let is_migration = state.is_one_off(service) && !service.is_scheduled();
+    (is_rejected && is_migration).then(|| format!("the update of {key} was rolled back"))
 }
 
 fn evaluate_dependency(state: &State, service: &Service, other: &Service, dependency: &Dependency) -> DependencyStatus {

@@ -83,7 +83,7 @@ pub fn hold_reason(state: &State, service: &Service) -> Option<String> {
 /// Returns the dependencies of a service that still waits for them.
 fn awaited_services<'a>(state: &'a State, service: &Service) -> Vec<&'a Service> {
     let waits = !dependencies::check_start(state, service).is_met();
-    dependencies::of(state, service).filter(|_| waits).collect()
+    state.dependencies_of(service).filter(|_| waits).collect()
 }
 
 fn blocker(state: &State, service: &Service, stalled: &[&Slot<'_>]) -> String {

@@ -85,8 +85,7 @@ pub fn attempts_after(task: &Task) -> u32 {
 /// Returns whether a service that the task needs has become available since the task's last attempt began. After a
 /// reboot, all containers start together, and a client may use up its attempts before its database is ready.
 fn has_missed_dependency(state: &State, service: &Service, task: &Task) -> bool {
-    let find = |key: &String| state.service_of_stack(&service.spec.stack.as_ref()?.stack, key);
-    let needed = service.spec.depends_on.keys().filter_map(find).filter(|other| !state.is_one_off(other));
+    let needed = state.dependencies_of(service).filter(|other| !state.is_one_off(other));
     let is_newer = |other: &Task| {
         let since = other.meta.updated_at;
         since > task.meta.created_at && since.plus(last_run(task)) > task.meta.updated_at

@@ -118,6 +118,12 @@ impl State {
         self.releases.values().flatten().flat_map(|release| &release.services)
     }
 
+    /// Returns the deployed services on which `service` depends.
+    pub fn dependencies_of(&self, service: &Service) -> impl Iterator<Item = &Service> {
+        let find = move |key: &String| self.service_of_stack(&service.spec.stack.as_ref()?.stack, key);
+        service.spec.depends_on.keys().filter_map(find)
+    }
+
     /// Returns whether all managers support feature level `level`.
     pub fn has_feature_level(&self, level: u32) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.level >= level)
