@@ -295,6 +295,7 @@ pub fn deployment(stack: Stack, ids: IdSource) -> ApplyStack {
         no_start: false,
         force: Vec::new(),
         stale_tasks: Vec::new(),
+        orphans: Vec::new(),
         renew_volumes: false,
         keep_replicas: Vec::new(),
         expected_version: None,

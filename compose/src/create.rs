@@ -141,6 +141,9 @@ pub async fn create<H: Hooks>(
         (view, containers) = ProjectState::with_containers(session, lifecycle.project).await?;
     }
     let mut request = options.request(&stack, &containers, &stale, kept_replicas);
+    if options.orphans == OrphanPolicy::Warn {
+        request.orphans = Orphans::find(app.project, &view, &containers).services;
+    }
     let plan = dry_run::plan(session, request.clone(), false).await;
     let mut plan = plan.map_err(|error| locate_rejection(app.project, error))?;
     let sharers = shared::stale_sharers(app.project, &stack, &containers, &replaced_services(&stack, &plan));
@@ -372,6 +375,7 @@ impl CreateOptions<'_> {
             stack: Some(stack.clone().into()),
             recreate: recreate.into(),
             remove_orphans: false,
+            orphans: Vec::new(),
             start_stopped: start,
             no_start: !start,
             keep_replicas,

@@ -173,6 +173,7 @@ fn deploy() -> Command {
         no_start: false,
         force: Vec::new(),
         stale_tasks: Vec::new(),
+        orphans: Vec::new(),
         renew_volumes: false,
         keep_replicas: Vec::new(),
         expected_version: None,

@@ -1,4 +1,4 @@
-//! Warns about what a change of services means for their data (ADR 80) and their traffic (ADR 83). Pure.
+//! Warns about what a change of services means for their data (ADR 80) and their release (ADR 83). Pure.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut warnings = Vec::new();
     for change in before.services.diff(&after.services) {
         match change {
-            DiffItem::Add(_, new) => warnings.extend(overlap(&new.spec).into_iter().chain(skipped_canary(new))),
+            DiffItem::Add(_, new) => warnings.extend(overlap(&new.spec).into_iter().chain(twin(before, after, new))),
             DiffItem::Update { old: (_, old), new: (_, new) } if old.spec != new.spec => {
                 let replaces_tasks = old.spec_version != new.spec_version;
                 let warning = overlap(&new.spec);
@@ -20,35 +20,37 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(warning);
                 }
                 warnings.extend(scale_down(before, old, new));
-                warnings.extend(dropped_route(after, old, new));
             }
             DiffItem::Update { .. } | DiffItem::Remove(..) => {}
         }
     }
+
+    let mut retired = after.services.values().filter(|service| service.retiring);
+    warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
     warnings
 }
 
-/// Warns if a new service takes over routes without the canary release that it asks for.
-fn skipped_canary(new: &Service) -> Option<String> {
-    let route = new.incoming.routes.first().filter(|_| new.spec.canary().is_some())?;
+/// Warns if a new swarm service may be a renamed one whose predecessor keeps running.
+fn twin(before: &State, after: &State, new: &Service) -> Option<String> {
+    let is_guarded = new.spec.uses_rolling_updates() && new.spec.has_exclusive_volume();
+    let (twin, volume) =
+        after.twins_of(&new.spec).find(|(it, _)| is_guarded && before.services.contains_key(&it.id))?;
     Some(format!(
-        "service {} is new, so it takes over {} without a canary; to test a version, do not rename its service",
-        new.spec.name,
-        route.name()
+        "service {} writes to {volume} together with service {}; if it replaces that service, remove that one now",
+        new.spec.name, twin.spec.name
     ))
 }
 
-/// Warns if a rollback leaves a route of a stack with no service.
-fn dropped_route(after: &State, old: &Service, new: &Service) -> Option<String> {
-    let member = new.spec.stack.as_ref().filter(|_| old.previous_spec() == Some(&new.spec))?;
-    let declared = after.services_of_stack(&member.stack).flat_map(|service| &service.spec.routes);
-    let declared = BTreeSet::from_iter(declared.map(|route| route.name()));
-
-    let route = old.active_routes().map(|route| route.name()).find(|name| !declared.contains(name))?;
-    Some(format!(
-        "no service has route {route} any more; if a release moved it to {}, undo that with `orca stack rollback {}`",
-        new.spec.name, member.stack
-    ))
+/// Warns if a service has just been pruned, and keeps resources that the release may need.
+fn kept_reservation(before: &State, retiring: &Service) -> Option<String> {
+    let name = &retiring.spec.name;
+    let is_new = before.services.get(&retiring.id).is_some_and(|old| !old.retiring);
+    (is_new && retiring.spec.container.resources.reservations != Default::default()).then(|| {
+        format!(
+            "service {name} keeps its reserved resources until the release has succeeded; if new tasks wait for them, \
+             run `orca service rm {name}`"
+        )
+    })
 }
 
 /// Warns if the start-first order would let two containers of a slot write to the same files.

@@ -111,6 +111,7 @@ impl World {
             no_start: false,
             force: Vec::new(),
             stale_tasks,
+            orphans: Vec::new(),
             renew_volumes: false,
             keep_replicas: Vec::new(),
             expected_version: None,

@@ -32,6 +32,7 @@ pub fn parse_apply_request(request: ApplyStackRequest) -> Result<ApplyStack, Sta
         start_stopped: request.start_stopped,
         no_start: request.no_start,
         force: request.force,
+        orphans: request.orphans,
         stale_tasks: stale_tasks.map_err(|error| Status::invalid_argument(error.to_string()))?,
         renew_volumes: request.renew_volumes,
         keep_replicas: request.keep_replicas,

@@ -20,7 +20,8 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, plan: &mut Pl
         let is_ready = |other: &Service| !other.awaits_traffic() && works(state, other, |_| true);
         let has_succeeded = members.all(is_ready) && state.has_converged(&member.stack);
         let mut successors = state.services_of_stack(&member.stack).filter(|other| state.is_successor(other, service));
-        if has_succeeded || successors.any(|other| is_prepared(state, other)) || takes_needed_room(state, service) {
+        let wastes_room = !works(state, service, |_| true) && takes_needed_room(state, service);
+        if has_succeeded || successors.any(|other| is_prepared(state, other)) || wastes_room {
             plan.commands.push(Command::WithdrawService { service: service.id, expected_version });
         }
     } else if service.awaits_traffic() && !service.has_candidate() {

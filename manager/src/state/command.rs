@@ -325,6 +325,8 @@ pub struct ApplyStack {
     pub force: Vec<String>,
     /// Tasks to replace even if their definition is unchanged, because an image name refers to a new image.
     pub stale_tasks: Vec<TaskId>,
+    /// Keys of services that a Compose project no longer defines. `up` may omit others too.
+    pub orphans: Vec<String>,
     /// Whether recreated containers get new anonymous volumes.
     pub renew_volumes: bool,
     /// Keys of services that keep their current replica count.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{MountSource, NetworkMode, Service, ServiceSpec, has_shared_label};
+use model::{MountSource, NetworkMode, Service, ServiceSpec, Task, has_shared_label};
 
 use super::State;
 
@@ -29,6 +29,23 @@ impl State {
         }
         self.services.values().find(|old| self.is_successor(service, old))
     }
+
+    /// Returns the other running services of the stack that run a version of the same image on the same writable mount,
+    /// each with the name of that volume or host path.
+    pub fn twins_of<'a>(&'a self, spec: &'a ServiceSpec) -> impl Iterator<Item = (&'a Service, &'a str)> {
+        let repository = |spec: &'a ServiceSpec| spec.container.image.rsplit('/').next()?.split([':', '@']).next();
+        let writes = !spec.mode.is_job() && spec.mode.slots() != Some(0) && storage(spec).next().is_some();
+        let members = spec.stack.iter().filter(move |_| writes).flat_map(|it| self.services_of_stack(&it.stack));
+
+        let runs = |task: &Task| task.is_live() && !task.intent.stopped && !task.status.state.is_terminal();
+        members
+            .filter(|other| !other.removing && !other.retiring && other.spec.name != spec.name)
+            .filter(move |other| repository(&other.spec) == repository(spec) && self.tasks_of(other.id).any(runs))
+            .filter_map(|other| {
+                let mut common = storage(spec).filter(|own| storage(&other.spec).any(|it| it == *own));
+                common.find(|(source, _)| !source.contains("{{")).map(|(source, _)| (other, source))
+            })
+    }
 }
 
 /// Returns whether the service could be waiting for a predecessor.
@@ -45,14 +62,20 @@ enum Claim<'a> {
     HostNetwork,
 }
 
-fn claims(spec: &ServiceSpec) -> BTreeSet<Claim<'_>> {
-    let storage = spec.container.mounts.iter().filter_map(|mount| match &mount.source {
-        MountSource::Bind { path, .. } if !mount.read_only => Some(path.as_str()),
-        MountSource::Volume { spec, .. } if has_shared_label(&spec.labels) => None,
-        _ => mount.writable_volume(),
-    });
+/// Returns the source and target of each writable volume or host path that is not marked as shared.
+fn storage(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
+    spec.container.mounts.iter().filter(|_| !has_shared_label(&spec.labels)).filter_map(|mount| {
+        let source = match &mount.source {
+            MountSource::Bind { path, .. } if !mount.read_only => Some(path.as_str()),
+            MountSource::Volume { spec, .. } if has_shared_label(&spec.labels) => None,
+            _ => mount.writable_volume(),
+        };
+        Some((source?, mount.target.as_str()))
+    })
+}
 
-    let mut claims = BTreeSet::from_iter(storage.filter(|_| !has_shared_label(&spec.labels)).map(Claim::Storage));
+fn claims(spec: &ServiceSpec) -> BTreeSet<Claim<'_>> {
+    let mut claims = BTreeSet::from_iter(storage(spec).map(|(source, _)| Claim::Storage(source)));
     claims.extend(spec.singleton.then_some(Claim::Singleton));
     claims.extend((spec.network == NetworkMode::Host).then_some(Claim::HostNetwork));
     claims

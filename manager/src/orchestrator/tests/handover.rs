@@ -138,17 +138,54 @@ fn release_whose_new_service_never_worked_has_not_converged() {
 }
 
 #[test]
-fn skipped_canary_and_route_that_a_rollback_drops_cause_warnings() {
-    let mut world = running(1, with("web", &[]));
-    deploy(&mut world, [with("web", &["a.test"])]);
-
+fn rename_does_not_skip_a_canary() {
+    let mut world = running(1, with("web", &["a.test"]));
     let mut renamed = with("next", &["a.test"]);
     renamed.update.as_mut().unwrap().canary = Some(Default::default());
-    for (spec, expected) in [(renamed, "without a canary"), (with("web", &[]), "no service has route a.test")] {
-        let mut after = world.clone();
-        after.up_with(stack([spec]), |apply| apply.remove_orphans = true).unwrap();
-        assert!(crate::warnings::between(&world.state, &after.state).concat().contains(expected));
+
+    let error = world.up_with(stack([renamed]), |apply| apply.remove_orphans = true).unwrap_err();
+    assert!(error.to_string().contains("without a canary"), "{error}");
+}
+
+#[test]
+fn rollback_of_one_service_does_not_drop_moved_traffic() {
+    for (old, new) in [("a.test", "a.test"), ("8080", "8080"), ("a.test", "b.test")] {
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, [with("web", &[old]), with("next", &[])]);
+        deploy(&mut world, [with("web", &[]), with("next", &[new])]);
+
+        let (service, expected_version) = (world.service("next").id, world.service("next").meta.version);
+        let rollback = crate::state::Command::RollbackService { service, failed: None, expected_version };
+        assert_eq!(world.try_apply([rollback]).is_err(), old == new);
     }
+}
+
+#[test]
+fn migration_waits_for_the_database_of_its_release() {
+    let release = |version, db| {
+        let mut release = super::revisions::release(version, with("web", &[]));
+        let started = crate::test_fixture::dependency(model::DependencyCondition::ServiceStarted);
+        release.services[0].depends_on.insert("db".into(), started);
+        release.services.into_iter().chain([db])
+    };
+    let mut world = TestCluster::new(1);
+    deploy(&mut world, release("v1", with("db", &[])));
+    super::revisions::end_migration(&mut world, 0);
+
+    deploy(&mut world, release("v2", unplaceable(with("db", &[]))));
+    assert_eq!(world.live("migrate")[0].desired, TaskState::Ready);
+
+    deploy(&mut world, release("v2", with("db", &[])));
+    assert_eq!(world.live("migrate")[0].desired, TaskState::Running);
+}
+
+#[test]
+fn volume_does_not_move_away_from_a_writer_that_is_down() {
+    let writer = |key| super::revisions::with_volume(with(key, &[]));
+    let mut world = running(1, writer("web"));
+    world.run(&world.task("web"), model::Health::Unhealthy);
+
+    assert!(world.up(stack([with("web", &[]), writer("next")])).unwrap_err().to_string().contains("volume data"));
 }
 
 #[test]

@@ -98,7 +98,10 @@ fn renamed_writer_is_recognized_without_a_list_of_services() {
     world.apply([Command::CreateService { spec, ids: IdSource::new(7) }]);
 
     let mut world = running(1, with_volume(service("web")));
-    let error = world.up(stack([with_volume(service("db"))])).unwrap_err();
+    let mut renamed = with_volume(service("db"));
+    renamed.container.mounts.push(model::Mount { target: "/other".into(), ..renamed.container.mounts[0].clone() });
+    world.clone().up(stack([renamed.clone()])).unwrap();
+    let error = world.up_with(stack([renamed]), |apply| apply.orphans.push("web".into())).unwrap_err();
     assert!(error.to_string().contains("--remove-orphans"), "{error}");
     world.clone().up(stack(["web", "db"].map(service).map(with_volume))).unwrap();
     world.up_with(stack([with_volume(service("db"))]), |apply| apply.remove_orphans = true).unwrap();
@@ -117,18 +120,48 @@ fn renamed_migration_does_not_overlap_its_predecessor() {
 }
 
 #[test]
-fn pruned_service_gives_up_its_reservation_only_if_that_is_needed() {
-    for (divisor, stays) in [(2, true), (1, false)] {
-        let reserving = |key| {
-            let mut spec = named(key);
-            spec.container.resources.reservations.memory = crate::test_fixture::description().memory / divisor;
-            spec
-        };
-        let mut world = running(1, reserving("web"));
-        world.up_with(stack([reserving("next")]), |apply| apply.remove_orphans = true).unwrap();
-        world.reconcile();
-        assert_eq!(world.service("web").removing, !stays);
-    }
+fn pruned_service_keeps_its_reservation_while_it_works() {
+    let reserving = |key| {
+        let mut spec = named(key);
+        spec.container.resources.reservations.memory = crate::test_fixture::description().memory;
+        spec
+    };
+    let mut world = running(1, reserving("web"));
+    let before = world.state.clone();
+    world.up_with(stack([reserving("next")]), |apply| apply.remove_orphans = true).unwrap();
+    assert!(crate::warnings::between(&before, &world.state).concat().contains("orca service rm shop-web"));
+
+    world.finish();
+    assert!(world.task("web").status.is_serving());
+
+    world.run(&world.task("web"), model::Health::Unhealthy);
+    world.finish();
+    assert!(world.task("next").status.is_serving());
+}
+
+#[test]
+fn cancelled_migration_does_not_release_its_dependents() {
+    let mut world = migrating(named("web"), named("web"));
+    let migrate = world.service("migrate");
+    let cancel = Command::WithdrawService { service: migrate.id, expected_version: migrate.meta.version };
+    world.apply([cancel]);
+    world.finish();
+    assert_eq!(super::revisions::images(&world), ["v1"]);
+
+    deploy(&mut world, release("v2", named("web")));
+    end_migration(&mut world, 0);
+    world.finish();
+    assert_eq!(super::revisions::images(&world), ["v2"]);
+}
+
+#[test]
+fn writer_is_not_renamed_and_changed_in_one_release() {
+    let mut world = running(1, with_volume(named("web")));
+    let mut changed = with_volume(named("db"));
+    changed.container.image = "untested".into();
+
+    let error = world.up_with(stack([changed]), |apply| apply.remove_orphans = true).unwrap_err();
+    assert!(error.to_string().contains("changes nothing else"), "{error}");
 }
 
 #[test]

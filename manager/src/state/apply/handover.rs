@@ -60,6 +60,30 @@ impl Draft<'_> {
         }
     }
 
+    /// Rejects a rollback to `previous` that drops a route or port which the service has taken over from another one.
+    pub(super) fn check_keeps_moved_traffic(
+        &self,
+        spec: &ServiceSpec,
+        previous: &ServiceSpec,
+    ) -> Result<(), ApplyError> {
+        let Some(member) = &spec.stack else { return Ok(()) };
+        let names = |spec: &ServiceSpec| {
+            let ports = spec.ports.iter().filter_map(|port| Some(format!("port {}", port.published?)));
+            BTreeSet::from_iter(spec.routes.iter().map(|route| format!("route {}", route.name())).chain(ports))
+        };
+        let dropped = &names(spec) - &names(previous);
+
+        let earlier = self.state.releases.get(&member.stack).into_iter().flatten().flat_map(|it| &it.services);
+        let mut others = earlier.filter(|other| other.name != spec.name);
+        let Some(moved) = others.find_map(|other| (&names(other) & &dropped).pop_first()) else { return Ok(()) };
+        let reason = format!(
+            "a rollback would leave {moved} with no service, because a release moved it here. Undo that release with \
+             `orca stack rollback {}`, or deploy the definition that you want",
+            member.stack
+        );
+        Err(ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason })
+    }
+
     pub(super) fn take_over_traffic(&mut self, id: ServiceId, expected_version: u64) -> Result<(), ApplyError> {
         let service = self.service_at_version(id, expected_version)?;
         let taken = service.incoming.clone();

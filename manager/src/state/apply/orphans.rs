@@ -7,8 +7,8 @@ use model::{Mount, PortSpec, SHARED_VOLUME_LABEL, Service, ServiceSpec};
 use super::conflicts::{fixed_addresses, ports_conflict};
 use super::handover::can_hand_over;
 use super::{ApplyError, Draft};
-use crate::state::State;
 use crate::state::running::is_running_migration;
+use crate::state::{ApplyStack, State};
 
 impl Draft<'_> {
     /// Retires the orphans of a stack if `prune` is set, and otherwise checks that they can stay. `before` is the state
@@ -24,8 +24,8 @@ impl Draft<'_> {
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing).cloned();
         let (declared, orphans): (Vec<_>, Vec<_>) = members.partition(|service| names.contains(&service.spec.name));
 
-        let added = || declared.iter().filter(|service| !before.services.contains_key(&service.id));
-        let adds_migration = added().any(|service| self.state.is_one_off(service) && !service.is_scheduled());
+        let mut added = declared.iter().filter(|service| !before.services.contains_key(&service.id));
+        let adds_migration = added.any(|service| self.state.is_one_off(service) && !service.is_scheduled());
 
         for orphan in orphans {
             if prune || adds_migration {
@@ -50,33 +50,46 @@ impl Draft<'_> {
             }
         }
 
-        added().try_for_each(|service| check_no_twin(&self.state, &service.spec, specs))
+        Ok(())
     }
 }
 
-/// Rejects a new service that runs the same program on the same volume as another one of its stack or project, unless
-/// that is `declared` with it. This recognizes a rename by a client that does not say which services it has dropped.
-pub(super) fn check_no_twin(state: &State, spec: &ServiceSpec, declared: &[ServiceSpec]) -> Result<(), ApplyError> {
-    let new = &spec.container;
-    let volume = new.mounts.iter().filter_map(Mount::exclusive_volume).find(|name| !name.contains("{{"));
-    let writes = spec.has_exclusive_volume() && !spec.mode.is_job() && spec.mode.slots() != Some(0);
-    let Some((member, volume)) = spec.stack.as_ref().zip(volume).filter(|_| writes) else { return Ok(()) };
-
-    let repository = |image: &str| image.rsplit('/').next()?.split([':', '@']).next().map(str::to_owned);
-    let is_twin = |other: &&Service| {
-        let old = &other.spec.container;
-        let mut tasks = state.tasks_of(other.id).filter(|task| task.is_live() && !task.intent.stopped);
-        !other.removing
-            && !other.retiring
-            && other.spec.has_exclusive_volume()
-            && declared.iter().all(|spec| spec.name != other.spec.name)
-            && repository(&old.image) == repository(&new.image)
-            && (&old.entrypoint, &old.command, &old.env, &old.mounts)
-                == (&new.entrypoint, &new.command, &new.env, &new.mounts)
-            && tasks.any(|task| !task.status.state.is_terminal())
+/// Rejects the new services of a deployment that would write to the same files as the services that they replace.
+pub(super) fn check_renames(before: &State, after: &State, apply: &ApplyStack) -> Result<(), ApplyError> {
+    let declared = BTreeSet::from_iter(apply.stack.services.iter().map(|spec| &spec.name));
+    let is_orphan = |old: &ServiceSpec| {
+        !declared.contains(&old.name)
+            && (old.uses_rolling_updates() || apply.orphans.iter().any(|key| key == old.key()))
     };
-    let twin = state.services_of_stack(&member.stack).find(is_twin);
-    twin.map_or(Ok(()), |twin| Err(second_writer(spec, volume, twin)))
+
+    let mut added = apply.stack.services.iter().filter(|spec| before.service_named(&spec.name).is_none());
+    added.try_for_each(|spec| check_no_twin(after, spec, is_orphan))
+}
+
+/// Rejects a service that is created on its own, and looks like a renamed one. Docker's CLI does not say which services
+/// a stack file has dropped.
+pub(super) fn check_rename(state: &State, spec: &ServiceSpec) -> Result<(), ApplyError> {
+    check_no_twin(state, spec, |old| {
+        spec.has_exclusive_volume()
+            && has_same_process(old, spec)
+            && old.container.mounts == spec.container.mounts
+            && old.placement.constraints == spec.placement.constraints
+    })
+}
+
+fn check_no_twin(
+    state: &State,
+    spec: &ServiceSpec,
+    is_dropped: impl Fn(&ServiceSpec) -> bool,
+) -> Result<(), ApplyError> {
+    let twin = state.twins_of(spec).find(|(twin, _)| is_dropped(&twin.spec));
+    twin.map_or(Ok(()), |(twin, storage)| Err(second_writer(spec, storage, twin)))
+}
+
+/// Returns whether two services have the same command and environment.
+pub(super) fn has_same_process(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let (old, new) = (&old.container, &new.container);
+    (&old.entrypoint, &old.command, &old.env) == (&new.entrypoint, &new.command, &new.env)
 }
 
 fn second_writer(spec: &ServiceSpec, volume: &str, writer: &Service) -> ApplyError {

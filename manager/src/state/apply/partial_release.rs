@@ -8,7 +8,7 @@ use model::{CertificateSource, Mount, PortSpec, PublishMode, RouteTls, SHARED_VO
 
 use super::ApplyError;
 use super::conflicts::ports_conflict;
-use super::orphans::{exclusive_volumes, is_in_the_way};
+use super::orphans::{exclusive_volumes, has_same_process, is_in_the_way};
 use crate::state::State;
 
 const OVERRIDE: &str = "or accept that risk with `deploy.x-orca-min-available: 0`";
@@ -19,19 +19,25 @@ pub(super) fn check(before: &State, after: &State, stack: &str) -> Result<(), Ap
     let release = Release { before, after, members };
 
     for &new in &release.members {
+        let refuse = |reason| Err(ApplyError::Invalid { kind: "service", name: new.spec.name.clone(), reason });
+        // A writer that is down now may come back during the update.
+        if let Some(reason) = release.moved_volume(new) {
+            return refuse(reason);
+        }
+
         let Some(old) = release.working(new) else { continue };
         let reason = if new.removing || new.retiring {
             release.early_removal(old, new)
-        } else if !new.has_candidate() || old.is_scheduled() {
+        } else if !new.has_candidate() || old.is_scheduled() || new.spec.min_available == Some(0) {
             None
         } else {
-            let interruption =
-                || release.moved_host_port(new).or(release.left_network(new)).or(release.renamed_alias(new));
-            release.moved_volume(new).or_else(|| interruption().filter(|_| new.spec.min_available != Some(0)))
+            release.moved_host_port(new).or(release.left_network(new)).or(release.renamed_alias(new))
         };
 
-        if let Some(reason) = reason.or_else(|| release.early_redirect(old, new)) {
-            return Err(ApplyError::Invalid { kind: "service", name: new.spec.name.clone(), reason });
+        if let Some(reason) =
+            reason.or_else(|| release.early_redirect(old, new)).or_else(|| release.skipped_canary(old))
+        {
+            return refuse(reason);
         }
     }
     Ok(())
@@ -76,13 +82,29 @@ impl<'a> Release<'a> {
         };
         let (successors, others): (Vec<_>, Vec<_>) = self.others(old).partition(is_successor);
         let successor = successors.first()?;
-        let other = others.iter().find(|other| other.spec.step_of.is_none() && !self.after.has_succeeded(other))?;
+        let is_only_renamed = has_same_process(old.serving_spec(), &successor.spec)
+            && old.serving_spec().container.image == successor.spec.container.image;
+        let other = others.iter().find(|other| other.spec.step_of.is_none() && !self.after.has_succeeded(other));
+        let unproven = other.or(Some(successor).filter(|_| !is_only_renamed))?;
 
         Some(format!(
-            "it must be removed before {} starts, and would be missing if {} then failed. Replace it in a separate \
-             release, with the old name as an alias if clients need it, or first run `orca service rm {}`",
-            successor.spec.name, other.spec.name, old.spec.name
+            "it must be removed before {} starts, and would be missing if {} then failed. Rename it in a release that \
+             changes nothing else, with the old name as an alias if clients need it, or first run `orca service rm {}`",
+            successor.spec.name, unproven.spec.name, old.spec.name
         ))
+    }
+
+    fn skipped_canary(&self, old: &Service) -> Option<String> {
+        let mut untested = self.others(old).filter(|new| self.is_added(new) && new.spec.canary().is_some());
+        untested.find_map(|new| {
+            let route = old.active_routes().find(|held| new.spec.routes.iter().any(|it| it.has_same_name(held)))?;
+            Some(format!(
+                "route {} would move to the new service {} without a canary, because that has no stable version. Keep \
+                 the old name to test this version, or deploy it once without `x-orca-canary`",
+                route.name(),
+                new.spec.name
+            ))
+        })
     }
 
     fn early_redirect(&self, old: &Service, new: &Service) -> Option<String> {
@@ -105,7 +127,8 @@ impl<'a> Release<'a> {
 
     fn moved_volume(&self, service: &Service) -> Option<String> {
         let kept = BTreeSet::from_iter(service.spec.container.mounts.iter().filter_map(Mount::writable_volume));
-        let dropped = Some(&exclusive_volumes(service) - &kept).filter(|dropped| !dropped.is_empty())?;
+        let stays = !service.removing && !service.retiring && !service.is_scheduled();
+        let dropped = Some(&exclusive_volumes(service) - &kept).filter(|dropped| stays && !dropped.is_empty())?;
 
         self.others(service).filter(|other| !self.after.is_one_off(other)).find_map(|other| {
             let known = self.before.services.get(&other.id).map(exclusive_volumes).unwrap_or_default();

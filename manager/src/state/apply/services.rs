@@ -23,7 +23,7 @@ impl Draft<'_> {
         self.check_service(&spec)?;
         let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
         let id = ServiceId::from_random(ids.next_unused(is_taken));
-        super::orphans::check_no_twin(&self.state, &spec, &[])?;
+        super::orphans::check_rename(&self.state, &spec)?;
         self.submit_service(Service::new(id, self.new_meta(), spec, false))
     }
 
@@ -93,6 +93,10 @@ impl Draft<'_> {
         if !before.can_roll_back() && failed.is_none() {
             let reason = "it was already rolled back. To try the rejected version again, deploy it again".into();
             return Err(ApplyError::Invalid { kind: "service", name, reason });
+        }
+
+        if !before.has_candidate() && failed.is_none() {
+            self.check_keeps_moved_traffic(&before.spec, &previous.spec)?;
         }
 
         let canary = super::canary::rolled_back(&before, failed);

@@ -89,6 +89,7 @@ impl Draft<'_> {
         }
         self.remove_former_steps(&apply.stack);
         self.settle_orphans(&before, &apply.stack.name, &apply.stack.services, apply.remove_orphans)?;
+        super::orphans::check_renames(&before, &self.state, apply)?;
         self.roll_other_users(apply, &changed, &mut recreated)?;
         super::partial_release::check(&before, &self.state, &apply.stack.name)?;
         self.plan_handover(&before, &apply.stack.name, Unclaimed::Drop);

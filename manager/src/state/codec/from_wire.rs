@@ -326,6 +326,7 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             force,
             expected_version,
             stale_tasks,
+            orphans,
         } = apply;
         let recreate =
             control::Recreate::try_from(recreate).map_err(|_| CodecError::InvalidValue(recreate.to_string()))?;
@@ -338,6 +339,7 @@ impl TryFrom<wire::ApplyStack> for ApplyStack {
             renew_volumes,
             force,
             stale_tasks: parse_all(stale_tasks)?,
+            orphans,
             keep_replicas,
             expected_version: Some(expected_version).filter(|expected_version| *expected_version > 0),
             ids: ids(source)?,

@@ -263,6 +263,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             expected_version,
             ids: source,
             stale_tasks,
+            orphans,
         } = apply;
         Self {
             stack: Some(stack.into()),
@@ -273,6 +274,7 @@ impl From<ApplyStack> for wire::ApplyStack {
             renew_volumes,
             force,
             stale_tasks: strings(stale_tasks),
+            orphans,
             keep_replicas,
             ids: ids(source),
             expected_version: expected_version.unwrap_or_default(),

@@ -169,6 +169,7 @@ fn apply_stack() -> ApplyStack {
         no_start: false,
         force: Vec::new(),
         stale_tasks: Vec::new(),
+        orphans: Vec::new(),
         renew_volumes: false,
         keep_replicas: vec!["web".into()],
         expected_version: None,
