@@ -199,11 +199,13 @@ pub fn fail(state: &State, service: &Service, update: &UpdateStatus, reason: Str
 /// Returns the command that completes the update, with which the candidate becomes the serving revision.
 pub fn complete(service: &Service, update: &UpdateStatus, now: Timestamp) -> Command {
     let (state, message) = if update.state.is_rollback() {
-        (UpdateState::RollbackCompleted, "rollback completed")
+        // Keep the cause, which a client may have had no time to see.
+        let cause = update.message.strip_prefix("rollback in progress").unwrap_or_default();
+        (UpdateState::RollbackCompleted, format!("rollback completed{cause}"))
     } else {
-        (UpdateState::Completed, "update completed")
+        (UpdateState::Completed, "update completed".into())
     };
-    set_status(service, UpdateStatus { state, completed_at: now, message: message.into(), ..update.clone() })
+    set_status(service, UpdateStatus { state, completed_at: now, message, ..update.clone() })
 }
 
 /// Returns whether the monitoring period has passed. Failed tasks and their replacements are not monitored.

@@ -62,8 +62,6 @@ pub struct ConvergenceTracker {
     operation: Operation,
     /// The progress of each slot and spec version. It outlasts a task, which is replaced if it keeps crashing.
     task_progress: BTreeMap<(ServiceId, SlotKey, u64), TaskProgress>,
-    /// The reason for each rollback that the managers started, by service.
-    rollback_reasons: BTreeMap<ServiceId, String>,
     /// The completion time of each service's latest update that is known to have finished. Such an update does not
     /// count as a failure of this command's change.
     finished_updates: BTreeMap<ServiceId, Timestamp>,
@@ -76,16 +74,8 @@ pub struct ConvergenceTracker {
 impl ConvergenceTracker {
     /// Creates a tracker for a change that the cluster state includes from version `since` onwards.
     pub fn new(since: u64, operation: Operation) -> Self {
-        let (task_progress, rollback_reasons, finished_updates, unschedulable) = Default::default();
-        Self {
-            since,
-            operation,
-            task_progress,
-            rollback_reasons,
-            finished_updates,
-            unschedulable,
-            handover_deadlines: BTreeMap::new(),
-        }
+        let (task_progress, finished_updates, unschedulable) = Default::default();
+        Self { since, operation, task_progress, finished_updates, unschedulable, handover_deadlines: BTreeMap::new() }
     }
 
     /// Sets the completion times of updates that finished before the change. Their outcome is ignored.
@@ -206,12 +196,7 @@ impl ConvergenceTracker {
         let name = &service.spec.name;
         let phase = service.canary().map(|canary| canary.phase);
         match update.state {
-            UpdateState::Updating => Some(Convergence::Pending(None)),
-            UpdateState::RollbackStarted => {
-                let reason = update.message.split_once(": ").map(|(_, reason)| reason.to_owned());
-                self.rollback_reasons.extend(reason.map(|reason| (service.id, reason)));
-                Some(Convergence::Pending(None))
-            }
+            UpdateState::Updating | UpdateState::RollbackStarted => Some(Convergence::Pending(None)),
             UpdateState::Paused | UpdateState::RollbackPaused => {
                 let report = canary::report(service).filter(|_| phase == Some(CanaryPhase::Inconclusive));
                 Some(Convergence::failed(format!("service {name}: {}", report.as_ref().unwrap_or(&update.message))))
@@ -223,7 +208,7 @@ impl ConvergenceTracker {
                     && self.finished_updates.get(&service.id) != Some(&update.completed_at) =>
             {
                 let why = canary::report(service)
-                    .or_else(|| self.rollback_reasons.get(&service.id).cloned())
+                    .or_else(|| update.message.split_once(": ").map(|(_, reason)| reason.to_owned()))
                     .map(|reason| format!(": {reason}"))
                     .unwrap_or_default();
                 let message = format!("service {name}: the update failed and was rolled back{why}");
@@ -491,7 +476,7 @@ pub mod tests {
     }
 
     #[test]
-    fn rollback_error_includes_reason_from_start_of_rollback() {
+    fn rollback_error_includes_its_cause() {
         let mut tracker = ConvergenceTracker::new(5, Operation::Update);
         let mut view = |state, message: &str| {
             let update = Some(UpdateStatus { message: message.into(), ..UpdateStatus::started(state, Timestamp(1)) });
@@ -503,9 +488,8 @@ pub mod tests {
                 Duration::ZERO,
             )
         };
-        view(UpdateState::RollbackStarted, "rollback in progress: web.1: it ended with code 3");
         let Convergence::Failed(WaitError::RolledBack(words)) =
-            view(UpdateState::RollbackCompleted, "rollback completed")
+            view(UpdateState::RollbackCompleted, "rollback completed: web.1: it ended with code 3")
         else {
             panic!("not rolled back")
         };
