@@ -95,17 +95,18 @@ pub fn evaluate(state: &State, service: &Service) -> DependencyStatus {
 fn missing_from_release(state: &State, service: &Service, key: &str, dependency: &Dependency) -> Option<String> {
     let stack = &service.spec.stack.as_ref()?.stack;
     let release = state.releases.get(stack)?.back().filter(|release| !release.converged && !service.has_started())?;
-    let released = |key: &str| release.services.iter().find(|spec| spec.key() == key);
-    released(service.spec.key()).filter(|own| !own.needs_recreate(&service.spec))?;
-    let wanted = released(key)?;
-
-    let Some(other) = state.service_of_stack(stack, key).filter(|other| !other.removing) else {
-        let is_migration = dependency.condition == DependencyCondition::ServiceCompletedSuccessfully;
-        return is_migration.then(|| format!("{key} was removed before the release had succeeded; deploy it again"));
+    let wanted = release.services.iter().find(|spec| spec.key() == key)?;
+    let other = state.service_of_stack(stack, key).filter(|other| !other.removing);
+    let is_undone = |other: &Service| {
+        let left = other.previous.as_ref().filter(|left| left.spec == *wanted && other.spec != *wanted);
+        left.is_some_and(|left| left.spec_version > other.spec_version || other.spec.mode.slots() == Some(0))
     };
-    let is_rejected = !other.can_roll_back() && other.previous_spec() == Some(wanted) && other.spec != *wanted;
-    let is_migration = state.is_one_off(service) && !service.is_scheduled();
-    (is_rejected && is_migration).then(|| format!("the update of {key} was rolled back"))
+
+    let is_missing = match dependency.condition {
+        DependencyCondition::ServiceCompletedSuccessfully => other.is_none_or(is_undone),
+        _ => state.is_one_off(service) && !service.is_scheduled() && other.is_some_and(is_undone),
+    };
+    is_missing.then(|| format!("{key} was rolled back or cancelled before the release had succeeded; deploy it again"))
 }
 
 fn evaluate_dependency(state: &State, service: &Service, other: &Service, dependency: &Dependency) -> DependencyStatus {

@@ -175,3 +175,36 @@ fn writer_is_not_renamed_in_a_release_that_could_fail_elsewhere() {
     assert!(rename("v2").unwrap_err().to_string().contains("orca service rm shop-web"));
     rename("v1").unwrap();
 }
+
+#[test]
+fn undone_migration_does_not_release_its_dependents() {
+    for is_rollback in [true, false] {
+        let mut world = migrating(named("web"), named("web"));
+        end_migration(&mut world, 1);
+        let (service, expected_version) = (world.service("migrate").id, world.service("migrate").meta.version);
+        if is_rollback {
+            world.apply([Command::RollbackService { service, failed: None, expected_version }]);
+            world.converge();
+            end_migration(&mut world, 0);
+        } else {
+            world.update("migrate", |spec| spec.mode = spec.mode.scaled(0).unwrap());
+        }
+
+        world.update("web", |spec| spec.force_update += 1);
+        world.finish();
+        assert_eq!(super::revisions::images(&world), ["v1"]);
+    }
+}
+
+#[test]
+fn rolled_back_service_restarts_despite_the_failed_migration() {
+    let web = rolling("web", |update| update.failure_action = model::FailureAction::Rollback);
+    let mut world = migrating(web.clone(), web);
+    end_migration(&mut world, 1);
+    world.finish();
+    assert_eq!(super::revisions::status(&world, "web").message, "rollback completed: migrate exited with code 1");
+
+    world.update("web", |spec| spec.force_update += 1);
+    world.finish();
+    assert_eq!(super::revisions::status(&world, "web").state, model::UpdateState::Completed);
+}

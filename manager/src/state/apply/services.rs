@@ -70,7 +70,16 @@ impl Draft<'_> {
         let stays_paused = is_changed && is_same_release && recreate == Recreate::Never && before.is_paused();
         let paused = before.update.clone().filter(|_| stays_paused);
 
+        // Restarting or tuning the version that serves does not wait for the migration of a failed release.
+        let skips_dependencies = before.has_started()
+            && !spec.depends_on.is_empty()
+            && before.spec.container.image == spec.container.image
+            && spec.stack.as_ref().is_some_and(|member| !self.state.has_converged(&member.stack));
+
         let mut after = self.with_new_spec(before, spec, recreate);
+        if skips_dependencies && after.is_candidate && !after.is_scheduled() {
+            after.started_version = after.spec_version;
+        }
         // Scaling and labelling do not try a failed release again.
         after.update = paused.filter(|_| after.is_candidate).or(after.update);
         // As in Swarm, the result of an earlier update must not be mistaken for the result of this change.
