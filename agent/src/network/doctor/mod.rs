@@ -196,6 +196,11 @@ fn prepare_probe(
     plan: &NodePlan,
     tables: &Tables,
 ) -> Option<ServiceProbe> {
+    // A job between its runs has no tasks, and expects no traffic.
+    if endpoint.backends.is_empty() && endpoint.ports.is_empty() && endpoint.routes.is_empty() {
+        return None;
+    }
+
     let network = plan.network(on)?;
     let family = Family::ALL.into_iter().find(|family| network.subnet(*family).is_some())?;
     let address = |client: &Sandbox| {
