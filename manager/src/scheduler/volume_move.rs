@@ -96,12 +96,18 @@ fn group(state: &State, name: &str, node: &Node) -> VolumeClaims {
             let is_user = |other: &VolumeUser| users.clone().any(|user| overlaps(user, other));
             let related = state.volumes.on(node.id).filter(|other| other.users.iter().any(is_user));
             pending.extend(related.map(|other| other.name.as_str()));
+
+            // A candidate that was only prepared has created its new volumes, but is not bound to them.
+            let slots = users.filter_map(|user| Some((state.service_named(&user.service)?, user.slot)));
+            let wanted = slots.flat_map(|(service, slot)| SlotVolume::of_slot(service, slot));
+            let prepared = wanted.filter_map(|wanted| node.description.volumes.get(&wanted.name()));
+            pending.extend(prepared.map(String::as_str).filter(|name| state.volumes.named(name).next().is_none()));
         }
     }
     found
 }
 
-/// Returns one task for each slot that is bound to the volumes and should run.
+/// Returns one task for each slot that is bound to the volumes and should run, if possible of the serving revision.
 pub fn tasks<'a>(state: &'a State, volumes: &VolumeClaims, node: &Node) -> impl Iterator<Item = &'a Task> + use<'a> {
     let users = volumes.keys().filter_map(|name| state.volumes.get(name, node.id)).flat_map(|volume| &volume.users);
     let services: BTreeSet<&str> = users.map(|user| user.service.as_str()).collect();
@@ -110,7 +116,10 @@ pub fn tasks<'a>(state: &'a State, volumes: &VolumeClaims, node: &Node) -> impl 
         for task in state.tasks_of(service.id).filter(|task| task.is_live() && !task.status.state.is_terminal()) {
             let mut bound = SlotVolume::of_task(service, task).filter_map(|it| state.volumes.bound(&it));
             if bound.any(|volume| volume.node == node.id && volumes.contains_key(&volume.name)) {
-                slots.insert((service.id, task.slot), task);
+                let chosen = slots.entry((service.id, task.slot)).or_insert(task);
+                if task.spec_version == service.serving_version() {
+                    *chosen = task;
+                }
             }
         }
     }
@@ -144,7 +153,10 @@ fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &N
     placed.extend(state.tasks_on(target.id).filter(|it| !it.status.state.is_terminal()).map(|it| it.service));
     for task in tasks(state, volumes, source) {
         let replicas = placed.iter().filter(|service| **service == task.service).count();
-        if let Some(reason) = rejection_reason(state, task, target.id, Some(&free), replicas) {
+        // The serving revision follows its data to any node that the candidate's constraints allow.
+        let newest = state.services.get(&task.service).filter(|service| service.spec.placement.unmet(target).is_none());
+        let moved = Task { spec_version: newest.map_or(task.spec_version, |it| it.spec_version), ..task.clone() };
+        if let Some(reason) = rejection_reason(state, &moved, target.id, Some(&free), replicas) {
             let service = state.services.get(&task.service).map_or("", |service| &service.spec.name);
             return Err(format!("{reason} for service {service}"));
         }

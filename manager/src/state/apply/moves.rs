@@ -20,6 +20,7 @@ impl Draft<'_> {
             return Err(ApplyError::Stale { kind: "volume", id: next.names(), expected_version, current_version });
         }
         match (self.state.volume_move(next.id).map(|current| current.phase), next.phase) {
+            (_, MovePhase::Stopping) => self.admit_serving_revisions(next),
             (_, MovePhase::Activating) => {
                 next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.source, next.target, *id))
             }
@@ -35,6 +36,21 @@ impl Draft<'_> {
             moves.remove(oldest);
         }
         Ok(())
+    }
+
+    /// Drops the constraints that would keep a serving revision from its data, which moves for the candidate's sake.
+    fn admit_serving_revisions(&mut self, moving: &VolumeMove) {
+        let before = self.state.clone();
+        let Some(target) = before.nodes.get(&moving.target) else { return };
+        let copies = moving.volumes.keys().filter_map(|name| before.volumes.get(name, moving.source));
+        let users = copies.flat_map(|copy| &copy.users).filter_map(|user| before.service_named(&user.service));
+
+        for mut service in users.filter(|it| it.has_candidate() && it.spec.placement.unmet(target).is_none()).cloned() {
+            if let Some(serving) = service.previous.as_mut().filter(|it| it.spec.placement.unmet(target).is_some()) {
+                serving.spec.placement.constraints.retain(|constraint| constraint.is_met(target));
+                self.put_service(service);
+            }
+        }
     }
 
     /// Moves a volume's record to the node `to`, where its data has the identity `id`.
