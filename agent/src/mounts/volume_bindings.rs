@@ -41,6 +41,12 @@ impl Volumes {
         services.map_or(Ok(()), |services| Err(Error::VolumeBound { name: name.into(), services }))
     }
 
+    /// Returns whether a task has written to this node's copy, although services are bound to another one and nobody has
+    /// given this one up. After a restore, it may have the newest data.
+    pub fn may_be_newer(&self, name: &str) -> bool {
+        self.binding(name).elsewhere.is_some() && self.ids().contains_key(name)
+    }
+
     /// Returns the warning for a standalone container with `mount`, if services use a volume of that name.
     pub fn mount_warning(&self, mount: &Mount) -> Option<String> {
         let MountSource::Volume { name: Some(name), .. } = &mount.source else { return None };

@@ -242,6 +242,17 @@ mod tests {
     }
 
     #[test]
+    fn unbound_copy_may_be_newer_until_it_is_given_up() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = open(dir.path());
+        for abandoned in [None, first_start(&volumes)["data"]] {
+            let binding = model::VolumeBinding { abandoned, elsewhere: Some("n2".into()), ..Default::default() };
+            volumes.set_bindings(&[("data".to_owned(), binding)].into());
+            assert_eq!(volumes.may_be_newer("data"), abandoned.is_none());
+        }
+    }
+
+    #[test]
     fn volumes_are_rediscovered_without_the_database() {
         let dir = tempfile::tempdir().unwrap();
         let claims = first_start(&open(dir.path()));

@@ -118,7 +118,10 @@ pub async fn prune_volumes(
             continue;
         }
         let is_bound = node.volumes.check_not_bound(&record.name).is_err() || node.volumes.awaits_task(&record.name);
-        if is_bound || !node.containers.users_of_volume(&record.name).is_empty() {
+        if is_bound
+            || node.volumes.may_be_newer(&record.name)
+            || !node.containers.users_of_volume(&record.name).is_empty()
+        {
             continue;
         }
         let (counted, name) = (node.volumes.clone(), record.name.clone());

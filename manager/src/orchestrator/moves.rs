@@ -113,11 +113,11 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
         }
         (Verifying, Some(Done)) => current.next(Releasing),
         (Releasing | Activating, _) if target.is_none() => current.failed("the target has left the cluster".into()),
-        (Releasing, Some(Done)) => current.next(Activating),
-        (Releasing, _) if source.is_none() => {
-            // The source's copy may still have the old identity, and its machine may join again.
-            let renew = |name: &String| (name.clone(), Some(VolumeId::from_random(current.id.bits())));
-            VolumeMove { volumes: current.volumes.keys().map(renew).collect(), ..current.next(Activating) }
+        (Releasing, _) if source.is_none() || outcome == Some(Done) => {
+            // The old identity may come back, with a machine that joins again or with a backup of its disk.
+            let renew = |id: &Option<VolumeId>| id.map(|id| id.successor(current.id.bits()));
+            let volumes = current.volumes.iter().map(|(name, id)| (name.clone(), renew(id))).collect();
+            VolumeMove { volumes, ..current.next(Activating) }
         }
         (Activating, Some(Done)) => current.next(Cleaning),
         (Cleaning, _) if source.is_none() || outcome == Some(Done) => current.next(Complete),

@@ -29,10 +29,18 @@ impl Invariant for Moves {
                 }
             }
             Observation::Entry { .. } => {
+                for moving in world.state().moves.iter().filter(|it| it.phase == MovePhase::Activating) {
+                    for ((name, old), writes) in self.writes.clone() {
+                        let new = old.successor(moving.id.bits());
+                        if moving.volumes.get(&name) == Some(&Some(new)) {
+                            self.writes.insert((name, new), writes);
+                        }
+                    }
+                }
                 for moving in world.state().moves.iter().filter(|it| it.phase == MovePhase::Cleaning) {
                     let has_identity = |(name, id): (&String, &Option<VolumeId>)| {
-                        id.is_some()
-                            && world.node(moving.source).and_then(|node| node.volume_ids.get(name)) == id.as_ref()
+                        let left = world.node(moving.source).and_then(|node| node.volume_ids.get(name));
+                        id.zip(left).is_some_and(|(id, left)| id == *left || id.supersedes(*left))
                     };
                     if moving.volumes.iter().any(has_identity) {
                         return Err(format!("two copies of volume {} have the same identity", moving.names()));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use manager::state::State;
-use model::{Node, ServiceId, SlotVolume, Task, VolumeId};
+use model::{MovePhase, Node, ServiceId, SlotVolume, Task, VolumeId};
 
 use super::{Invariant, Observation};
 use crate::stacks::named_volumes;
@@ -17,6 +17,16 @@ pub struct Volumes {
 
 impl Invariant for Volumes {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
+        // A move gives the same data its next identity.
+        for moving in world.state().moves.iter().filter(|it| it.phase == MovePhase::Activating) {
+            for ((.., name), data) in &mut self.written {
+                let next = data.successor(moving.id.bits());
+                if moving.volumes.get(name) == Some(&Some(next)) {
+                    *data = next;
+                }
+            }
+        }
+
         let Observation::Started { node, container } = observation else { return Ok(()) };
         let node = &world.nodes[*node];
         // The tasks of a global service have no slot number.
@@ -28,9 +38,7 @@ impl Invariant for Volumes {
         for name in named_volumes(&record.spec, record.slot) {
             let data = node.volume_ids[&name];
             let key = (record.service, record.is_job, record.slot, name.clone());
-            // A copy that takes over from a removed source gets the ID of its move.
-            let is_renewed = world.state().moves.iter().any(|moved| moved.id.bits() == data.bits());
-            if self.written.insert(key, data).is_some_and(|before| before != data) && !is_renewed {
+            if self.written.insert(key, data).is_some_and(|before| before != data) {
                 return Err(format!("{} started without the data that it wrote to volume {name}", record.name));
             }
         }

@@ -129,3 +129,37 @@ fn move_waits_for_a_running_job() {
     world.finish();
     assert_eq!(current(&world).phase, MovePhase::Verifying);
 }
+
+#[test]
+fn old_records_follow_a_moved_volume_unless_the_old_files_are_back() {
+    let mut moved = database_in(MovePhase::Complete).state.nodes[&node(2)].description.clone();
+    moved.volumes.insert("data".into());
+
+    for (home, has_old_files, expected) in [(2, true, None), (2, false, Some(node(2))), (1, false, Some(node(1)))] {
+        let mut world = with_database();
+        if !has_old_files {
+            report_volumes(&mut world, 1, &[]);
+            restart_database(&mut world);
+        }
+        run(&mut world, Command::RegisterNode { node: node(home), description: moved.clone() });
+        assert_eq!(nodes(&world, "db"), [expected]);
+    }
+}
+
+#[test]
+fn serving_revision_follows_a_volume_that_moves_for_its_candidate() {
+    let mut world = with_database();
+    for host in ["n1", "n2"] {
+        world.update("db", |spec| {
+            spec.container.image = host.into();
+            spec.placement.constraints = vec![format!("node.hostname=={host}").parse().unwrap()];
+        });
+        world.finish();
+    }
+    assert!(world.service("db").is_paused());
+
+    start(&mut world, "data").unwrap();
+    advance_to(&mut world, MovePhase::Complete);
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
+    assert_eq!(world.live("db")[0].spec.container.image, "n1");
+}

@@ -57,8 +57,9 @@ impl Draft<'_> {
     fn rebind(&mut self, name: &str, from: NodeId, to: NodeId, id: Option<VolumeId>) {
         let Some(volume) = self.state.volumes.get(name, from).cloned() else { return };
         let hostname = self.state.nodes.get(&to).map_or_else(|| to.to_string(), |it| it.description.hostname.clone());
+        let released_id = volume.released_id.map(|old| id.unwrap_or(old));
         self.state.volumes.remove(name, from);
-        self.state.volumes.insert(ClusterVolume { node: to, hostname, id: volume.id.and(id), ..volume });
+        self.state.volumes.insert(ClusterVolume { node: to, hostname, id: volume.id.and(id), released_id, ..volume });
     }
 
     /// Binds the slots to the source again. No task has run on the target, so the source's copy is current. It may have

@@ -160,15 +160,28 @@ impl Draft<'_> {
         if state.move_of(&volume.name, volume.node).is_some_and(|it| it.phase >= model::MovePhase::Releasing) {
             return;
         }
-        let is_new_home =
-            |node: &&Node| state.holds_volume(node, &data) && state.volumes.get(&volume.name, node.id).is_none();
-        let Some(home) = state.nodes.values().find(is_new_home) else { return };
+        // Records from a backup miss later moves. If older files remain, the operator must choose instead.
+        let remains = |node: &&Node| !state.has_left(node) && node.description.volumes.contains(&volume.name);
+        let older_files = state.nodes.get(&volume.node).filter(remains).map(|node| node.id);
+        let id_on = |node: &Node| {
+            let id = *node.description.volume_ids.get(&volume.name)?;
+            let is_moved = id.supersedes(data.id?) && older_files.is_none_or(|at| at == node.id);
+            let is_free = node.id == volume.node || state.volumes.get(&volume.name, node.id).is_none();
+            (!state.has_left(node) && is_free && (data.id == Some(id) || is_moved)).then_some(id)
+        };
+        let Some((home, id)) = state.nodes.values().find_map(|node| Some((node, id_on(node)?))) else { return };
         // If the volume is named after its node, tasks on the new node would mount a volume with another name.
         let is_renamed = home.description.hostname != volume.hostname && volume.name.contains(&volume.hostname);
         if is_renamed || volume.name.contains(&volume.node.to_string()) {
             return;
         }
-        let moved = ClusterVolume { node: home.id, hostname: home.description.hostname.clone(), ..volume.clone() };
+        let moved = ClusterVolume {
+            node: home.id,
+            hostname: home.description.hostname.clone(),
+            id: volume.id.and(Some(id)),
+            released_id: volume.released_id.and(Some(id)),
+            ..volume.clone()
+        };
         self.state.volumes.remove(&volume.name, volume.node);
         self.state.volumes.insert(moved);
     }
