@@ -10,7 +10,8 @@ const HEADER: &str = "orca-cloned-node";
 pub fn rejection(node: NodeId) -> Status {
     let mut status = Status::failed_precondition(format!(
         "this machine is rejected as a clone, because another machine runs as node {node}: run `orca swarm leave --force` \
-         here and join again, or shut the other machine down and restart this daemon"
+         here and join again, or shut the other machine down, stop this daemon, delete swarm/clone in its data directory \
+         and start it again"
     ));
     status.metadata_mut().insert(HEADER, MetadataValue::from_static("true"));
     status

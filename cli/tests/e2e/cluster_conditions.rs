@@ -142,6 +142,14 @@ fn clone_is_rejected_and_can_join_as_a_node_of_its_own() {
     cluster.wait_for("the clone is named", || first.ok(&["why", "host2"]).contains("on the clone (host3"));
     assert_eq!(first.ok(&["node", "inspect", "-f", "{{.Status.Addr}}", "host2"]).trim(), cluster.host(2).address());
 
+    cluster.wait_for("the rejection is recorded", || cluster.host(3).data_dir().join("swarm/clone").exists());
+    cluster.kill_daemon(2);
+    cluster.kill_daemon(3);
+    cluster.start_daemon(3);
+    assert!(cluster.host(3).ok(&["info"]).contains("rejected as a clone"));
+    cluster.start_daemon(2);
+
+    let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     cluster.host(3).ok(&["swarm", "leave", "--force"]);
     cluster.host(3).ok(&["swarm", "join", "--token", token.trim(), &first.address()]);

@@ -189,6 +189,16 @@ impl ClusterNode {
     }
 
     async fn resume(&self, running: &mut Components, membership: MembershipState) -> Result<()> {
+        if self.files.is_clone() {
+            let node = self.node_id();
+            let reason = api::cloned::rejection(node).message().to_owned();
+            tracing::error!(reason, "not running the cluster's tasks");
+            self.status.send_modify(|status| {
+                status.clone_of = Some(node);
+                status.error = Some(reason);
+            });
+        }
+
         // An interrupted join may have left the state of the previous cluster behind.
         let stored = match membership.role {
             NodeRole::Worker => None,
@@ -212,7 +222,7 @@ impl ClusterNode {
         }
         self.decrypt_key(None).map_err(failed("load its private key"))?;
         self.activate(&membership)?;
-        if membership.role == NodeRole::Worker || membership.removed {
+        if membership.role == NodeRole::Worker || membership.removed || self.is_clone() {
             return Ok(());
         }
         self.run_manager(running, Some(&membership)).await?;

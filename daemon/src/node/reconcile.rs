@@ -108,13 +108,18 @@ async fn reconcile(
         }
         return false;
     }
-    if cluster.is_clone() {
-        // Two managers must not share one vote.
+    if cluster.is_clone() || cluster.files.is_clone() {
         let mut running = cluster.running.lock().await;
+        let recorded = cluster.files.set_clone(cluster.is_clone());
+        if let Err(error) = &recorded {
+            tracing::warn!(%error, "failed to record whether this machine is a clone");
+        }
+
+        // Two managers must not share one vote.
         if cluster.is_clone() {
             cluster.stop_manager(&mut running).await;
+            return recorded.is_ok();
         }
-        return true;
     }
     if let Some(moved) = cluster.detect_address_change(membership) {
         tracing::info!(from = %membership.address, to = %moved.address, "this node's address has changed");

@@ -19,6 +19,8 @@ pub(super) const DIR: &str = "swarm";
 pub(super) const FILE: &str = "node.json";
 /// The name of an empty file that distinguishes a lost membership file from a node that is in no cluster.
 pub(super) const MARKER: &str = "member";
+/// The name of an empty file that exists while the managers reject this machine as a clone.
+const CLONE: &str = "clone";
 pub(super) const KEY: &str = "key.pem";
 /// The name of the file that holds the node key while autolock is enabled. The node key is encrypted with the same key
 /// as the manager's state.
@@ -205,6 +207,20 @@ impl StateFiles {
         Ok(Some(membership))
     }
 
+    /// Returns whether this machine has been rejected as a clone.
+    pub fn is_clone(&self) -> bool {
+        self.dir.join(CLONE).exists()
+    }
+
+    /// Records whether this machine is a clone, so that it cannot take over its node by booting first.
+    pub fn set_clone(&self, is_clone: bool) -> Result<()> {
+        match (self.is_clone(), is_clone) {
+            (false, true) => self.write(CLONE, b""),
+            (true, false) => remove(&self.dir.join(CLONE)),
+            _ => Ok(()),
+        }
+    }
+
     /// Loads the node's private key, generating it on first use. The key is retained while the node is joining or is a
     /// member of a cluster.
     ///
@@ -264,7 +280,9 @@ impl StateFiles {
 
     /// Deletes the membership file, then the keys.
     pub fn delete_all(&self) -> Result<()> {
-        [MARKER, FILE, KEY, ENCRYPTED_KEY, AGENT_KEY].into_iter().try_for_each(|name| remove(&self.dir.join(name)))
+        [MARKER, FILE, CLONE, KEY, ENCRYPTED_KEY, AGENT_KEY]
+            .into_iter()
+            .try_for_each(|name| remove(&self.dir.join(name)))
     }
 
     fn write(&self, name: &str, content: &[u8]) -> Result<()> {
