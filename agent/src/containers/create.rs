@@ -300,10 +300,11 @@ fn required_volumes(
         wanted.push((target, volume));
     }
     for (_, volume) in &mut wanted {
-        let existing = volumes.get(&volume.name);
-        match record.spec.labels.get(model::confinement::CONFINED_LABEL) {
-            Some(stack) => super::confinement::confine_volume(stack, volume, existing)?,
-            None => super::confinement::check_creator(&record.spec.labels, volume, existing)?,
+        if let Some(stack) = record.spec.labels.get(model::confinement::CONFINED_LABEL) {
+            volumes.restore_owner(&volume.name, stack);
+            super::confinement::confine_volume(stack, volume, volumes.get(&volume.name))?;
+        } else {
+            super::confinement::check_creator(&record.spec.labels, volume, volumes.get(&volume.name))?;
         }
     }
     Ok(wanted)

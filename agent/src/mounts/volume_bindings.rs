@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{Mount, MountSource, VolumeBinding};
+use model::{Mount, MountSource, STACK_LABEL, VolumeBinding, VolumeSpec};
 
 use super::Volumes;
 use crate::{Error, Result};
@@ -45,6 +45,20 @@ impl Volumes {
     /// given this one up. After a restore, it may have the newest data.
     pub fn may_be_newer(&self, name: &str) -> bool {
         self.binding(name).elsewhere.is_some() && self.ids().contains_key(name)
+    }
+
+    /// Gives `stack` a volume without labels or options, if the managers have it on record as the data of that stack's
+    /// services, or as its replacement. An import and a lost database both leave a volume without labels.
+    pub fn restore_owner(&self, name: &str, stack: &str) {
+        let binding = self.binding(name);
+        let prefix = format!("{stack}_");
+        let is_own = binding.id.or(binding.replaces).is_some()
+            && binding.services.iter().all(|service| service.starts_with(&prefix));
+
+        let mut records = self.records.lock();
+        if let Some(volume) = records.get_mut(name).filter(|volume| is_own && volume.spec == VolumeSpec::default()) {
+            volume.spec.labels.insert(STACK_LABEL.into(), stack.into());
+        }
     }
 
     /// Returns the warning for a standalone container with `mount`, if services use a volume of that name.

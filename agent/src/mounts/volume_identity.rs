@@ -253,6 +253,21 @@ mod tests {
     }
 
     #[test]
+    fn unlabelled_volume_goes_only_to_the_stack_whose_data_it_is() {
+        for (was_used, other, expected) in [(true, "shop_backup", 1), (false, "shop_backup", 0), (true, "bank_db", 0)] {
+            let dir = tempfile::tempdir().unwrap();
+            let volumes = open(dir.path());
+            let id = first_start(&volumes)["data"].filter(|_| was_used);
+            let services = ["shop_db", other].map(String::from).into();
+            volumes
+                .set_bindings(&[("data".into(), model::VolumeBinding { services, id, ..Default::default() })].into());
+
+            volumes.restore_owner("data", "shop");
+            assert_eq!(volumes.get("data").unwrap().spec.labels.len(), expected);
+        }
+    }
+
+    #[test]
     fn volumes_are_rediscovered_without_the_database() {
         let dir = tempfile::tempdir().unwrap();
         let claims = first_start(&open(dir.path()));

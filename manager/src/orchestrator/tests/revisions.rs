@@ -486,3 +486,12 @@ fn constraints_that_would_stop_a_global_service_everywhere_need_an_override() {
     world.finish();
     assert_eq!(serving(&world), []);
 }
+
+#[test]
+fn confining_a_service_with_a_foreign_volume_must_succeed_first() {
+    for (spec, is_tested) in [(with_volume(rolling("web", |_| ())), true), (rolling("web", |_| ()), false)] {
+        let mut world = running(1, spec);
+        world.update("web", |spec| spec.labels.extend([(model::confinement::CONFINED_LABEL.into(), "shop".into())]));
+        assert_eq!(world.service("web").has_candidate(), is_tested);
+    }
+}

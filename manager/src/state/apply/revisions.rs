@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use model::confinement::CONFINED_LABEL;
 use model::{
-    Availability, ContainerPhase, Node, NodeState, RestartCondition, Revision, RevisionOutcome, Service, ServiceId,
-    ServiceMode, ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
+    Availability, ContainerPhase, MountSource, Node, NodeState, RestartCondition, Revision, RevisionOutcome,
+    STACK_LABEL, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState, UpdateState, UpdateStatus,
 };
 
 use super::scale_down::slots_after;
@@ -27,7 +28,8 @@ impl Draft<'_> {
 
         let is_new = recreate != Recreate::Never
             || self.displaces_tasks(&before, &spec)
-            || self.awaits_dropped_port(&before, &spec);
+            || self.awaits_dropped_port(&before, &spec)
+            || may_lose_volume(&before.spec, &spec) && !self.state.is_one_off(&before);
         // Submitting a spec resumes a paused update, except that no replicas cannot prove a candidate.
         let is_unprovable = spec.mode.slots() == Some(0) && before.has_candidate() && before.stable().is_none();
         let update = if is_new || before.is_paused() && !is_unprovable {
@@ -45,7 +47,9 @@ impl Draft<'_> {
         after.previous = rollback_target(&before, &after, is_new);
 
         let is_same = |serving: &&Revision| {
-            !serving.spec.needs_recreate(&after.spec) && serving.spec.placement == after.spec.placement
+            !serving.spec.needs_recreate(&after.spec)
+                && serving.spec.placement == after.spec.placement
+                && !may_lose_volume(&serving.spec, &after.spec)
         };
         let may_return = recreate != Recreate::Force && (is_new || before.spec.placement != after.spec.placement);
         if let Some(serving) = before.serving().filter(is_same).filter(|_| may_return) {
@@ -238,6 +242,17 @@ impl Draft<'_> {
         self.events.insert(Event::Service(id));
         self.state.put_service(Service { started_version: spec_version, is_candidate, ..service });
     }
+}
+
+/// Returns whether nodes begin to check a volume that the stack has not created, so that new tasks may be refused.
+fn may_lose_volume(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    let is_foreign = |mount: &model::Mount| match &mount.source {
+        MountSource::Volume { name: Some(_), spec, .. } => spec.external || !spec.labels.contains_key(STACK_LABEL),
+        _ => false,
+    };
+    after.labels.contains_key(CONFINED_LABEL)
+        && !before.labels.contains_key(CONFINED_LABEL)
+        && after.container.mounts.iter().any(is_foreign)
 }
 
 /// Returns the revision that a rollback of `after` restores. While `after` is a candidate, that is the serving one.
