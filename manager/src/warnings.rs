@@ -12,7 +12,7 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut warnings = Vec::new();
     for change in before.services.diff(&after.services) {
         match change {
-            DiffItem::Add(_, new) => warnings.extend(overlap(&new.spec).into_iter().chain(twin(before, after, new))),
+            DiffItem::Add(_, new) => warnings.extend(overlap(&new.spec)),
             DiffItem::Update { old: (_, old), new: (_, new) } if old.spec != new.spec => {
                 let replaces_tasks = old.spec_version != new.spec_version;
                 let warning = overlap(&new.spec);
@@ -28,17 +28,6 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut retired = after.services.values().filter(|service| service.retiring);
     warnings.extend(retired.find_map(|service| kept_reservation(before, service)));
     warnings
-}
-
-/// Warns if a new swarm service may be a renamed one whose predecessor keeps running.
-fn twin(before: &State, after: &State, new: &Service) -> Option<String> {
-    let is_guarded = new.spec.uses_rolling_updates() && new.spec.has_exclusive_volume();
-    let (twin, volume) =
-        after.twins_of(&new.spec).find(|(it, _)| is_guarded && before.services.contains_key(&it.id))?;
-    Some(format!(
-        "service {} writes to {volume} together with service {}; if it replaces that service, remove that one now",
-        new.spec.name, twin.spec.name
-    ))
 }
 
 /// Warns if a service has just been pruned, and keeps resources that the release may need.

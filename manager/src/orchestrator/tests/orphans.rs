@@ -94,6 +94,12 @@ fn renamed_writer_is_recognized_without_a_list_of_services() {
     let error = world.try_apply([Command::CreateService { spec: spec.clone(), ids: IdSource::new(7) }]).unwrap_err();
     assert!(error.to_string().contains("--prune"), "{error}");
 
+    spec.container.command = Some(vec!["worker".into()]);
+    let create = Command::CreateService { spec: spec.clone(), ids: IdSource::new(7) };
+    world.clone().apply([create.clone()]);
+    world.now = world.now.plus(std::time::Duration::from_secs(3600));
+    world.try_apply([create]).unwrap_err();
+
     spec.container.image = "backup".into();
     world.apply([Command::CreateService { spec, ids: IdSource::new(7) }]);
 
@@ -158,7 +164,7 @@ fn cancelled_migration_does_not_release_its_dependents() {
 fn writer_is_not_renamed_and_changed_in_one_release() {
     let mut world = running(1, with_volume(named("web")));
     let mut changed = with_volume(named("db"));
-    changed.container.image = "untested".into();
+    changed.container.user = Some("untested".into());
 
     let error = world.up_with(stack([changed]), |apply| apply.remove_orphans = true).unwrap_err();
     assert!(error.to_string().contains("changes nothing else"), "{error}");

@@ -1,14 +1,18 @@
 //! Decides what happens to orphans: the services that their stack no longer declares (ADR 83).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use model::{Mount, PortSpec, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+use model::{Mount, PortSpec, SHARED_VOLUME_LABEL, Service, ServiceSpec, Timestamp};
 
 use super::conflicts::{fixed_addresses, ports_conflict};
 use super::handover::can_hand_over;
 use super::{ApplyError, Draft};
 use crate::state::running::is_running_migration;
 use crate::state::{ApplyStack, State};
+
+/// Services that are created one by one within this time count as coming from the same stack file.
+const DEPLOYMENT_SPAN: Duration = Duration::from_secs(60);
 
 impl Draft<'_> {
     /// Retires the orphans of a stack if `prune` is set, and otherwise checks that they can stay. `before` is the state
@@ -63,33 +67,28 @@ pub(super) fn check_renames(before: &State, after: &State, apply: &ApplyStack) -
     };
 
     let mut added = apply.stack.services.iter().filter(|spec| before.service_named(&spec.name).is_none());
-    added.try_for_each(|spec| check_no_twin(after, spec, is_orphan))
+    added.try_for_each(|spec| check_no_twin(after, spec, |twin, _| is_orphan(&twin.spec)))
 }
 
-/// Rejects a service that is created on its own, and looks like a renamed one. Docker's CLI does not say which services
-/// a stack file has dropped.
-pub(super) fn check_rename(state: &State, spec: &ServiceSpec) -> Result<(), ApplyError> {
-    check_no_twin(state, spec, |old| {
-        spec.has_exclusive_volume()
-            && has_same_process(old, spec)
-            && old.container.mounts == spec.container.mounts
-            && old.placement.constraints == spec.placement.constraints
+/// Rejects a service that is created on its own, and may be a renamed one. Docker's CLI neither says which services a
+/// stack file has dropped, nor shows warnings.
+pub(super) fn check_rename(state: &State, spec: &ServiceSpec, now: Timestamp) -> Result<(), ApplyError> {
+    let new = &spec.container;
+    check_no_twin(state, spec, |twin, storage| {
+        let old = &twin.spec.container;
+        let is_identical = (&old.entrypoint, &old.command, &old.env) == (&new.entrypoint, &new.command, &new.env);
+        let is_established = now.since(twin.meta.created_at) > DEPLOYMENT_SPAN && !state.is_one_off(twin);
+        (is_identical || is_established) && exclusive_volumes(twin).contains(storage)
     })
 }
 
 fn check_no_twin(
     state: &State,
     spec: &ServiceSpec,
-    is_dropped: impl Fn(&ServiceSpec) -> bool,
+    is_dropped: impl Fn(&Service, &str) -> bool,
 ) -> Result<(), ApplyError> {
-    let twin = state.twins_of(spec).find(|(twin, _)| is_dropped(&twin.spec));
+    let twin = state.twins_of(spec).find(|(twin, storage)| is_dropped(twin, storage));
     twin.map_or(Ok(()), |(twin, storage)| Err(second_writer(spec, storage, twin)))
-}
-
-/// Returns whether two services have the same command and environment.
-pub(super) fn has_same_process(old: &ServiceSpec, new: &ServiceSpec) -> bool {
-    let (old, new) = (&old.container, &new.container);
-    (&old.entrypoint, &old.command, &old.env) == (&new.entrypoint, &new.command, &new.env)
 }
 
 fn second_writer(spec: &ServiceSpec, volume: &str, writer: &Service) -> ApplyError {

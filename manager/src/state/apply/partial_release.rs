@@ -4,11 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use model::{CertificateSource, Mount, PortSpec, PublishMode, RouteTls, SHARED_VOLUME_LABEL, Service, ServiceSpec};
+use model::{
+    CertificateSource, ContainerSpec, Mount, PortSpec, PublishMode, RouteTls, SHARED_VOLUME_LABEL, Service, ServiceSpec,
+};
 
 use super::ApplyError;
 use super::conflicts::ports_conflict;
-use super::orphans::{exclusive_volumes, has_same_process, is_in_the_way};
+use super::orphans::{exclusive_volumes, is_in_the_way};
 use crate::state::State;
 
 const OVERRIDE: &str = "or accept that risk with `deploy.x-orca-min-available: 0`";
@@ -82,8 +84,8 @@ impl<'a> Release<'a> {
         };
         let (successors, others): (Vec<_>, Vec<_>) = self.others(old).partition(is_successor);
         let successor = successors.first()?;
-        let is_only_renamed = has_same_process(old.serving_spec(), &successor.spec)
-            && old.serving_spec().container.image == successor.spec.container.image;
+        let container = |spec: &ServiceSpec| ContainerSpec { labels: Default::default(), ..spec.container.clone() };
+        let is_only_renamed = container(old.serving_spec()) == container(&successor.spec);
         let other = others.iter().find(|other| other.spec.step_of.is_none() && !self.after.has_succeeded(other));
         let unproven = other.or(Some(successor).filter(|_| !is_only_renamed))?;
 
