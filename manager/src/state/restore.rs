@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use imbl::OrdSet;
-use model::{Availability, ClusterVolume, Node, NodeId, NodeState, Service, Task, TaskId, TaskState, Timestamp};
+use model::{
+    Availability, ClusterVolume, Node, NodeId, NodeState, Service, ServiceSpec, SlotVolume, Task, TaskId, TaskState,
+    Timestamp,
+};
 
 use super::State;
 
@@ -103,16 +106,25 @@ impl State {
     }
 
     /// Returns the services that cannot run as the restored backup defines them, each with the reason.
-    pub fn stopped_by_restore(&self) -> impl Iterator<Item = (&String, &String)> {
+    pub fn stopped_by_restore(&self) -> impl Iterator<Item = (&String, String)> {
         let is_stopped = |task: &&Task| match task.status.state {
             TaskState::Rejected => task.meta.created_at >= self.restore.at,
             TaskState::Failed => task.is_live() && self.restore.superseded.contains(&task.id),
             _ => false,
         };
         self.services.values().filter_map(move |service| {
-            let error = self.tasks_of(service.id).filter(is_stopped).find_map(|task| task.status.error.as_ref())?;
-            Some((&service.spec.name, error))
+            let error = self.tasks_of(service.id).filter(is_stopped).find_map(|task| task.status.error.clone());
+            let moved = self.excluded_data_nodes(service, service.serving_spec()).next();
+            let moved = moved.map(|node| format!("its data is on {}, which its constraints exclude", node.name()));
+            Some((&service.spec.name, error.or(moved)?))
         })
+    }
+
+    /// Returns the nodes that have data of the service's replicas, and that the constraints of `spec` exclude.
+    pub(super) fn excluded_data_nodes(&self, service: &Service, spec: &ServiceSpec) -> impl Iterator<Item = &Node> {
+        let slots = service.slots.numbers(service.spec.mode.slots().unwrap_or(0));
+        let copies = slots.flat_map(|slot| SlotVolume::of_slot(service, slot)).filter_map(|it| self.volumes.bound(&it));
+        copies.filter_map(|copy| self.nodes.get(&copy.node)).filter(|node| spec.placement.unmet(node).is_some())
     }
 
     /// Describes how the cluster differs from the restored backup, one line for each finding.

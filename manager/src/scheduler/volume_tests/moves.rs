@@ -150,11 +150,10 @@ fn old_records_follow_a_moved_volume_unless_the_old_files_are_back() {
 fn serving_revision_follows_a_volume_that_moves_for_its_candidate() {
     let mut world = with_database();
     for host in ["n1", "n2"] {
-        world.update("db", |spec| {
-            spec.container.image = host.into();
-            spec.placement.constraints = vec![format!("node.hostname=={host}").parse().unwrap()];
-        });
-        world.finish();
+        let mut spec = with_volumes("db", 1, &["data"]);
+        spec.container.image = host.into();
+        spec.placement.constraints = vec![format!("node.hostname=={host}").parse().unwrap()];
+        deploy(&mut world, [spec]);
     }
     assert!(world.service("db").is_paused());
 
@@ -162,4 +161,8 @@ fn serving_revision_follows_a_volume_that_moves_for_its_candidate() {
     advance_to(&mut world, MovePhase::Complete);
     assert_eq!(nodes(&world, "db"), [Some(node(2))]);
     assert_eq!(world.live("db")[0].spec.container.image, "n1");
+
+    run(&mut world, Command::RollbackStack { stack: STACK.into(), release: 2, ids: crate::state::IdSource::new(7) });
+    assert!(!world.service("db").has_candidate());
+    assert_eq!(nodes(&world, "db"), [Some(node(2))]);
 }

@@ -163,6 +163,15 @@ impl Draft<'_> {
         }
         let before = self.state.service_named(&spec.name).cloned();
         keep_replicas(&mut spec, before.as_ref(), scaled);
+        // The data may have moved since that release.
+        let has_same_mounts = |now: &&Service| now.serving_spec().container.mounts == spec.container.mounts;
+        let excluded = before.iter().filter(has_same_mounts).flat_map(|now| {
+            self.state.excluded_data_nodes(now, &spec).filter(|node| now.serving_spec().placement.unmet(node).is_none())
+        });
+        for node in Vec::from_iter(excluded) {
+            spec.placement.constraints.retain(|constraint| constraint.is_met(node));
+        }
+
         let spec = &spec;
         self.check_service(spec)?;
         let Some(before) = before else {
