@@ -243,7 +243,11 @@ impl Session {
             status.clone_of = None;
         });
         tracing::info!(%node, "session with the manager opened");
-        let call = |call: DialRequest| self.tunnel.open(managers.clone(), failures, call);
+        let call = |call: DialRequest| {
+            // A session outlives the certificates that it was opened with.
+            let tls = self.managers.borrow().tls.clone();
+            self.tunnel.open(ManagerEndpoints { tls, ..managers.clone() }, failures, call);
+        };
         tokio::select! {
             done = self.receive((session, node), &mut incoming, &outgoing, receiver, &call) => done,
             done = self.acknowledge(session, &outgoing) => done,

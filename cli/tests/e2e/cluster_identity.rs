@@ -197,6 +197,8 @@ fn ca_rotation_does_not_interrupt_cluster() {
     assert!(certificates.iter().all(|before| !now.contains(before)));
     assert!(current(&cluster).is_superset(&containers), "no container on a running node was restarted");
     assert_echoes("after");
+    // The worker opens a new tunnel, although its session is older than its certificate.
+    cluster.host(1).ok(&["volume", "snapshot", "ls", "--node", "host3"]);
     drop(echo.stdin.take());
     assert!(echo.wait().unwrap().success());
     // Simulate downtime during which all certificates expire, except one that has half its validity left.
