@@ -23,6 +23,11 @@ pub enum Error {
         "project {project} runs on node {node}: run the command there, choose another name with -p NAME, or remove the project with `orca down -p {project}`"
     )]
     OtherNode { project: String, node: String },
+    /// The project's name belongs to a stack.
+    #[error(
+        "{0} is a stack, not a Compose project: choose another name with -p NAME, or remove it with `orca stack rm {0}`"
+    )]
+    Stack(String),
     /// The daemon is a swarm worker.
     #[error(
         "cannot manage a Compose project here: this node is not a manager, and only managers store projects. Promote it with `orca node promote`, or run `orca stack deploy` on a manager with a placement constraint for this node"

@@ -75,7 +75,18 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 impl ProjectState {
     /// Returns the project's containers on this node, and a snapshot that includes their latest starts and exits. The
     /// managers learn of those with a delay, so a command that directly follows `kill` would otherwise miss the exit.
+    ///
+    /// # Errors
+    /// Returns [`Error::Stack`] if the name is that of a stack, which Compose commands must not change.
     pub async fn with_containers(session: &Session, project: &str) -> Result<(Self, Vec<Container>)> {
+        let (view, containers) = Self::read(session, project).await?;
+        if view.services.iter().any(|service| service.spec.uses_rolling_updates() && !service.removing) {
+            return Err(Error::Stack(project.to_owned()));
+        }
+        Ok((view, containers))
+    }
+
+    async fn read(session: &Session, project: &str) -> Result<(Self, Vec<Container>)> {
         let (mut watch, containers) =
             tokio::try_join!(StateWatch::open(session, project), containers::list(session, project, &[], true))
                 .map_err(Error::explain_worker)?;
@@ -88,9 +99,9 @@ impl ProjectState {
         Ok((view, containers))
     }
 
-    /// Like [`with_containers`](Self::with_containers), but returns only the snapshot.
+    /// Like [`with_containers`](Self::with_containers), but returns only the snapshot, and accepts a stack.
     pub async fn current(session: &Session, project: &str) -> Result<Self> {
-        Ok(Self::with_containers(session, project).await?.0)
+        Ok(Self::read(session, project).await?.0)
     }
 
     fn lags_behind(&self, containers: &[Container]) -> bool {

@@ -173,3 +173,19 @@ fn example_pipeline_deploys_and_rolls_back() {
     assert!(exit_code(&bad) == Some(1) && combined_output(&bad).contains("== rollback"), "{}", combined_output(&bad));
     assert_eq!(page().as_deref(), Some("version 1\n"));
 }
+
+#[test]
+fn compose_commands_do_not_change_a_stack_of_the_same_name() {
+    let node = Node::start().with_busybox();
+    let file = |key| format!("name: shop\nservices: {{{key}: {{image: busybox, init: true, command: sleep 700}}}}\n");
+    node.file("compose.yml", &file("web"));
+    node.ok(&["stack", "deploy", "-q", "-c", "compose.yml", "shop"]);
+    let running = node.ok(&["container", "ls", "-q"]);
+
+    node.file("compose.yml", &file("other"));
+    for command in ["down -v --remove-orphans", "up -d --remove-orphans", "stop", "rm -sf"] {
+        let args = Vec::from_iter(["compose"].into_iter().chain(command.split(' ')));
+        assert!(node.fails(1, &args).contains("shop is a stack"), "{command}");
+    }
+    assert_eq!(node.ok(&["container", "ls", "-q"]), running);
+}
