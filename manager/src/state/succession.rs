@@ -30,15 +30,15 @@ impl State {
         self.services.values().find(|old| self.is_successor(service, old))
     }
 
-    /// Returns the other running services of the stack that run a version of the same image on the same writable mount,
-    /// each with the name of that volume or host path.
+    /// Returns the services that run next to a member of a stack, with a version of the same image on the same
+    /// writable mount, each with the name of that volume or host path.
     pub fn twins_of<'a>(&'a self, spec: &'a ServiceSpec) -> impl Iterator<Item = (&'a Service, &'a str)> {
         let repository = |spec: &'a ServiceSpec| spec.container.image.rsplit('/').next()?.split([':', '@']).next();
         let writes = !spec.mode.is_job() && spec.mode.slots() != Some(0) && storage(spec).next().is_some();
-        let members = spec.stack.iter().filter(move |_| writes).flat_map(|it| self.services_of_stack(&it.stack));
+        let others = spec.stack.iter().filter(move |_| writes).flat_map(|_| self.services.values());
 
         let runs = |task: &Task| task.is_live() && !task.intent.stopped && !task.status.state.is_terminal();
-        members
+        others
             .filter(|other| !other.removing && !other.retiring && other.spec.name != spec.name)
             .filter(move |other| repository(&other.spec) == repository(spec) && self.tasks_of(other.id).any(runs))
             .filter_map(|other| {

@@ -214,3 +214,15 @@ fn rolled_back_service_restarts_despite_the_failed_migration() {
     world.finish();
     assert_eq!(super::revisions::status(&world, "web").state, model::UpdateState::Completed);
 }
+
+#[test]
+fn stack_does_not_start_a_twin_of_a_writer_outside_it() {
+    for old in [named("web"), service("web")] {
+        let mut world = running(1, with_volume(old));
+        let mut twin = ServiceSpec { name: "next-web".into(), network: NetworkMode::None, ..with_volume(named("web")) };
+        twin.stack.as_mut().unwrap().stack = "next".into();
+
+        let error = world.up(model::Stack { name: "next".into(), networks: Vec::new(), ..stack([twin]) }).unwrap_err();
+        assert!(error.to_string().contains("remove that one first"), "{error}");
+    }
+}

@@ -67,7 +67,15 @@ pub(super) fn check_renames(before: &State, after: &State, apply: &ApplyStack) -
     };
 
     let mut added = apply.stack.services.iter().filter(|spec| before.service_named(&spec.name).is_none());
-    added.try_for_each(|spec| check_no_twin(after, spec, |twin, _| is_orphan(&twin.spec)))
+    added.try_for_each(|spec| {
+        check_no_twin(after, spec, |twin, storage| {
+            if is_same_stack(&twin.spec, spec) {
+                return is_orphan(&twin.spec);
+            }
+            // The whole stack may have been renamed, or may replace a Compose project.
+            spec.uses_rolling_updates() && is_exclusive(spec, storage)
+        })
+    })
 }
 
 /// Rejects a service that is created on its own, and may be a renamed one. Docker's CLI neither says which services a
@@ -78,8 +86,16 @@ pub(super) fn check_rename(state: &State, spec: &ServiceSpec, now: Timestamp) ->
         let old = &twin.spec.container;
         let is_identical = (&old.entrypoint, &old.command, &old.env) == (&new.entrypoint, &new.command, &new.env);
         let is_established = now.since(twin.meta.created_at) > DEPLOYMENT_SPAN && !state.is_one_off(twin);
-        (is_identical || is_established) && exclusive_volumes(twin).contains(storage)
+        (is_identical || is_established) && is_exclusive(spec, storage)
     })
+}
+
+fn is_same_stack(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.stack.as_ref().map(|member| &member.stack) == other.stack.as_ref().map(|member| &member.stack)
+}
+
+fn is_exclusive(spec: &ServiceSpec, volume: &str) -> bool {
+    spec.container.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume))
 }
 
 fn check_no_twin(
@@ -92,9 +108,13 @@ fn check_no_twin(
 }
 
 fn second_writer(spec: &ServiceSpec, volume: &str, writer: &Service) -> ApplyError {
-    let flag = if spec.uses_rolling_updates() { "--prune" } else { "--remove-orphans" };
+    let remedy = match (is_same_stack(spec, &writer.spec), spec.uses_rolling_updates()) {
+        (true, true) => "add `--prune`",
+        (true, false) => "add `--remove-orphans`",
+        (false, _) => "remove that one first",
+    };
     let reason = format!(
-        "it would write to volume {volume} together with service {}. If it replaces that service, add `{flag}`. \
+        "it would write to volume {volume} together with service {}. If it replaces that service, {remedy}. \
          Otherwise allow both writers with the label {SHARED_VOLUME_LABEL}=true",
         writer.spec.name
     );
