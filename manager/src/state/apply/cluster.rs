@@ -359,9 +359,13 @@ impl Draft<'_> {
         cluster.removed.extend(others.iter().map(|other| (other.id, Timestamp(i64::MAX))));
         cluster.removed.remove(&id);
         self.put_cluster(cluster);
-        let known = self.state.nodes.get(&id).cloned();
-        let known =
-            known.unwrap_or_else(|| Node::new(id, self.new_meta(), NodeDescription::default(), NodeState::Unknown));
+        let known = self.state.nodes.get(&id).cloned().unwrap_or_else(|| {
+            // A manager that had joined has lost its ID with its state, and services may need its labels.
+            let replaced = others.iter().find(|other| other.address == address);
+            let mut node = Node::new(id, self.new_meta(), NodeDescription::default(), NodeState::Unknown);
+            node.spec.labels = replaced.map(|other| other.spec.labels.clone()).unwrap_or_default();
+            node
+        });
         let spec = NodeSpec { role: NodeRole::Manager, ..known.spec.clone() };
         self.put_node(Node { spec, key, manager: Some(manager), address, ..known });
         Ok(())

@@ -99,6 +99,21 @@ fn removed_node_is_blocked_until_its_certificates_expire() {
 }
 
 #[test]
+fn new_manager_gets_the_labels_of_the_one_whose_address_it_has() {
+    for (address, expected) in [("10.0.0.77", 1), ("10.0.0.2", 0)] {
+        let mut state = state();
+        state.nodes.modify(NodeId::from_random(2), |node| {
+            node.address = address.into();
+            node.spec.labels.insert("disk".into(), "ssd".into());
+        });
+
+        let seed = NodeId::from_random(77);
+        force_new_cluster(&mut state, seed).unwrap();
+        assert_eq!(state.nodes[&seed].spec.labels.len(), expected);
+    }
+}
+
+#[test]
 fn force_new_cluster_requires_a_swarm() {
     let mut lone = state();
     lone.cluster_mut().identity = None;
