@@ -259,7 +259,7 @@ impl Session {
     }
 
     fn current_description(&self, connected: &ManagerEndpoints, mesh: Option<WireGuardEndpoint>) -> NodeDescription {
-        // A node that has just left must not tell its former managers that it has no volumes.
+        // A node that has just left must not report an empty list of volumes to its former managers.
         let is_standalone = connected.identity.is_none() && self.managers.borrow().identity.is_none();
         let (images, authority) = {
             let managers = self.managers.borrow();

@@ -41,8 +41,8 @@ impl Volumes {
         services.map_or(Ok(()), |services| Err(Error::VolumeBound { name: name.into(), services }))
     }
 
-    /// Returns whether a task has written to this node's copy, although services are bound to another one and nobody has
-    /// given this one up. After a restore, it may have the newest data.
+    /// Returns whether a task has written to this node's copy, although services are bound to another one and this one
+    /// was not given up. After a restore, it may have the newest data.
     pub fn may_be_newer(&self, name: &str) -> bool {
         self.binding(name).elsewhere.is_some() && self.ids().contains_key(name)
     }
