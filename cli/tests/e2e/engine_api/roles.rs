@@ -102,7 +102,7 @@ fn deployer_changes_only_its_own_stack() {
         run(create_service(name, json!({ "Type": "volume", "Source": name, "Target": "/data" }))).unwrap();
         node.wait_for(reason, || node.ok(&["service", "ps", "--no-trunc", name]).contains(reason));
     }
-    run(create_service("shop_plant", json!({ "Type": "volume", "Source": "shop_us_data", "Target": "/data" })))
+    run(create_service("shop_plant", json!({ "Type": "volume", "Source": "shop_us_data", "Target": "/seed" })))
         .unwrap();
     node.wait_for("the volume exists", || node.ok(&words("volume ls")).contains("shop_us_data"));
     node.ok(&words("stack deploy --detach -c stack.yaml shop_us"));
