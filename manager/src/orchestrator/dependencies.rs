@@ -106,7 +106,14 @@ fn missing_from_release(state: &State, service: &Service, key: &str, dependency:
         DependencyCondition::ServiceCompletedSuccessfully => other.is_none_or(is_undone),
         _ => state.is_one_off(service) && !service.is_scheduled() && other.is_some_and(is_undone),
     };
-    is_missing.then(|| format!("{key} was rolled back or cancelled before the release had succeeded; deploy it again"))
+    let is_cancelled = other.is_none_or(|other| other.spec.mode.slots() == Some(0));
+    is_missing.then(|| {
+        if is_cancelled {
+            format!("{key} was cancelled before the release had succeeded; deploy it again")
+        } else {
+            format!("the update of {key} was rolled back")
+        }
+    })
 }
 
 fn evaluate_dependency(state: &State, service: &Service, other: &Service, dependency: &Dependency) -> DependencyStatus {
