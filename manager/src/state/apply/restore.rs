@@ -241,7 +241,7 @@ impl Draft<'_> {
     }
 }
 
-/// Returns whether `held` has the slot of `task`. A service that the backup lacks may be the same one under another name.
+/// Returns whether `held` has the slot of `task`. A service that the backup lacks may be the same one, renamed.
 fn may_succeed(state: &State, held: &HeldTask, task: &Task) -> bool {
     let stack = || state.services.get(&task.service)?.spec.stack.as_ref();
     let is_renamed = || {

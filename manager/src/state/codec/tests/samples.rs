@@ -1,6 +1,5 @@
-//! Sample values for the format 1 golden files: commands, and states with one object of each kind. Fields are given
-//! non-default values so that their field numbers appear in the encoding. The golden files of `api` cover the contents
-//! of specs.
+//! Sample commands and states for the format 1 golden files. Fields have non-default values, so that their numbers
+//! appear in the encoding. The golden files of `api` cover the contents of specs.
 
 use model::{
     AddressPool, AttachmentSpec, Availability, Cluster, ClusterId, ClusterSpec, Config, ConfigId, ConfigSpec,
