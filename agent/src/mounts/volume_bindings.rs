@@ -52,8 +52,11 @@ impl Volumes {
     pub fn restore_owner(&self, name: &str, stack: &str) {
         let binding = self.binding(name);
         let prefix = format!("{stack}_");
-        let is_own = binding.id.or(binding.replaces).is_some()
-            && binding.services.iter().all(|service| service.starts_with(&prefix));
+        // The service `shop_eu_db` with the volume `shop_eu_data` may belong to the stack `shop_eu`.
+        let longer = name.match_indices('_').map(|(at, _)| &name[..=at]).find(|longer| longer.len() > prefix.len());
+        let is_member =
+            |service: &String| service.starts_with(&prefix) && longer.is_none_or(|it| !service.starts_with(it));
+        let is_own = binding.id.or(binding.replaces).is_some() && binding.services.iter().all(is_member);
 
         let mut records = self.records.lock();
         if let Some(volume) = records.get_mut(name).filter(|volume| is_own && volume.spec == VolumeSpec::default()) {

@@ -268,6 +268,21 @@ mod tests {
     }
 
     #[test]
+    fn unlabelled_volume_does_not_go_to_a_stack_with_a_shorter_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = open(dir.path());
+        let id = first_start(&volumes)["data"];
+        let name = "shop_eu_data";
+        volumes.ensure(VolumeRecord { name: name.into(), ..volumes.get("data").unwrap() }).unwrap();
+        let binding = model::VolumeBinding { services: ["shop_eu_db".into()].into(), id, ..Default::default() };
+        volumes.set_bindings(&[(name.into(), binding)].into());
+
+        volumes.restore_owner(name, "shop");
+        volumes.restore_owner(name, "shop_eu");
+        assert_eq!(volumes.get(name).unwrap().spec.labels[model::STACK_LABEL], "shop_eu");
+    }
+
+    #[test]
     fn volumes_are_rediscovered_without_the_database() {
         let dir = tempfile::tempdir().unwrap();
         let claims = first_start(&open(dir.path()));
