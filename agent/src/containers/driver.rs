@@ -254,6 +254,7 @@ impl ContainerManagerInner {
         self.end_drain(id);
         let ready = async {
             self.check_proxy_ports(id).await?;
+            self.check_second_writer(id)?;
             self.check_volumes(id, Volumes::identify).await?;
             self.await_addresses(id).await
         };

@@ -20,6 +20,7 @@ mod ops;
 mod ports;
 mod preflight;
 mod readiness;
+mod second_writer;
 mod shared_namespaces;
 mod shared_volumes;
 mod start_order;

@@ -189,3 +189,30 @@ fn compose_commands_do_not_change_a_stack_of_the_same_name() {
     }
     assert_eq!(node.ok(&["container", "ls", "-q"]), running);
 }
+
+#[test]
+fn command_of_a_service_does_not_run_twice_on_its_volume() {
+    let node = Node::start().with_busybox();
+    let words = |line: &'static str| Vec::from_iter(line.split(' '));
+    let assert_refused = |line| {
+        let output = node.orca(&words(line));
+        assert!(!output.status.success() && combined_output(&output).contains("same command"), "{line}: {output:?}");
+    };
+    node.file(
+        "compose.yml",
+        "services: {db: {image: busybox, init: true, command: sleep 700, volumes: ['data:/data']}}\n\
+         volumes: {data: {name: data}}\n",
+    );
+    node.ok(&words("stack deploy -q -c compose.yml old"));
+
+    assert_refused("compose -p project up -d");
+    assert_refused("run -d -v data:/data busybox sleep 700");
+    node.ok(&words("run --rm -v data:/data busybox true"));
+    node.ok(&words("run -d --init -v data:/data:ro busybox sleep 700"));
+    node.ok(&words("run -d --init -l io.orca.volume.shared=true -v data:/data busybox sleep 700"));
+
+    node.ok(&words("service scale old_db=0"));
+    node.ok(&words("stack deploy -q -c compose.yml new"));
+    node.ok(&words("service scale -d old_db=1"));
+    node.wait_for("the task is refused", || node.ok(&words("service ps --no-trunc old_db")).contains("same command"));
+}

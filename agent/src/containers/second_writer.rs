@@ -1,0 +1,50 @@
+//! Refuses to run a service's command twice on one volume, whichever client has created the containers (ADR 80).
+
+use model::{ContainerId, Mount, SHARED_VOLUME_LABEL, STACK_LABEL, has_shared_label};
+
+use super::ContainerManagerInner;
+use crate::record::ContainerRecord;
+use crate::{Error, Result};
+
+impl ContainerManagerInner {
+    /// Checks that a container may start next to the others that write to its volumes.
+    pub(super) fn check_second_writer(&self, id: ContainerId) -> Result<()> {
+        let assigned = self.executor.contents().borrow().clone();
+        let allows_sharing = |record: &ContainerRecord| {
+            let labels =
+                record.task.and_then(|it| Some(assigned.endpoints.get(&it.service)?.labels_for(it.spec_version)));
+            labels.is_some_and(has_shared_label) || has_shared_label(&record.spec.labels)
+        };
+        let is_shared =
+            |name: &str| self.executor.volumes().get(name).is_some_and(|it| has_shared_label(&it.spec.labels));
+
+        let state = self.state.lock();
+        let Some(own) = state.entries.get(&id).map(|entry| &entry.record) else { return Ok(()) };
+        for name in exclusive_volumes(own).filter(|name| !is_shared(name) && !allows_sharing(own)) {
+            let active = state.entries.values().filter(|entry| entry.machine.is_active()).map(|entry| &entry.record);
+            let mut writers = active.filter(|other| exclusive_volumes(other).any(|volume| volume == name));
+            if let Some(other) = writers.find(|other| is_duplicate(own, other) && !allows_sharing(other)) {
+                let reason = format!(
+                    "container {} already runs the same command on it; remove that container or its service, or allow \
+                     both writers with the label {SHARED_VOLUME_LABEL}=true",
+                    other.name
+                );
+                return Err(Error::Volume { name: name.into(), reason });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn exclusive_volumes(record: &ContainerRecord) -> impl Iterator<Item = &str> {
+    record.spec.mounts.iter().filter_map(Mount::exclusive_volume)
+}
+
+/// Returns whether a swarm task and a container from outside its stack run the same command. Containers of which
+/// neither is a swarm task follow Docker's rules.
+fn is_duplicate(one: &ContainerRecord, other: &ContainerRecord) -> bool {
+    let service = |record: &ContainerRecord| record.task.filter(|_| record.is_balanced()).map(|task| task.service);
+    let is_same_stack = one.spec.labels.get(STACK_LABEL) == other.spec.labels.get(STACK_LABEL);
+    let are_both_tasks = service(one).is_some() && service(other).is_some();
+    one.args == other.args && service(one) != service(other) && !(are_both_tasks && is_same_stack)
+}
