@@ -454,6 +454,8 @@ fn services_reach_each_other_across_nodes() {
     });
     assert_eq!(plain, 0, "plaintext packets on the wire");
     assert_transfer_works(iperf3(first, &client), iperf3(second, &web), &target);
+    // A slow restart must not mark the node as down, which would replace its tasks.
+    cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     // Restarting the daemon loses no packets. At the same time, lower the path MTU to the other node.
     let pings = Pinger::start(first, &client, &target);
     let (at, to) = (host_number(first), host_number(second));
