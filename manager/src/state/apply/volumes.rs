@@ -169,7 +169,9 @@ impl Draft<'_> {
             let is_free = node.id == volume.node || state.volumes.get(&volume.name, node.id).is_none();
             (!state.has_left(node) && is_free && (data.id == Some(id) || is_moved)).then_some(id)
         };
-        let Some((home, id)) = state.nodes.values().find_map(|node| Some((node, id_on(node)?))) else { return };
+        let copies = state.nodes.values().filter_map(|node| Some((node, id_on(node)?)));
+        let newest = copies.reduce(|one, other| if other.1.supersedes(one.1) { other } else { one });
+        let Some((home, id)) = newest else { return };
         // If the volume is named after its node, tasks on the new node would mount a volume with another name.
         let is_renamed = home.description.hostname != volume.hostname && volume.name.contains(&volume.hostname);
         if is_renamed || volume.name.contains(&volume.node.to_string()) {
