@@ -166,3 +166,17 @@ fn serving_revision_follows_a_volume_that_moves_for_its_candidate() {
     assert!(!world.service("db").has_candidate());
     assert_eq!(nodes(&world, "db"), [Some(node(2))]);
 }
+
+#[test]
+fn rollback_to_old_constraints_does_not_stop_a_moved_database() {
+    let mut world = with_database();
+    world.update("db", |spec| spec.placement.constraints = vec!["node.hostname==n1".parse().unwrap()]);
+    world.update("db", |spec| spec.placement.constraints.clear());
+    start(&mut world, "data").unwrap();
+    advance_to(&mut world, MovePhase::Complete);
+    let running = world.live("db")[0].id;
+
+    let (service, expected_version) = (world.service("db").id, world.service("db").meta.version);
+    run(&mut world, Command::RollbackService { service, failed: None, expected_version });
+    assert!(world.live("db").iter().any(|task| task.id == running));
+}

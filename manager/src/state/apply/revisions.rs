@@ -120,7 +120,7 @@ impl Draft<'_> {
     }
 
     /// Returns whether the constraints of `spec` exclude a node that has a replica.
-    fn displaces_tasks(&self, before: &Service, spec: &ServiceSpec) -> bool {
+    pub(super) fn displaces_tasks(&self, before: &Service, spec: &ServiceSpec) -> bool {
         let mut replicas = self.state.tasks_of(before.id).filter(|task| task.is_live() && task.pinned_node.is_none());
         !spec.mode.is_job()
             && before.spec.placement.constraints != spec.placement.constraints

@@ -120,6 +120,9 @@ impl Draft<'_> {
             update.message = format!("rollback in progress: {reason}");
         }
         let Revision { mut spec, spec_version, .. } = *previous;
+        // Revisions that differ only in their constraints share a version, and so would skip the rolling update.
+        let moves_tasks = spec_version == before.spec_version && self.displaces_tasks(&before, &spec);
+        let spec_version = if moves_tasks { self.next_version(&before) } else { spec_version };
         let checked = self.check_service(&spec);
         if before.has_candidate() {
             self.yield_to_stack(&mut spec);
