@@ -348,6 +348,12 @@ impl Draft<'_> {
         let is_manager = |node: &&Node| node.spec.role == NodeRole::Manager || node.manager.is_some();
         let others: Vec<Node> =
             self.state.nodes.values().filter(|node| node.id != id).filter(is_manager).cloned().collect();
+        // A manager that had joined has lost its ID with its state, but keeps its labels and projects.
+        let replaced = others.iter().find(|other| other.address == address && !self.state.nodes.contains_key(&id));
+        if let Some(old) = replaced {
+            self.transfer_projects(old.id, id);
+        }
+
         for other in &others {
             let spec = NodeSpec { role: NodeRole::Worker, ..other.spec.clone() };
             self.put_node(Node { spec, manager: None, ..other.clone() });
@@ -360,8 +366,6 @@ impl Draft<'_> {
         cluster.removed.remove(&id);
         self.put_cluster(cluster);
         let known = self.state.nodes.get(&id).cloned().unwrap_or_else(|| {
-            // A manager that had joined has lost its ID with its state, and services may need its labels.
-            let replaced = others.iter().find(|other| other.address == address);
             let mut node = Node::new(id, self.new_meta(), NodeDescription::default(), NodeState::Unknown);
             node.spec.labels = replaced.map(|other| other.spec.labels.clone()).unwrap_or_default();
             node

@@ -70,6 +70,19 @@ impl Draft<'_> {
         }
     }
 
+    /// Gives the Compose projects of the node `from`, with their tasks, to the node `to`.
+    pub(super) fn transfer_projects(&mut self, from: NodeId, to: NodeId) {
+        let before = self.state.clone();
+        for mut service in before.services.values().filter(|it| it.spec.placement.node == Some(from)).cloned() {
+            for task in before.tasks_of(service.id).filter(|task| task.node == Some(from)) {
+                self.state.drop_task(task.id);
+                self.put_task(Task { node: Some(to), pinned_node: task.pinned_node.and(Some(to)), ..task.clone() });
+            }
+            service.spec.placement.node = Some(to);
+            self.put_service(service);
+        }
+    }
+
     fn resume_from_backup(&mut self, backup: &State, service: &Service) {
         if service.is_scheduled() {
             // The former managers may have run every occurrence since the backup.

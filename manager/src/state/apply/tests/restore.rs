@@ -182,3 +182,24 @@ fn singleton_of_a_lost_manager_waits_for_its_lease_in_a_forced_cluster() {
     world.finish();
     assert_eq!(world.live("web")[0].node, Some(node(2)));
 }
+
+#[test]
+fn manager_with_a_new_id_keeps_its_projects() {
+    let mut spec = crate::test_fixture::service("web");
+    spec.placement.node = Some(node(1));
+    let mut world = running(spec);
+    world.state.nodes.modify(node(1), |old| {
+        old.spec.role = model::NodeRole::Manager;
+        old.address = "10.0.0.1".into();
+    });
+
+    let manager = RaftMember { raft: 2, address: "10.0.0.1:2377".into() };
+    let seed = ForceNewCluster { node: node(2), key: vec![2], manager, address: "10.0.0.1".into() };
+    world.state = crate::state::restore(&world.state, seed, world.now).unwrap();
+    world.elect(0);
+    world.apply([Command::RegisterNode { node: node(2), description: crate::test_fixture::description() }]);
+    report(&mut world, 2, Vec::new());
+
+    assert_eq!(world.task("web").node, Some(node(2)));
+    assert!(world.task("web").status.is_serving());
+}
