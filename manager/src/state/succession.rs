@@ -30,8 +30,8 @@ impl State {
         self.services.values().find(|old| self.is_successor(service, old))
     }
 
-    /// Returns the services that run next to a member of a stack, with a version of the same image on the same
-    /// writable mount, each with the name of that volume or host path.
+    /// Returns the running services with the same image repository and writable mount as `spec`, each with that volume
+    /// or host path. Returns none if `spec` belongs to no stack or project.
     pub fn twins_of<'a>(&'a self, spec: &'a ServiceSpec) -> impl Iterator<Item = (&'a Service, &'a str)> {
         let repository = |spec: &'a ServiceSpec| spec.container.image.rsplit('/').next()?.split([':', '@']).next();
         let writes = !spec.mode.is_job() && spec.mode.slots() != Some(0) && storage(spec).next().is_some();

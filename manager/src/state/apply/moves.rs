@@ -20,7 +20,7 @@ impl Draft<'_> {
             return Err(ApplyError::Stale { kind: "volume", id: next.names(), expected_version, current_version });
         }
         match (self.state.volume_move(next.id).map(|current| current.phase), next.phase) {
-            (_, MovePhase::Stopping) => self.admit_serving_revisions(next),
+            (_, MovePhase::Stopping) => self.relax_serving_constraints(next),
             (_, MovePhase::Activating) => {
                 next.volumes.iter().for_each(|(name, id)| self.rebind(name, next.source, next.target, *id))
             }
@@ -38,8 +38,8 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Drops the constraints that would keep a serving revision from its data, which moves for the candidate's sake.
-    fn admit_serving_revisions(&mut self, moving: &VolumeMove) {
+    /// Drops the constraints of serving revisions that exclude the target, if their candidates may run there.
+    fn relax_serving_constraints(&mut self, moving: &VolumeMove) {
         let before = self.state.clone();
         let Some(target) = before.nodes.get(&moving.target) else { return };
         let copies = moving.volumes.keys().filter_map(|name| before.volumes.get(name, moving.source));

@@ -80,7 +80,7 @@ pub(super) fn check_renames(before: &State, after: &State, apply: &ApplyStack) -
 
 /// Rejects a service that is created on its own, and may be a renamed one. Docker's CLI neither says which services a
 /// stack file has dropped, nor shows warnings.
-pub(super) fn check_rename(state: &State, spec: &ServiceSpec, now: Timestamp) -> Result<(), ApplyError> {
+pub(super) fn check_created_service(state: &State, spec: &ServiceSpec, now: Timestamp) -> Result<(), ApplyError> {
     let new = &spec.container;
     check_no_twin(state, spec, |twin, storage| {
         let old = &twin.spec.container;

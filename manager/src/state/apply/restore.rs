@@ -191,7 +191,7 @@ impl Draft<'_> {
             self.note(service, &format!("the result of its task on {host} is unknown, and counts as a failure"));
         } else {
             let mounts =
-                |volume: &String| held.iter().any(|it| may_succeed(&self.state, it, task) && it.mounts(volume));
+                |volume: &String| held.iter().any(|it| is_in_slot_of(&self.state, it, task) && it.mounts(volume));
             let present = task.node.and_then(|node| self.state.nodes.get(&node)).map(|it| &it.description.volumes);
             if task.volumes.keys().any(|volume| present.is_some_and(|all| all.contains(volume)) && !mounts(volume)) {
                 self.state.restore.unmounted.insert(task.id);
@@ -207,7 +207,7 @@ impl Draft<'_> {
     fn hold_superseded_tasks<'h>(&mut self, before: &State, unknown: impl Iterator<Item = &'h HeldTask>) {
         let writers = Vec::from_iter(unknown.filter(|held| !held.volumes.is_empty()));
         for task in before.tasks.values().filter(|task| !task.volumes.is_empty()) {
-            if writers.iter().any(|held| may_succeed(before, held, task) && held.replaced_volume(task).is_some()) {
+            if writers.iter().any(|held| is_in_slot_of(before, held, task) && held.replaced_volume(task).is_some()) {
                 self.state.restore.superseded.insert(task.id);
             }
         }
@@ -255,7 +255,7 @@ impl Draft<'_> {
 }
 
 /// Returns whether `held` has the slot of `task`. A service that the backup lacks may be the same one, renamed.
-fn may_succeed(state: &State, held: &HeldTask, task: &Task) -> bool {
+fn is_in_slot_of(state: &State, held: &HeldTask, task: &Task) -> bool {
     let stack = || state.services.get(&task.service)?.spec.stack.as_ref();
     let is_renamed = || {
         !state.services.contains_key(&held.service) && stack().is_none_or(|member| held.name.starts_with(&member.stack))

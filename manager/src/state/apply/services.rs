@@ -23,7 +23,7 @@ impl Draft<'_> {
         self.check_service(&spec)?;
         let is_taken = |bits| self.state.services.contains_key(&ServiceId::from_random(bits));
         let id = ServiceId::from_random(ids.next_unused(is_taken));
-        super::orphans::check_rename(&self.state, &spec, self.now)?;
+        super::orphans::check_created_service(&self.state, &spec, self.now)?;
         self.submit_service(Service::new(id, self.new_meta(), spec, false))
     }
 
