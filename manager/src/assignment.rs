@@ -274,6 +274,7 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         ports: Vec::new(),
         routes: Vec::new(),
         backends: Vec::new(),
+        may_be_idle: false,
         canary: None,
         orphaned_addresses: Vec::new(),
         balancing: service.spec.balancing,
@@ -294,6 +295,13 @@ fn orphaned_addresses<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
     // addresses on node-local networks.
     let attachments = attachments.filter(move |attachment| state.networks.contains_key(&attachment.network));
     attachments.flat_map(|attachment| attachment.addresses.iter().copied())
+}
+
+/// Returns whether the service is scaled to zero, or its tasks may complete without being replaced.
+fn may_be_idle(service: &Service) -> bool {
+    let restart = service.spec.container.restart.condition;
+    let may_complete = matches!(restart, model::RestartCondition::No | model::RestartCondition::OnFailure);
+    may_complete || service.is_scheduled() || !service.wants_containers()
 }
 
 fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
@@ -341,6 +349,7 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
         networks,
         ports: service.endpoint.ports.iter().map(|port| effective_port(service, port)).collect(),
         backends,
+        may_be_idle: may_be_idle(service),
         routes: routes::served(service),
         canary: service.traffic_split(),
         orphaned_addresses: state.tasks_of(service.id).flat_map(|task| orphaned_addresses(state, task)).collect(),

@@ -101,6 +101,9 @@ pub struct ServiceEndpoint {
     pub routes: Vec<RouteSpec>,
     /// The service's tasks that have a running container.
     pub backends: Vec<Backend>,
+    /// Whether it is normal for the service to have no backends, as for a job between its runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_idle: bool,
     /// Set while a canary release is being evaluated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<crate::proxy::TrafficSplit>,
@@ -144,6 +147,7 @@ impl ServiceEndpoint {
             ports,
             routes,
             backends,
+            may_be_idle,
             canary,
             orphaned_addresses,
             balancing,
@@ -151,6 +155,7 @@ impl ServiceEndpoint {
         } = self;
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
             && *serving_labels == other.serving_labels
+            && *may_be_idle == other.may_be_idle
             && (routes, *canary) == (&other.routes, other.canary)
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)
             && (backends, orphaned_addresses) == (&other.backends, &other.orphaned_addresses)

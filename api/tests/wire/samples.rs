@@ -302,6 +302,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         }],
         ports: vec![port()],
         backends: vec![backend],
+        may_be_idle: false,
         orphaned_addresses: Vec::new(),
         serving_labels: None,
         balancing: Default::default(),

@@ -196,8 +196,8 @@ fn prepare_probe(
     plan: &NodePlan,
     tables: &Tables,
 ) -> Option<ServiceProbe> {
-    // A job between its runs has no tasks, and expects no traffic.
-    if endpoint.backends.is_empty() && endpoint.ports.is_empty() && endpoint.routes.is_empty() {
+    let is_public = !endpoint.ports.is_empty() || !endpoint.routes.is_empty();
+    if endpoint.backends.is_empty() && endpoint.may_be_idle && !is_public {
         return None;
     }
 

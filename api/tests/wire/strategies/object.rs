@@ -364,13 +364,13 @@ prop_compose! {
         ports in few(port_spec()),
         backends in few(backend()),
         orphaned_addresses in few(any::<IpAddr>()),
-        balancing in balancing(),
+        (balancing, may_be_idle) in (balancing(), any::<bool>()),
         version in any::<u64>(),
         (labels, serving_labels) in (labels(), maybe((any::<u64>(), labels()))).boxed(),
         (canary, routes) in (maybe(super::canary::split()), few(super::route::route_spec())).boxed(),
     ) -> ServiceEndpoint {
         ServiceEndpoint {
-            canary, routes, serving_labels,
+            canary, routes, serving_labels, may_be_idle,
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
         }
     }

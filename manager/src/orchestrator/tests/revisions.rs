@@ -495,3 +495,18 @@ fn confining_a_service_with_a_foreign_volume_must_succeed_first() {
         assert_eq!(world.service("web").has_candidate(), is_tested);
     }
 }
+
+#[test]
+fn endpoint_says_whether_the_service_may_have_no_tasks() {
+    use model::RestartCondition::{Always, No};
+
+    for (condition, count, expected) in [(Always, 1, false), (No, 1, true), (Always, 0, true)] {
+        let mut web = rolling("web", |_| ());
+        web.container.restart.condition = condition;
+        web.mode = model::ServiceMode::Replicated { replicas: count };
+
+        let mut world = TestCluster::new(1);
+        deploy(&mut world, stack([web, rolling("client", |_| ())]));
+        assert_eq!(endpoint(&world, "web").may_be_idle, expected, "{condition:?} {count}");
+    }
+}
