@@ -221,6 +221,7 @@ impl Agent {
         loops.spawn(containers.clone().watch_missing_volumes());
         loops.spawn(remove_build_containers(containers.clone()));
         loops.spawn(tag_replicator(&node).run_tag_sync());
+        loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
         let mover = Arc::new(VolumeMover::new(node.clone(), managers.clone()));
         loops.spawn(mover.clone().run());
         let ends = (assignments, session.subscribe());

@@ -164,6 +164,17 @@ impl ImageSources {
         Ok(fetching.await?)
     }
 
+    /// Copies an image from the other managers, and returns whether one of them provided it. `name` must include a
+    /// digest.
+    ///
+    /// # Errors
+    /// Fails if the disk is full.
+    pub async fn copy_from_managers(&self, store: &Arc<Store>, unpacker: &Unpacker, name: Reference) -> Result<bool> {
+        let unobserved = registry::Reporter::new(tokio::sync::mpsc::channel(1).0);
+        let managers = self.peers.managers();
+        Ok(self.registries.fetch_from_peers(store, unpacker, &request(name), &managers, &unobserved).await?)
+    }
+
     /// Returns the number of bytes that [`fetch`](Self::fetch) would download.
     ///
     /// # Errors

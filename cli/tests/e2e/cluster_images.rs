@@ -279,3 +279,20 @@ fn peer_with_corrupt_blob_is_skipped() {
     deploy(&cluster, 1);
     assert_eq!(task_nodes(cluster.host(1)), ["host3"]);
 }
+
+#[test]
+fn service_survives_the_loss_of_the_image_on_the_manager_that_built_it() {
+    let mut cluster = start(2);
+    cluster.form(2, 0);
+    with_busybox(cluster.host(1));
+    let id = cluster.host(1).ok(&["image", "inspect", "--format", "{{.Id}}", "busybox"]);
+
+    deploy(&cluster, 0);
+    cluster.wait_for("the other manager has a copy", || {
+        cluster.host(2).orca(&["image", "inspect", id.trim()]).status.success()
+    });
+
+    cluster.host(1).ok(&["rmi", "--force", id.trim()]);
+    cluster.host(2).ok(&["service", "scale", "shop_web=2"]);
+    assert_eq!(task_nodes(cluster.host(1)), ["host1", "host2"]);
+}

@@ -91,6 +91,24 @@ impl Registries {
         }
     }
 
+    /// Fetches an image by digest if one of the `peers` has it, and returns whether that succeeded. Never contacts a
+    /// registry.
+    ///
+    /// # Errors
+    /// Fails if the disk is full.
+    pub async fn fetch_from_peers(
+        &self,
+        store: &Arc<Store>,
+        unpacker: &Unpacker,
+        request: &PullRequest,
+        peers: &[Peer],
+        reporter: &Reporter,
+    ) -> Result<bool> {
+        let platform = request.platform.to_string();
+        let (sources, _) = self.find_sources(&request.reference, peers, &platform, &Search::default()).await;
+        self.fetch_from_nodes((&sources, &[]), store, unpacker, request, reporter).await
+    }
+
     /// Fetches the content of all platforms of `name`, which must have a digest, from the `peers` that have all of it.
     /// Nothing is unpacked. The content is retained as long as the returned leases are held.
     pub async fn fetch_all_platforms(
