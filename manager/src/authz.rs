@@ -150,6 +150,8 @@ pub fn identify(state: &State, peer: &Peer, path: &str) -> Result<Caller, Denial
         Some(_) if path.starts_with(RAFT) && *role == NodeRole::Manager && !is_initialized => {
             Ok(Caller::Node { node: *node, role: *role })
         }
+        // A removed manager stays listed while a task waits for its copy of a volume.
+        Some(_) if known.is_some_and(|cluster| cluster.removed.contains_key(node)) => Err(removed_error()),
         Some(known) if known.key.is_empty() => Err(Denial::Left { node: *node }),
         Some(_) => Err(Denial::OtherKey { node: *node }),
         // A manager whose state is behind may not have a record of the current leader yet, and must still accept log

@@ -167,3 +167,23 @@ fn node_with_the_data_of_a_global_service_is_protected() {
     assert!(matches!(world.try_apply(remove(NodeVolumes::Protect)), Err(ApplyError::NodeHasVolumes { .. })));
     world.apply(remove(NodeVolumes::Abandon));
 }
+
+#[test]
+fn forcing_a_new_cluster_does_not_choose_between_copies() {
+    let mut world = TestCluster::joined();
+    report_volumes(&mut world, 1, &["data"]);
+    report_volumes(&mut world, 9, &["data"]);
+    world.state.nodes.modify(node(9), |lost| lost.spec.role = model::NodeRole::Manager);
+    deploy(&mut world, [with_volumes("db", 1, &["data"])]);
+
+    let manager = RaftMember { raft: 1, address: "10.0.0.1:2377".into() };
+    let seed = ForceNewCluster { node: node(1), key: vec![1], manager, address: "10.0.0.1".into() };
+    run(&mut world, Command::ForceNewCluster(Box::new(seed)));
+    assert_eq!(nodes(&world, "db"), [None]);
+    assert!(reason(&world).contains("2 candidate copies"));
+
+    let blocked = world.state.cluster_mut().removed.clone();
+    run(&mut world, Command::RemoveNode { node: node(9), force: false, volumes: NodeVolumes::Abandon });
+    assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+    assert_eq!(world.state.cluster_mut().removed, blocked);
+}

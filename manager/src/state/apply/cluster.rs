@@ -306,7 +306,7 @@ impl Draft<'_> {
         let (now, expiry) = (self.now, cluster.spec.certificate_expiry);
         // Keep removed nodes blocked past their certificates' expiry, because another manager's clock may be behind.
         cluster.removed.retain(|_, until| until.plus(MAX_CLOCK_SKEW) > now);
-        cluster.removed.insert(id, cluster.certificates_expire_by.max(now.plus(expiry)));
+        cluster.removed.entry(id).or_insert(cluster.certificates_expire_by.max(now.plus(expiry)));
         let rules = cluster.firewall.rules().iter().filter(|rule| rule.clients.node != Some(id)).copied();
         cluster.firewall = rules.collect();
         self.put_cluster(cluster);
@@ -356,8 +356,15 @@ impl Draft<'_> {
 
         for other in &others {
             let spec = NodeSpec { role: NodeRole::Worker, ..other.spec.clone() };
-            self.put_node(Node { spec, manager: None, ..other.clone() });
+            let demoted = Node { spec, manager: None, ..other.clone() };
+            self.put_node(demoted.clone());
             self.remove_node(other.id, true)?;
+
+            // Without this node's description, the task would start on another copy although nobody has chosen one.
+            if self.has_awaited_copy(other) {
+                self.put_node(demoted);
+                self.node_left(other.id)?;
+            }
         }
         let mut cluster = self.cluster()?;
         // Block the removed managers permanently, because they have the CA key and can renew their certificates

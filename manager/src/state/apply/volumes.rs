@@ -251,6 +251,16 @@ impl Draft<'_> {
         }
     }
 
+    /// Returns whether `node` has an unrecorded copy of a volume that a task without a node needs.
+    pub(super) fn has_awaited_copy(&self, node: &Node) -> bool {
+        let state = &self.state;
+        state.services.values().any(|service| {
+            let waiting = state.tasks_of(service.id).filter(|task| task.is_live() && task.node.is_none());
+            let mut wanted = waiting.flat_map(|task| SlotVolume::of_task(service, task));
+            wanted.any(|volume| state.volumes.is_spare(&volume.name(), node))
+        })
+    }
+
     /// Returns the volumes in which global services have data on `node`. No slot is bound to them.
     fn global_data(&self, node: &Node) -> Vec<String> {
         let names = self.state.services.values().flat_map(|service| model::global_volumes(service, node));
