@@ -12,7 +12,10 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
     let mut warnings = Vec::new();
     for change in before.services.diff(&after.services) {
         match change {
-            DiffItem::Add(_, new) => warnings.extend(overlap(&new.spec)),
+            DiffItem::Add(_, new) => {
+                warnings.extend(overlap(&new.spec));
+                warnings.extend(foreign_writer(after, &new.spec));
+            }
             DiffItem::Update { old: (_, old), new: (_, new) } if old.spec != new.spec => {
                 let replaces_tasks = old.spec_version != new.spec_version;
                 let warning = overlap(&new.spec);
@@ -20,6 +23,8 @@ pub fn between(before: &State, after: &State) -> Vec<String> {
                     warnings.extend(warning);
                 }
                 warnings.extend(scale_down(before, old, new));
+                warnings
+                    .extend(foreign_writer(after, &new.spec).filter(|_| foreign_writer(before, &old.spec).is_none()));
             }
             DiffItem::Update { .. } | DiffItem::Remove(..) => {}
         }
@@ -62,6 +67,25 @@ fn overlap(spec: &ServiceSpec) -> Option<String> {
         "service {name} uses start-first, so its old and new containers both write to {files}; use stop-first, or if \
          that overlap is safe, give the service the label {SHARED_VOLUME_LABEL}=true"
     ))
+}
+
+/// Warns if a swarm service of another stack writes to one of the service's local volumes.
+fn foreign_writer(state: &State, spec: &ServiceSpec) -> Option<String> {
+    written_volumes(spec).find_map(|volume| {
+        let others = state.services_sharing(volume).filter(|other| !other.removing).map(|other| &other.spec);
+        let mut foreign = others.filter(|other| other.owning_stack() != spec.owning_stack());
+        let writer = foreign.find(|other| other.name != spec.name && written_volumes(other).any(|it| it == volume))?;
+        Some(format!(
+            "service {} writes to volume {volume} together with service {}; if that is safe, give either of them the \
+             label {SHARED_VOLUME_LABEL}=true",
+            spec.name, writer.name
+        ))
+    })
+}
+
+fn written_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let writes = spec.has_exclusive_volume() && spec.mode.slots() != Some(0);
+    spec.container.mounts.iter().filter(move |_| writes).filter_map(Mount::exclusive_volume)
 }
 
 /// Names the source of a mount for which nodes do not enforce one writer.

@@ -1,10 +1,13 @@
-//! Refuses to run a service's command twice on one volume, whichever client has created the containers (ADR 80).
+//! Refuses to run a service's program twice on one volume, whichever client has created the containers (ADR 80).
 
 use model::{ContainerId, Mount, SHARED_VOLUME_LABEL, STACK_LABEL, has_shared_label};
 
 use super::ContainerManagerInner;
 use crate::record::ContainerRecord;
 use crate::{Error, Result};
+
+/// Programs whose options name the code to run, without their version suffixes.
+const INTERPRETERS: [&str; 11] = ["ash", "bash", "dash", "env", "java", "node", "perl", "php", "python", "ruby", "sh"];
 
 impl ContainerManagerInner {
     /// Checks that a container may start next to the others that write to its volumes.
@@ -25,7 +28,7 @@ impl ContainerManagerInner {
             let mut writers = active.filter(|other| exclusive_volumes(other).any(|volume| volume == name));
             if let Some(other) = writers.find(|other| is_duplicate(own, other) && !allows_sharing(other)) {
                 let reason = format!(
-                    "container {} already runs the same command on it; remove that container or its service, or allow \
+                    "container {} already runs the same program on it; remove that container or its service, or allow \
                      both writers with the label {SHARED_VOLUME_LABEL}=true",
                     other.name
                 );
@@ -40,11 +43,45 @@ fn exclusive_volumes(record: &ContainerRecord) -> impl Iterator<Item = &str> {
     record.spec.mounts.iter().filter_map(Mount::exclusive_volume)
 }
 
-/// Returns whether a swarm task and a container from outside its stack run the same command. Containers of which
+/// Returns whether a swarm task and a container from outside its stack run the same program. Containers of which
 /// neither is a swarm task follow Docker's rules.
 fn is_duplicate(one: &ContainerRecord, other: &ContainerRecord) -> bool {
     let service = |record: &ContainerRecord| record.task.filter(|_| record.is_balanced()).map(|task| task.service);
     let is_same_stack = one.spec.labels.get(STACK_LABEL) == other.spec.labels.get(STACK_LABEL);
     let are_both_tasks = service(one).is_some() && service(other).is_some();
-    one.args == other.args && service(one) != service(other) && !(are_both_tasks && is_same_stack)
+    program(&one.args) == program(&other.args) && service(one) != service(other) && !(are_both_tasks && is_same_stack)
+}
+
+/// Returns the words of a command that say what it runs: those before its first option, without directories. They
+/// usually stay the same when a server is upgraded or tuned.
+fn program(args: &[String]) -> Vec<&str> {
+    let words = args.iter().take_while(|word| !word.starts_with('-') || *word == "--");
+    let words = Vec::from_iter(words.filter_map(|word| word.rsplit('/').next()));
+
+    let unversioned = words.last().map(|word| word.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.'));
+    if unversioned.is_some_and(|name| INTERPRETERS.contains(&name)) {
+        return args.iter().map(String::as_str).collect();
+    }
+    words
+}
+
+#[cfg(test)]
+mod tests {
+    use super::program;
+
+    #[test]
+    fn options_and_directories_do_not_make_another_program() {
+        for (one, other, expected) in [
+            ("docker-entrypoint.sh postgres", "docker-entrypoint.sh postgres -c fsync=on", true),
+            ("/usr/lib/postgresql/15/bin/postgres -D /data", "postgres -D /var/lib/data", true),
+            ("sh -c serve", "sh -c serve", true),
+            ("docker-entrypoint.sh postgres", "docker-entrypoint.sh pg_dump -U postgres", false),
+            ("tini -- serve", "tini -- backup", false),
+            ("/bin/sh -c serve", "/bin/sh -c backup", false),
+            ("python3.12 -m web", "python3.12 -m backup", false),
+        ] {
+            let [one, other] = [one, other].map(|line| Vec::from_iter(line.split(' ').map(String::from)));
+            assert_eq!(program(&one) == program(&other), expected, "{one:?} {other:?}");
+        }
+    }
 }

@@ -196,7 +196,7 @@ fn command_of_a_service_does_not_run_twice_on_its_volume() {
     let words = |line: &'static str| Vec::from_iter(line.split(' '));
     let assert_refused = |line| {
         let output = node.orca(&words(line));
-        assert!(!output.status.success() && combined_output(&output).contains("same command"), "{line}: {output:?}");
+        assert!(!output.status.success() && combined_output(&output).contains("same program"), "{line}: {output:?}");
     };
     node.file(
         "compose.yml",
@@ -214,5 +214,5 @@ fn command_of_a_service_does_not_run_twice_on_its_volume() {
     node.ok(&words("service scale old_db=0"));
     node.ok(&words("stack deploy -q -c compose.yml new"));
     node.ok(&words("service scale -d old_db=1"));
-    node.wait_for("the task is refused", || node.ok(&words("service ps --no-trunc old_db")).contains("same command"));
+    node.wait_for("the task is refused", || node.ok(&words("service ps --no-trunc old_db")).contains("same program"));
 }

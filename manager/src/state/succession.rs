@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use model::{MountSource, NetworkMode, Service, ServiceSpec, Task, has_shared_label};
+use model::{ContainerSpec, MountSource, NetworkMode, Service, ServiceSpec, Task, has_shared_label};
 
 use super::State;
 
@@ -30,22 +30,34 @@ impl State {
         self.services.values().find(|old| self.is_successor(service, old))
     }
 
-    /// Returns the running services with the same image repository and writable mount as `spec`, each with that volume
-    /// or host path. Returns none if `spec` belongs to no stack or project.
+    /// Returns the running services that resemble `spec` and have one of its writable mounts, each with that volume or
+    /// host path. Returns none if `spec` belongs to no stack or project.
     pub fn twins_of<'a>(&'a self, spec: &'a ServiceSpec) -> impl Iterator<Item = (&'a Service, &'a str)> {
-        let repository = |spec: &'a ServiceSpec| spec.container.image.rsplit('/').next()?.split([':', '@']).next();
         let writes = !spec.mode.is_job() && spec.mode.slots() != Some(0) && storage(spec).next().is_some();
         let others = spec.stack.iter().filter(move |_| writes).flat_map(|_| self.services.values());
 
         let runs = |task: &Task| task.is_live() && !task.intent.stopped && !task.status.state.is_terminal();
         others
             .filter(|other| !other.removing && !other.retiring && other.spec.name != spec.name)
-            .filter(move |other| repository(&other.spec) == repository(spec) && self.tasks_of(other.id).any(runs))
+            .filter(move |other| are_alike(&other.spec.container, &spec.container) && self.tasks_of(other.id).any(runs))
             .filter_map(|other| {
                 let mut common = storage(spec).filter(|own| storage(&other.spec).any(|it| it == *own));
                 common.find(|(source, _)| !source.contains("{{")).map(|(source, _)| (other, source))
             })
     }
+}
+
+/// Returns whether two containers probably run the same software: their images have the same repository, or they are
+/// configured in the same way, as after a change from `postgres` to `postgis`.
+fn are_alike<'a>(one: &'a ContainerSpec, other: &'a ContainerSpec) -> bool {
+    let repository = |spec: &'a ContainerSpec| spec.image.rsplit('/').next()?.split([':', '@']).next();
+    let is_configured = !has_same_process(one, &ContainerSpec::default());
+    repository(one) == repository(other) || is_configured && has_same_process(one, other)
+}
+
+/// Returns whether two containers have the same entrypoint, command and environment.
+pub(super) fn has_same_process(one: &ContainerSpec, other: &ContainerSpec) -> bool {
+    one.entrypoint == other.entrypoint && one.command == other.command && one.env == other.env
 }
 
 /// Returns whether the service could be waiting for a predecessor.

@@ -226,3 +226,27 @@ fn stack_does_not_start_a_twin_of_a_writer_outside_it() {
         assert!(error.to_string().contains("remove that one first"), "{error}");
     }
 }
+
+#[test]
+fn writer_with_another_image_is_refused_if_it_is_configured_alike_and_otherwise_announced() {
+    let configured = |key, command: &str| {
+        let mut spec = with_volume(named(key));
+        spec.container.command = Some(vec![command.into()]);
+        spec
+    };
+    let create = |command| {
+        let labels = [(model::STACK_LABEL.into(), "other".into())].into();
+        let mut spec = ServiceSpec { name: "other_db".into(), stack: None, labels, ..configured("db", command) };
+        spec.container.image = "postgis".into();
+        spec.network = NetworkMode::None;
+        [Command::CreateService { spec: Box::new(spec), ids: IdSource::new(7) }]
+    };
+    let mut world = running(1, configured("web", "postgres"));
+
+    let error = world.try_apply(create("postgres")).unwrap_err();
+    assert!(error.to_string().contains("together with service shop-web"), "{error}");
+
+    let before = world.state.clone();
+    world.apply(create("backup"));
+    assert!(crate::warnings::between(&before, &world.state).concat().contains("together with service shop-web"));
+}

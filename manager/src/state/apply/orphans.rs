@@ -9,6 +9,7 @@ use super::conflicts::{fixed_addresses, ports_conflict};
 use super::handover::can_hand_over;
 use super::{ApplyError, Draft};
 use crate::state::running::is_running_migration;
+use crate::state::succession::has_same_process;
 use crate::state::{ApplyStack, State};
 
 /// Services that are created one by one within this time count as coming from the same stack file.
@@ -81,10 +82,8 @@ pub(super) fn check_renames(before: &State, after: &State, apply: &ApplyStack) -
 /// Rejects a service that is created on its own, and may be a renamed one. Docker's CLI neither says which services a
 /// stack file has dropped, nor shows warnings.
 pub(super) fn check_created_service(state: &State, spec: &ServiceSpec, now: Timestamp) -> Result<(), ApplyError> {
-    let new = &spec.container;
     check_no_twin(state, spec, |twin, storage| {
-        let old = &twin.spec.container;
-        let is_identical = (&old.entrypoint, &old.command, &old.env) == (&new.entrypoint, &new.command, &new.env);
+        let is_identical = has_same_process(&twin.spec.container, &spec.container);
         let is_established = now.since(twin.meta.created_at) > DEPLOYMENT_SPAN && !state.is_one_off(twin);
         (is_identical || is_established) && is_exclusive(spec, storage)
     })
