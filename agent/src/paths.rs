@@ -149,6 +149,11 @@ impl Paths {
         self.run.join("secrets")
     }
 
+    /// Returns the file that exists once a daemon has recovered the containers since the machine booted.
+    pub fn recovered_marker(&self) -> PathBuf {
+        self.run.join("recovered")
+    }
+
     /// Returns the file with the deadline until which singleton containers may run. It is on the secrets tmpfs because
     /// it must not survive a reboot.
     pub fn lease(&self) -> PathBuf {

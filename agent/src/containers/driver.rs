@@ -440,6 +440,7 @@ impl ContainerManager {
         let orphans = shared.executor.kill_strays(&ids).await;
 
         futures::future::join_all(ids.into_iter().map(|id| self.recover_one(id))).await;
+        shared.executor.finish_recovery().await;
         shared.executor.unmount_unused().await;
         shared.restart_sharers();
         self.remove_orphaned_dirs(orphans);

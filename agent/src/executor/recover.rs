@@ -48,6 +48,15 @@ impl Executor {
             {
                 return Recovered::Failed { generation };
             }
+            // A server exits with 0 on the shutdown's SIGTERM, although its task is not complete.
+            Recovered::Exited { generation, exit }
+                if exit.code == 0
+                    && generation >= record.lifecycle.generation
+                    && record.is_balanced()
+                    && !self.paths.recovered_marker().exists() =>
+            {
+                return Recovered::Exited { generation, exit: Exit { code: 255, ..exit } };
+            }
             Recovered::NeverStarted => 0,
             Recovered::Exited { generation, .. } | Recovered::Failed { generation } => generation,
         };
@@ -58,6 +67,13 @@ impl Executor {
                 Recovered::Exited { generation, exit }
             }
             _ => found,
+        }
+    }
+
+    /// Records that the exits from before the last reboot have been handled.
+    pub async fn finish_recovery(&self) {
+        if let Err(error) = tokio::fs::write(self.paths.recovered_marker(), "").await {
+            tracing::warn!(%error, "failed to record that the containers were recovered");
         }
     }
 

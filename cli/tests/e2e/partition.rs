@@ -192,3 +192,36 @@ fn partitioned_singleton_stops_before_replacement_starts() {
         after[0]
     );
 }
+
+#[test]
+fn task_that_exits_cleanly_at_shutdown_runs_again_after_the_boot() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    cluster.form(1, 0);
+    let script = "trap 'exit 0' TERM; echo ready; while sleep 0.1; do :; done";
+    let create = "service create -q --name shop_db --restart-condition on-failure busybox sh -c";
+    cluster.host(1).ok(&Vec::from_iter(create.split(' ').chain([script])));
+
+    let terminate_without_daemon = |cluster: &mut Cluster, runs: usize| {
+        let name = running_container(cluster.host(1), "db");
+        cluster.wait_for("the trap is set", || cluster.host(1).ok(&["logs", &name]).lines().count() == runs);
+        let found = cluster.host(1).ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", &name]);
+        let (id, pid) = found.trim().split_once(' ').unwrap();
+        let exit_file = cluster.host(1).data_dir().join("containers").join(id).join(model::shim::EXIT_FILE);
+
+        let earlier = std::fs::read(&exit_file).ok();
+        cluster.kill_daemon(1);
+        cluster.host(1).run(&["kill", pid]);
+        cluster.wait_for("the shim has recorded the exit", || std::fs::read(&exit_file).ok() != earlier);
+    };
+
+    terminate_without_daemon(&mut cluster, 1);
+    cluster.cut_power(1);
+    cluster.boot(1);
+    cluster.wait_for("the task runs again", || !running_container(cluster.host(1), "db").is_empty());
+
+    // Without a reboot, the same exit completes the task.
+    terminate_without_daemon(&mut cluster, 2);
+    cluster.start_daemon(1);
+    cluster.wait_for("the task is complete", || cluster.host(1).ok(&["service", "ps", "shop_db"]).contains("Complete"));
+}
