@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Availability, ClusterVolume, Node, NodeId, Placement, Service, SlotVolume, Task, VolumeUser};
+use model::{Availability, ClusterVolume, Node, NodeId, NodeState, Placement, Service, SlotVolume, Task, VolumeUser};
 
 use crate::state::{State, Volumes};
 
@@ -19,6 +19,9 @@ pub struct VolumeAffinity {
 /// The operator's choices for a task that cannot run on the node with its data.
 const CHOICES: &str = "make that node available to the task, move the data with `orca volume move`, \
     or start without the data: `orca volume rm --cluster --accept-data-loss VOLUME`";
+/// The choices while the data is reachable, so that nothing needs to be given up.
+const CHOICES_WITH_DATA: &str = "change the service or that node so that the task fits, or move the data with \
+    `orca volume move`";
 
 /// Returns the nodes that the task's volumes allow, or `None` if they allow all nodes. `volumes` includes the bindings
 /// of the current scheduling pass.
@@ -205,7 +208,13 @@ fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: 
             }
         });
     }
-    VolumeAffinity { nodes, location: format!("volume {name} is {}", places.join(" and ")), remedy: CHOICES.into() }
+
+    let is_reachable = nodes
+        .iter()
+        .filter_map(|id| state.nodes.get(id))
+        .any(|it| it.state == NodeState::Ready && !it.has_failed_disk());
+    let remedy = if is_reachable { CHOICES_WITH_DATA } else { CHOICES }.into();
+    VolumeAffinity { nodes, location: format!("volume {name} is {}", places.join(" and ")), remedy }
 }
 
 /// Returns the nodes on which the task's new volumes would also suit the services that share them, directly or through
