@@ -100,7 +100,8 @@ pub fn finish_restore(data_dir: &Path, cluster: Option<ClusterId>) -> Result<(),
 /// Waits for the nodes to report their tasks after a restore, and returns how the cluster differs from the backup.
 pub async fn await_differences(store: &Store) -> Vec<String> {
     let deadline = tokio::time::Instant::now() + REPORT_TIMEOUT;
-    let is_unsettled = |state: &State| state.awaits_task_reports() || state.is_preparing_tasks();
+    // A worker may be marked as down while it is still trying the lost managers.
+    let is_unsettled = |state: &State| state.unreported_nodes().next().is_some() || state.is_preparing_tasks();
     while is_unsettled(&store.snapshot()) && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -272,7 +272,32 @@ impl ClusterNode {
         let identity = state.cluster.as_ref().and_then(|cluster| cluster.identity.clone());
         let identity = identity.ok_or_else(|| internal("the cluster has no identity"))?;
         let token = control::token(&identity, NodeRole::Worker).map_err(|error| to_status(&error))?;
+        drop(running);
+
+        let differences = report_forced_cluster(&manager).await?;
+        let warning = format!("{warning}\n{differences}").trim().to_owned();
         let (node, address) = (self.node_id().to_string(), membership.address.to_string());
         Ok(InitResponse { node, worker_token: token.to_string(), address, warning })
     }
+}
+
+/// Describes what the nodes run that the manager's log has missed. Returns an empty string if there is nothing.
+///
+/// # Errors
+/// Fails if a service cannot start. Docker's clients would not show a warning.
+async fn report_forced_cluster(manager: &manager::Manager) -> Result<String, Status> {
+    let differences = recovery::await_differences(manager.store()).await;
+    if differences.is_empty() {
+        return Ok(String::new());
+    }
+
+    let report =
+        format!("this manager's state served as a backup, and the cluster differs:\n  {}", differences.join("\n  "));
+    if manager.store().snapshot().stopped_by_restore().next().is_none() {
+        return Ok(report);
+    }
+    Err(Status::failed_precondition(format!(
+        "this node is now the only manager, but some services cannot start, so deploy their current versions now; \
+         {report}"
+    )))
 }

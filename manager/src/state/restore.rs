@@ -74,7 +74,12 @@ impl State {
     /// Returns whether a node has neither reported its tasks since a restore nor been marked as down. The leader plans
     /// nothing until then, because that node may have newer data.
     pub fn awaits_task_reports(&self) -> bool {
-        self.restore.unreported.iter().filter_map(|id| self.nodes.get(id)).any(|node| node.state == NodeState::Ready)
+        self.unreported_nodes().any(|node| node.state == NodeState::Ready)
+    }
+
+    /// Returns the members that have not reported their tasks since a restore.
+    pub fn unreported_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.restore.unreported.iter().filter_map(|id| self.nodes.get(id)).filter(|node| !self.has_left(node))
     }
 
     /// Returns whether a service has yet to show that its image is available.
@@ -143,8 +148,7 @@ impl State {
             ));
         }
 
-        let silent = self.restore.unreported.iter().filter_map(|id| self.nodes.get(id));
-        let silent = Vec::from_iter(silent.filter(|node| !self.has_left(node)));
+        let silent = Vec::from_iter(self.unreported_nodes());
         for node in &silent {
             lines.push(format!("node {}: has not reconnected, and may have newer tasks and volumes", node.name()));
         }

@@ -178,7 +178,9 @@ fn forcing_a_new_cluster_does_not_choose_between_copies() {
 
     let manager = RaftMember { raft: 1, address: "10.0.0.1:2377".into() };
     let seed = ForceNewCluster { node: node(1), key: vec![1], manager, address: "10.0.0.1".into() };
-    run(&mut world, Command::ForceNewCluster(Box::new(seed)));
+    world.apply([Command::ForceNewCluster(Box::new(seed))]);
+    assert!(world.state.awaits_task_reports(), "the log may be outdated, like a backup");
+    run(&mut world, Command::RebuildTasks { node: node(1), tasks: Vec::new() });
     assert_eq!(nodes(&world, "db"), [None]);
     assert!(reason(&world).contains("2 candidate copies"));
 
@@ -186,4 +188,21 @@ fn forcing_a_new_cluster_does_not_choose_between_copies() {
     run(&mut world, Command::RemoveNode { node: node(9), force: false, volumes: NodeVolumes::Abandon });
     assert_eq!(nodes(&world, "db"), [Some(node(1))]);
     assert_eq!(world.state.cluster_mut().removed, blocked);
+}
+
+#[test]
+fn node_that_reports_late_does_not_return_to_a_replaced_volume() {
+    let mut world = swarm();
+    let backup = world.state.clone();
+    let old = restore(&mut world.clone(), &backup).remove(0);
+    world.state.restore.unreported.insert(node(1));
+    set_state(&mut world, 1, NodeState::Down);
+    assert_eq!(nodes(&world, "db"), [None]);
+
+    let tasks = vec![HeldTask { id: TaskId::from_random(7), volumes: vec![7], ..old }];
+    world.apply([Command::RebuildTasks { node: node(1), tasks }]);
+    set_state(&mut world, 1, NodeState::Ready);
+
+    assert_eq!(world.task("db").status.state, TaskState::Failed);
+    assert_eq!(world.state.stopped_by_restore().count(), 1);
 }

@@ -343,8 +343,6 @@ impl Draft<'_> {
         // Fencing tokens are state versions. Jump ahead so that all new tokens exceed any token that the old cluster
         // issued after this state was saved.
         self.version = self.version.saturating_add(RECOVERY_VERSION_JUMP);
-        // The removed managers may still run singletons, and this log may lack the last entries.
-        self.state.restore.at = self.now;
         let is_manager = |node: &&Node| node.spec.role == NodeRole::Manager || node.manager.is_some();
         let others: Vec<Node> =
             self.state.nodes.values().filter(|node| node.id != id).filter(is_manager).cloned().collect();

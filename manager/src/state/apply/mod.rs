@@ -189,7 +189,7 @@ impl Draft<'_> {
             Command::NodeCaughtUp { node } => self.node_caught_up(*node),
             Command::RebuildTasks { node, tasks } => self.rebuild_tasks(*node, tasks),
             Command::NodeLeft { node } => self.node_left(*node),
-            Command::ForceNewCluster(refound) => self.force_new_cluster(refound),
+            Command::ForceNewCluster(seed) => self.recover(seed),
             Command::RotateCa(next) => self.rotate_ca(next),
             Command::RecordBackup => {
                 self.record_backup();

@@ -18,15 +18,7 @@ pub fn restore(backup: &State, seed: ForceNewCluster, now: Timestamp) -> Result<
     // Fencing tokens are versions, and must also exceed those issued after an earlier restore of the same backup.
     state.version = state.version.max(u64::try_from(now.0 / 1000).unwrap_or(0));
     apply(&mut state, &Entry::new(now, vec![Command::ForceNewCluster(Box::new(seed))]))?;
-    state.restore = Restore { at: now, unreported: state.nodes.keys().copied().collect(), ..Restore::default() };
-
-    let version = state.version;
-    let mut draft = Draft { state, now, actor: "", events: Default::default(), version, newest_task: None };
-    for service in backup.services.values() {
-        draft.resume_from_backup(backup, service);
-    }
-
-    Ok(draft.state)
+    Ok(state)
 }
 
 /// Returns whether the service's tasks run to completion, as those of a migration do.
@@ -83,10 +75,20 @@ impl Draft<'_> {
         }
     }
 
+    /// Continues from a backup or from one manager's log, either of which may miss what the cluster did last.
+    pub(super) fn recover(&mut self, seed: &ForceNewCluster) -> Result<(), ApplyError> {
+        let saved = self.state.clone();
+        self.force_new_cluster(seed)?;
+
+        let unreported = self.state.nodes.keys().copied().collect();
+        self.state.restore = Restore { at: self.now, unreported, ..Restore::default() };
+        saved.services.values().for_each(|service| self.resume_from_backup(&saved, service));
+        Ok(())
+    }
+
     fn resume_from_backup(&mut self, backup: &State, service: &Service) {
-        if service.is_scheduled() {
+        if let Some(mut service) = self.state.services.get(&service.id).filter(|it| it.is_scheduled()).cloned() {
             // The former managers may have run every occurrence since the backup.
-            let mut service = service.clone();
             schedules::mark_handled(&mut service.runs, self.now, true);
             self.put_service(service);
         }
@@ -129,6 +131,11 @@ impl Draft<'_> {
                 Some(held) => self.adopt_held_task(task, held),
                 None => self.settle_missing_task(service, task, &host, held),
             }
+        }
+
+        // A node that reports late has had its tasks orphaned, and their replacements wait for its volumes.
+        for task in before.tasks_on(node).filter(|task| task.status.state == TaskState::Orphaned) {
+            self.note_if_unmounted(task, held);
         }
 
         for held in unknown.values() {
@@ -190,15 +197,18 @@ impl Draft<'_> {
             self.fail_without_result(task, "the cluster was restored from a backup");
             self.note(service, &format!("the result of its task on {host} is unknown, and counts as a failure"));
         } else {
-            let mounts =
-                |volume: &String| held.iter().any(|it| is_in_slot_of(&self.state, it, task) && it.mounts(volume));
-            let present = task.node.and_then(|node| self.state.nodes.get(&node)).map(|it| &it.description.volumes);
-            if task.volumes.keys().any(|volume| present.is_some_and(|all| all.contains(volume)) && !mounts(volume)) {
-                self.state.restore.unmounted.insert(task.id);
-            }
-
+            self.note_if_unmounted(task, held);
             self.vacate_slot(service, task.id);
             self.note(service, &format!("a task of the backup no longer runs on {host}"));
+        }
+    }
+
+    /// Records whether the task's node still has one of its volumes, but no longer mounts it for the slot.
+    fn note_if_unmounted(&mut self, task: &Task, held: &[HeldTask]) {
+        let mounts = |volume: &String| held.iter().any(|it| is_in_slot_of(&self.state, it, task) && it.mounts(volume));
+        let present = task.node.and_then(|node| self.state.nodes.get(&node)).map(|it| &it.description.volumes);
+        if task.volumes.keys().any(|volume| present.is_some_and(|all| all.contains(volume)) && !mounts(volume)) {
+            self.state.restore.unmounted.insert(task.id);
         }
     }
 
@@ -216,9 +226,14 @@ impl Draft<'_> {
             self.state.restore.unmounted.remove(&id);
             let Some(task) = before.tasks.get(&id) else { continue };
             let Some(service) = before.services.get(&task.service) else { continue };
-            // A node that was down reports after the slot has been filled.
-            if self.state.tasks_in_slot(service.id, task.slot_key()).any(Task::is_live) {
+            let slot = self.state.tasks_in_slot(service.id, task.slot_key());
+            let replacements = Vec::from_iter(slot.filter(|it| it.is_live()).cloned());
+            if replacements.iter().any(|it| it.node.is_some() || it.spec_version != task.spec_version) {
                 continue;
+            }
+            for waiting in replacements {
+                self.events.insert(Event::Task(waiting.id));
+                self.state.drop_task(waiting.id);
             }
 
             let reason = format!(

@@ -176,6 +176,7 @@ fn singleton_of_a_lost_manager_waits_for_its_lease_in_a_forced_cluster() {
     let seed = ForceNewCluster { node: node(2), key: vec![2], manager, address: "10.0.0.2".into() };
     let register = Command::RegisterNode { node: node(2), description: crate::test_fixture::description() };
     world.apply([Command::ForceNewCluster(Box::new(seed)), register]);
+    world.apply([Command::RebuildTasks { node: node(2), tasks: Vec::new() }]);
     world.converge();
     assert!(world.tasks("web").iter().all(|task| task.id == old.id));
 
