@@ -52,8 +52,13 @@ impl Explainer<'_> {
             (None, None) => String::new(),
         };
         let status = &task.status;
-        let is_between_runs = status.container.as_ref().is_some_and(|it| it.phase == ContainerPhase::Restarting);
-        let state = if is_between_runs { "restarting".to_owned() } else { status.state.to_string() };
+        let state = match status.container.as_ref().map(|container| container.phase) {
+            Some(ContainerPhase::Restarting) => "restarting".to_owned(),
+            Some(ContainerPhase::Paused) if status.state == TaskState::Running => {
+                "paused until `orca unpause`".to_owned()
+            }
+            _ => status.state.to_string(),
+        };
         let mut text = format!("{} is {state}{place} (last change {})", task.name, self.ago(status.at));
         let mut add = |detail: &str| {
             let _ = write!(text, "; {detail}");
@@ -223,6 +228,7 @@ mod tests {
         assert!(text.contains(" is restarting (last change "), "{text}");
         let detail = "; restarted 3 times, last exit code 137; killed by the kernel's OOM killer";
         assert!(text.ends_with(detail), "{text}");
+        assert!(explain(ContainerPhase::Paused, 0).contains("orca unpause"));
         let text = explain(ContainerPhase::Running, 1);
         assert!(text.contains(" is running (last change ") && text.contains("; restarted 1 time, "), "{text}");
     }
