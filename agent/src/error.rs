@@ -42,10 +42,8 @@ pub enum Error {
     NotPaused { name: String },
     #[error("cannot rename container {name}: the new name is the same as its current name")]
     SameName { name: String },
-    #[error(
-        "cannot rename container {name} because it belongs to a swarm service: rename the service, or set its container_name"
-    )]
-    NamedByService { name: String },
+    #[error("cannot change the {setting} of container {name}, which belongs to a service: change the service instead")]
+    SetByService { name: String, setting: &'static str },
     #[error(transparent)]
     EventFilter(#[from] model::event::UnknownFilter),
     #[error("ps {option}: {reason}")]
@@ -227,7 +225,7 @@ impl Error {
             | Self::Paused { .. }
             | Self::AlreadyPaused { .. }
             | Self::NotPaused { .. }
-            | Self::NamedByService { .. }
+            | Self::SetByService { .. }
             | Self::Running { .. }
             | Self::BeingRemoved { .. }
             | Self::BeingReset

@@ -125,13 +125,20 @@ impl ContainerManager {
     /// Disconnects a container from a network. If the container is running, the change takes effect immediately.
     ///
     /// # Errors
-    /// Returns [`Error::NotConnected`].
+    /// Returns [`Error::NotConnected`] or [`Error::SetByService`].
     pub async fn disconnect_network(&self, id: ContainerId, network: &str) -> Result<()> {
+        let assigned = self.shared.executor.contents().borrow().clone();
         self.change_networks(id, |shared, _, record| {
             let networks = shared.executor.networks();
             // A deleted network may still be in the record, so fall back to the given name.
             let found = networks.find(network).ok().map(|view| view.network);
             let name = found.as_ref().map_or(network, |network| &network.name).to_owned();
+
+            let task = record.task.filter(|_| record.is_balanced()).and_then(|task| assigned.tasks.get(&task.task));
+            if task.is_some_and(|task| task.spec.network.attachments().iter().any(|on| on.network == name)) {
+                return Err(Error::SetByService { name: record.name.clone(), setting: "networks" });
+            }
+
             let mut specs = record.network.attachments().to_vec();
             pin_interface_names(&mut specs, networks.interface_names(record));
             let before = specs.len();

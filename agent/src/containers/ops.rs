@@ -121,7 +121,7 @@ impl ContainerManager {
     /// Renames a standalone or Compose container. When this returns, DNS resolves the new name on its networks.
     ///
     /// # Errors
-    /// Returns [`Error::NameInUse`], [`Error::Name`] or [`Error::NamedByService`].
+    /// Returns [`Error::NameInUse`], [`Error::Name`] or [`Error::SetByService`].
     pub async fn rename(&self, id: ContainerId, name: &str) -> Result<()> {
         let name = name.strip_prefix('/').unwrap_or(name);
         check_object_name("container", name)?;
@@ -132,7 +132,7 @@ impl ContainerManager {
             let current = entry.record.name.clone();
             match holder {
                 _ if entry.record.task.is_some_and(|task| task.volumes_since.is_none()) => {
-                    return Err(Error::NamedByService { name: current });
+                    return Err(Error::SetByService { name: current, setting: "name" });
                 }
                 Some(holder) if holder == id => return Err(Error::SameName { name: current }),
                 Some(holder) => return Err(Error::NameInUse { name: name.into(), holder: holder.short() }),

@@ -42,6 +42,9 @@ impl ContainerManager {
         let (before, network, running) = {
             let state = self.shared.state.lock();
             let entry = state.get(id)?;
+            if change.restart.is_some() && entry.record.is_balanced() {
+                return Err(Error::SetByService { name: entry.record.name.clone(), setting: "restart policy" });
+            }
             if let Some(restart) = change.restart.as_ref().filter(|_| entry.record.auto_remove)
                 && restart.condition != RestartCondition::No
             {

@@ -216,3 +216,16 @@ fn command_of_a_service_does_not_run_twice_on_its_volume() {
     node.ok(&words("service scale -d old_db=1"));
     node.wait_for("the task is refused", || node.ok(&words("service ps --no-trunc old_db")).contains("same program"));
 }
+
+#[test]
+fn container_of_a_task_keeps_the_settings_that_healing_needs() {
+    let node = Node::start().with_busybox();
+    node.file("compose.yml", "services: {web: {image: busybox, init: true, command: sleep 700}}\n");
+    node.ok(&["stack", "deploy", "-q", "-c", "compose.yml", "shop"]);
+    let id = node.ok(&["container", "ls", "-q"]);
+    let id = id.trim();
+
+    assert!(node.fails(1, &["update", "--restart", "no", id]).contains("belongs to a service"));
+    assert!(node.fails(1, &["network", "disconnect", "shop_default", id]).contains("belongs to a service"));
+    node.ok(&["update", "--pids-limit", "50", id]);
+}
