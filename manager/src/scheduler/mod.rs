@@ -162,7 +162,11 @@ fn pending(state: &State) -> Vec<((ServiceId, u64), Vec<&Task>)> {
     }
     pending.values_mut().for_each(|same_spec| same_spec.sort_by_key(|task| task.slot_key()));
     let mut pending: Vec<_> = pending.into_iter().collect();
-    pending.sort_by_cached_key(|((service, _), _)| state.services.get(service).map(priority));
+    pending.sort_by_cached_key(|((service, _), _)| {
+        // A task that can run anywhere must not take the room of one whose data is on a returning node.
+        let (is_replicated, name) = priority(state.services.get(service)?);
+        Some((is_replicated, state.volumes.of_service(name).next().is_none(), name))
+    });
     pending
 }
 

@@ -413,3 +413,20 @@ fn scheduled_job_changes_its_volume_together_with_the_database() {
     world.converge();
     assert!(!world.service("backup").has_candidate());
 }
+
+#[test]
+fn movable_task_does_not_take_the_room_of_a_database_on_its_returning_node() {
+    let large = |key, volumes: &[&str]| {
+        let mut spec = with_volumes(key, 1, volumes);
+        spec.container.resources.reservations.memory = description().memory / 3 * 2;
+        spec
+    };
+    let mut world = cluster();
+    deploy(&mut world, [large("db", &["data"])]);
+    deploy(&mut world, [large("db", &["data"]), large("app", &[])]);
+
+    (1..=3).for_each(|number| set_state(&mut world, number, NodeState::Down));
+    (1..=2).for_each(|number| set_state(&mut world, number, NodeState::Ready));
+    assert_eq!(nodes(&world, "db"), [Some(node(1))]);
+    assert_eq!(nodes(&world, "app"), [Some(node(2))]);
+}
