@@ -358,7 +358,7 @@ impl Draft<'_> {
             self.put_node(demoted.clone());
             self.remove_node(other.id, true)?;
 
-            // Without this node's description, the task would start on another copy although nobody has chosen one.
+            // Without this node's description, the task would start on another copy before an operator has chosen.
             if self.has_awaited_copy(other) {
                 self.put_node(demoted);
                 self.node_left(other.id)?;
