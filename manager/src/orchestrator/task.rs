@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use model::confinement::CONFINED_LABEL;
 use model::{
-    Availability, Health, Meta, Mount, NodeState, RestartCondition, RunRequest, RunState, Service, ServiceSpec,
-    SlotKey, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
+    Availability, Health, Meta, NodeState, RestartCondition, RunRequest, RunState, Service, ServiceSpec, SlotKey, Task,
+    TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateOrder, UpdateStatus,
 };
 
 use super::restart::{attempts_after, replacement_delay};
@@ -115,17 +115,18 @@ pub fn is_earlier_migration(state: &State, service: &Service, task: &Task) -> bo
     task.spec_version != service.spec_version && is_running_migration(state, service, task)
 }
 
-/// Returns the last among the `tasks` of a slot that may have written to an exclusive volume of `serving`.
+/// Returns the last among the `tasks` of a slot that may have written to a volume, if `serving` has an exclusive one.
+/// Another volume counts too, because the data may have been copied there.
 pub fn last_writer<'a>(serving: &ServiceSpec, tasks: impl Iterator<Item = &'a Task> + Clone) -> Option<&'a Task> {
-    let guarded = || serving.container.mounts.iter().filter_map(Mount::exclusive_volume);
-    // A template may expand to any name.
-    let is_guarded = |name: &str| guarded().any(|own| own == name || own.contains("{{") || name.contains("{{"));
-    let writes = |task: &&Task| task.spec.container.mounts.iter().filter_map(Mount::writable_volume).any(is_guarded);
+    let writes = |task: &&Task| task.spec.container.mounts.iter().any(|mount| mount.writable_volume().is_some());
     let tasks = serving.has_exclusive_volume().then_some(tasks)?.filter(writes);
 
     let age = |task: &&Task| (task.meta.created_at, task.id);
-    let was_started =
-        |task: &&Task| task.status.has_run() || task.predecessor.is_some() || task.is_live() && may_run(task);
+    let was_started = |task: &&Task| {
+        // A failed restart leaves no start time, but a container that has never run has not exited either.
+        let has_exited = task.status.container.as_ref().is_some_and(|it| it.phase == model::ContainerPhase::Exited);
+        task.status.has_run() || has_exited || task.predecessor.is_some() || task.is_live() && may_run(task)
+    };
     let known = tasks.clone().filter(was_started).max_by_key(age);
 
     // Once that task had stopped, the next one may have started just before its node was lost.

@@ -398,14 +398,28 @@ fn scaling_to_zero_and_back_does_not_promote_a_failed_candidate() {
 }
 
 #[test]
-fn candidate_that_has_written_only_another_volume_gives_its_slot_back() {
+fn candidate_that_has_written_another_volume_keeps_its_slot() {
     let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
     world.update("web", |spec| {
         let MountSource::Volume { name, .. } = &mut spec.container.mounts[0].source else { unreachable!() };
-        *name = Some("typo".into());
+        *name = Some("copy".into());
     });
     deploy_crashing(&mut world);
-    assert_eq!(images(&world), ["orca/demo"]);
+    assert_eq!(serving(&world), []);
+}
+
+#[test]
+fn failed_restart_does_not_hide_that_the_candidate_has_written_its_volume() {
+    for end in [TaskState::Failed, TaskState::Rejected] {
+        let mut world = running(1, with_volume(web(1, UpdateOrder::StopFirst)));
+        world.update("web", |spec| spec.container.image = "v2".into());
+        world.converge();
+
+        world.report(&serving(&world)[0], end, |status| status.container = None);
+        world.finish();
+        assert_eq!(status(&world, "web").state, UpdateState::Paused);
+        assert_eq!(world.live("web")[0].spec.container.image, "v2");
+    }
 }
 
 #[test]

@@ -10,6 +10,22 @@ use model::{
 use super::{ApplyError, Draft, check_version};
 use crate::state::{BRIDGE, Event, IdSource, IntentAction};
 
+/// Returns `next`, which still shows an exited container if a swarm task has run and then fails to start. Its node may
+/// have lost the record of that run, but its volumes keep what it wrote.
+fn with_earlier_run(task: &Task, next: &TaskStatus) -> TaskStatus {
+    if !task.status.has_run() || !next.failed_to_start() || task.is_compose_container() {
+        return next.clone();
+    }
+
+    let container = next.container.clone().or(task.status.container.clone()).map(|last| model::ContainerStatus {
+        phase: model::ContainerPhase::Exited,
+        pid: None,
+        started_at: model::Timestamp::NEVER,
+        ..last
+    });
+    TaskStatus { container, ..next.clone() }
+}
+
 impl Draft<'_> {
     fn task(&self, id: TaskId) -> Result<Task, ApplyError> {
         let found = self.state.tasks.get(&id);
@@ -144,7 +160,7 @@ impl Draft<'_> {
         for (id, status) in reports {
             let Some(task) = self.state.tasks.get(id).filter(|task| task.node == Some(node)) else { continue };
             if is_agent_state(status.state) && task.status.accepts(status) {
-                self.put_status(Task::clone(task), status.clone());
+                self.put_status(Task::clone(task), with_earlier_run(task, status));
             }
         }
         Ok(())
@@ -258,7 +274,9 @@ impl Draft<'_> {
     /// Replaces a terminated task with a new task that reuses the same container. If the old task never had a
     /// container, the new task creates one.
     fn continue_task(&mut self, ended: Task, id: TaskId) {
-        let predecessor = ended.status.container.is_some().then_some(ended.id);
+        // The exited container of a rejected task is only the record of an earlier run.
+        let exists = |phase| ended.status.state != TaskState::Rejected || phase != model::ContainerPhase::Exited;
+        let predecessor = ended.status.container.as_ref().filter(|it| exists(it.phase)).map(|_| ended.id);
         // During a rolling update, a replacement task must not start before its turn.
         let rolls = self.state.services.get(&ended.service).is_some_and(|service| service.spec.uses_rolling_updates());
         let desired = if rolls { ended.desired } else { TaskState::Running };
