@@ -85,6 +85,30 @@ const PIPE_SIZE: usize = 1 << 20;
 /// Copies the container's output to standard output and standard error until the output ends, and sends input to
 /// `inputs` in the meantime. If `pipes` is given, input and output go through those pipes and bypass the daemon.
 pub async fn attach<T: From<Input> + Send + 'static>(
+    connect: impl Future<Output = Result<Streaming<StreamOutput>>>,
+    inputs: mpsc::Sender<T>,
+    pipes: Option<(OwnedFd, exec_fastpath::Output)>,
+    options: AttachOptions,
+) -> Result<AttachEnd> {
+    // `connect` may start the container, so signals must be caught before it runs.
+    let (request, mut requests) = mpsc::channel::<()>(FORCE_EXIT_SIGNALS.into());
+    let _signals = options.signals.then(|| forward_signals(&inputs, &request, options.tty));
+    let forced = async {
+        for _ in 0..FORCE_EXIT_SIGNALS {
+            requests.recv().await;
+        }
+    };
+
+    tokio::select! {
+        end = async { copy_streams(connect.await?, inputs, pipes, options).await } => end,
+        () = forced => {
+            eprintln!("\ngot {FORCE_EXIT_SIGNALS} SIGTERM/SIGINTs, forcefully exiting; the process in the container is still running");
+            Err(Error::Exit(1))
+        }
+    }
+}
+
+async fn copy_streams<T: From<Input> + Send + 'static>(
     outputs: Streaming<StreamOutput>,
     inputs: mpsc::Sender<T>,
     pipes: Option<(OwnedFd, exec_fastpath::Output)>,
@@ -104,24 +128,12 @@ pub async fn attach<T: From<Input> + Send + 'static>(
     if options.tty {
         feeders.push(tokio::spawn(forward_resizes(inputs.clone())));
     }
-    let (request, mut requests) = mpsc::channel::<()>(FORCE_EXIT_SIGNALS.into());
-    let _signals = options.signals.then(|| forward_signals(&inputs, &request, options.tty));
-    let mut signal_count = 0;
-    let mut shown = std::pin::pin!(Sink::open(options.stdout, options.stderr)?.copy_from(first, outputs));
+    let shown = Sink::open(options.stdout, options.stderr)?.copy_from(first, outputs);
     // Keep the sender alive, so that the container's input is only closed when `forward_stdin` closes it.
     let _inputs = inputs;
-    let end = loop {
-        tokio::select! {
-            end = &mut shown => break end?,
-            Some(()) = detached.recv() => break AttachEnd::Detached,
-            Some(()) = requests.recv() => {
-                signal_count += 1;
-                if signal_count == FORCE_EXIT_SIGNALS {
-                    eprintln!("\ngot {FORCE_EXIT_SIGNALS} SIGTERM/SIGINTs, forcefully exiting; the process in the container is still running");
-                    return Err(Error::Exit(1));
-                }
-            }
-        }
+    let end = tokio::select! {
+        end = shown => end?,
+        Some(()) = detached.recv() => AttachEnd::Detached,
     };
     for feeder in feeders {
         feeder.abort();

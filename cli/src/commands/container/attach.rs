@@ -118,8 +118,8 @@ pub async fn attach_streams(
     let mut waiter = client.node.clone();
     let wait = WaitContainerRequest { container: id, condition: WaitCondition::NextExit.into() };
     let exit = tokio::spawn(async move { waiter.wait_container(wait).await });
-    let outputs = client.node.attach(ReceiverStream::new(requests)).await?.into_inner();
-    match stdio::attach(outputs, inputs, None, options).await? {
+    let connect = async { Ok(client.node.attach(ReceiverStream::new(requests)).await?.into_inner()) };
+    match stdio::attach(connect, inputs, None, options).await? {
         AttachEnd::Exited(code) => Ok(Some(code)),
         AttachEnd::Detached => Ok(None),
         AttachEnd::OutputEnded => match exit.await {

@@ -137,7 +137,7 @@ pub async fn run(client: &mut Client, exec: Exec) -> Result<()> {
         detach,
         ..stdio::AttachOptions::default()
     };
-    match stdio::attach(outputs, inputs, pipes, options).await? {
+    match stdio::attach(async { Ok(outputs) }, inputs, pipes, options).await? {
         AttachEnd::Exited(0) => Ok(()),
         AttachEnd::Detached => Err(Error::Detached),
         AttachEnd::Exited(code) => Err(Error::Exit(u8::try_from(code).unwrap_or(255))),
