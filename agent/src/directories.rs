@@ -36,7 +36,7 @@ pub(crate) fn create(paths: &Paths) -> Result<()> {
     // Another release may have compiled the filters, and a power loss may have truncated them.
     let filters = paths.seccomp_cache();
     let _ = std::fs::remove_dir_all(&filters);
-    let private = [paths.volumes(), paths.mounts(), paths.shim_states(), filters];
+    let private = [paths.volumes(), paths.slots(), paths.mounts(), paths.shim_states(), filters];
     let private = private.into_iter().chain(paths.namespace_dirs());
     // Group 0 may traverse `containers`, so that a log collector that mounts the directory can read logs, as in Docker.
     for (dir, mode) in private.map(|dir| (dir, 0o700)).chain([(paths.containers(), 0o710)]) {

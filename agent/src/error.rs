@@ -109,6 +109,11 @@ pub enum Error {
     NoSuchSnapshot { volume: String, name: String },
     #[error("volume {name}: {reason}")]
     Volume { name: String, reason: String },
+    #[error(
+        "this definition of {service} was restored, and a later one kept its data in {locations}. Deploy a version \
+         that mounts it, or continue without that data with `{force}`"
+    )]
+    LaterData { service: String, locations: String, force: String },
     #[error("cannot resolve the volume's file server {host}: {source}")]
     FileServer { host: String, source: crate::resolver::ResolveError },
     #[error("bind source path does not exist: {}", path.display())]

@@ -108,6 +108,11 @@ impl Paths {
         self.data.join("mounts")
     }
 
+    /// Returns the directory that records where each service slot last kept its data.
+    pub fn slots(&self) -> PathBuf {
+        self.data.join("slots")
+    }
+
     /// Returns the path of the agent's database.
     pub fn database(&self) -> PathBuf {
         self.data.join(DATABASE)

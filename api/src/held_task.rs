@@ -1,6 +1,6 @@
 //! The tasks that a node reports when it connects, from which restored managers rebuild their records (ADR 79).
 
-use model::{Assignments, ServiceId, Task, TaskId, TaskSpec, TaskState};
+use model::{Assignments, MountSource, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use prost::Message;
 
 use crate::convert::parse_field;
@@ -27,23 +27,36 @@ pub struct HeldTask {
     pub desired: TaskState,
     /// The number of restart requests that the node has received.
     pub restarts: u32,
-    /// The digests of the names of its first local volumes.
+    /// The digests of the first items of [`written_by`].
     pub volumes: Vec<u32>,
 }
 
 impl HeldTask {
-    /// Returns whether the task is known to mount the local volume `name`.
+    /// Returns whether the task is known to write to the local volume or host path `name`.
     pub fn mounts(&self, name: &str) -> bool {
         self.volumes.contains(&name_digest(name))
     }
 
     /// Returns the volume of `earlier` in whose place this task mounts another one, if any.
     pub fn replaced_volume<'a>(&self, earlier: &'a Task) -> Option<&'a str> {
-        let mut names = earlier.volumes.keys().map(String::as_str);
+        let mut names = written_by(earlier);
         let has_other = self.volumes.iter().any(|own| names.clone().all(|name| name_digest(name) != *own));
         let is_known = has_other && self.volumes.len() < VOLUMES_MAX;
         names.find(|name| is_known && !self.mounts(name))
     }
+}
+
+/// Returns the local volumes and the host paths that a task may write to.
+pub fn written_by(task: &Task) -> impl Iterator<Item = &str> + Clone {
+    let mounts = &task.spec.container.mounts;
+    let is_read_only = move |volume: &str| {
+        let is_source =
+            |source: &MountSource| matches!(source, MountSource::Volume { name: Some(it), .. } if it == volume);
+        mounts.iter().filter(|mount| is_source(&mount.source)).map(|mount| mount.read_only).min() == Some(true)
+    };
+
+    let volumes = task.volumes.keys().map(String::as_str).filter(move |name| !is_read_only(name));
+    volumes.chain(mounts.iter().filter_map(model::Mount::writable_path))
 }
 
 /// Returns the report of a node with these assignments.
@@ -57,7 +70,7 @@ pub fn report(assigned: &Assignments, is_complete: impl Fn(TaskId) -> bool) -> V
         spec_digest: spec_digest(&task.spec),
         desired: task.desired,
         restarts: u32::try_from(task.intent.restarts).unwrap_or(u32::MAX),
-        volumes: task.volumes.keys().take(VOLUMES_MAX).map(|name| name_digest(name)).collect(),
+        volumes: written_by(task).take(VOLUMES_MAX).map(name_digest).collect(),
     };
 
     assigned.tasks.values().map(|task| &**task).filter(is_held).take(TASKS_MAX).map(summarize).collect()

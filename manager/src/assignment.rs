@@ -275,6 +275,7 @@ fn metadata_only_endpoint(service: &Service) -> ServiceEndpoint {
         routes: Vec::new(),
         backends: Vec::new(),
         may_be_idle: false,
+        revised_at: service.revised_at,
         canary: None,
         orphaned_addresses: Vec::new(),
         balancing: service.spec.balancing,

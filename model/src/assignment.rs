@@ -88,6 +88,9 @@ pub struct ServiceEndpoint {
     /// The spec version and the labels of the serving revision, while a candidate has other labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving_labels: Option<(u64, BTreeMap<String, String>)>,
+    /// See [`crate::Service::revised_at`].
+    #[serde(default)]
+    pub revised_at: crate::Timestamp,
     /// The stack that the service belongs to, and the service's key in that stack. The key is also the service's short
     /// name.
     pub stack: Option<StackMember>,
@@ -148,6 +151,7 @@ impl ServiceEndpoint {
             routes,
             backends,
             may_be_idle,
+            revised_at,
             canary,
             orphaned_addresses,
             balancing,
@@ -155,6 +159,7 @@ impl ServiceEndpoint {
         } = self;
         (*service, name, labels, stack, *mode) == (other.service, &other.name, &other.labels, &other.stack, other.mode)
             && *serving_labels == other.serving_labels
+            && *revised_at == other.revised_at
             && *may_be_idle == other.may_be_idle
             && (routes, *canary) == (&other.routes, other.canary)
             && (networks, ports, *balancing) == (&other.networks, &other.ports, other.balancing)

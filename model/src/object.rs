@@ -76,6 +76,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// Incremented when a spec change requires new containers, and by `--force-recreate`.
     pub spec_version: u64,
+    /// When `spec_version` last changed. It grows even in a rollback, so only a restore can take it back.
+    pub revised_at: crate::Timestamp,
     /// The oldest `spec_version` whose anonymous volumes are reused by new containers (`up --renew-anon-volumes`).
     pub volumes_since: u64,
     /// The runs of a scheduled job.
@@ -136,6 +138,7 @@ impl Service {
             outgoing: crate::Traffic::default(),
             is_candidate: false,
             started_version: 0,
+            revised_at: meta.created_at,
             update,
             rebalances,
             slots: crate::SlotHistory::default(),

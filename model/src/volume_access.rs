@@ -49,6 +49,12 @@ impl Mount {
         name.as_deref().filter(|_| !self.read_only)
     }
 
+    /// Returns the path on the host, if this is a writable bind mount.
+    pub fn writable_path(&self) -> Option<&str> {
+        let MountSource::Bind { path, .. } = &self.source else { return None };
+        (!self.read_only).then_some(path)
+    }
+
     /// Returns the name of the volume, if this is a writable mount of a named local volume that is not marked as
     /// shared, and that the next task of the slot would mount too.
     pub fn exclusive_volume(&self) -> Option<&str> {

@@ -200,6 +200,7 @@ impl ContainerManagerInner {
             entry.record.clone()
         };
         self.db.save_with_volumes(&record, &self.executor.volumes().for_container(&record));
+        self.check_data_locations(&record).await?;
         self.await_volume_sharers(id, Sharers::Dependencies).await;
         self.executor.prepare(&record, image.clone()).await?;
         if self.executor.detects_systemd(&record).await?
@@ -256,6 +257,7 @@ impl ContainerManagerInner {
             self.check_proxy_ports(id).await?;
             self.check_second_writer(id)?;
             self.check_volumes(id, Volumes::identify).await?;
+            self.record_data_locations(id).await;
             self.await_addresses(id).await
         };
         let addressed = match ready.await {

@@ -6,6 +6,7 @@
 
 mod confinement;
 mod create;
+mod data_locations;
 mod drain;
 mod driver;
 pub(crate) mod failed_disk;

@@ -67,6 +67,7 @@ impl From<model::Service> for types::Service {
             outgoing,
             is_candidate,
             started_version,
+            revised_at,
             rebalances,
             slots,
         } = service;
@@ -87,6 +88,7 @@ impl From<model::Service> for types::Service {
             outgoing: (!outgoing.is_empty()).then(|| outgoing.into()),
             is_candidate,
             started_version,
+            revised_at: revised_at.0,
             rebalances,
             skipped_slots: slots.skipped.into_iter().collect(),
             added_slots: slots.added.into_iter().collect(),
@@ -115,6 +117,7 @@ impl TryFrom<types::Service> for model::Service {
             outgoing,
             is_candidate,
             started_version,
+            revised_at,
             rebalances,
             skipped_slots,
             added_slots,
@@ -136,6 +139,7 @@ impl TryFrom<types::Service> for model::Service {
             outgoing: or_default(outgoing)?,
             is_candidate,
             started_version,
+            revised_at: model::Timestamp(revised_at),
             rebalances,
             slots: model::SlotHistory {
                 skipped: skipped_slots.into_iter().collect(),

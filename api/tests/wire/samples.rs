@@ -303,6 +303,7 @@ pub fn assignments_diff() -> AssignmentsDiff {
         ports: vec![port()],
         backends: vec![backend],
         may_be_idle: false,
+        revised_at: model::Timestamp::default(),
         orphaned_addresses: Vec::new(),
         serving_labels: None,
         balancing: Default::default(),

@@ -102,6 +102,33 @@ fn backup_is_verified_and_restored_on_another_machine() {
 }
 
 #[test]
+fn restored_definition_does_not_return_to_older_data() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    cluster.form(1, 0);
+    let host = cluster.host(1);
+    let ok = |line: &str| host.ok(&Vec::from_iter(line.split(' ')));
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup").display().to_string();
+    let key_file = dir.path().join("key").display().to_string();
+
+    ok("service create -q --init --name db --update-monitor 1s --mount src=old,dst=/data busybox sleep 999");
+    std::fs::write(&key_file, host.ok(&["swarm", "backup", "-q", &backup])).unwrap();
+    ok("service update -q --mount-add src=new,dst=/data db");
+
+    // The node has no task left that it could report.
+    ok("swarm leave --force");
+    cluster.wait_for("the containers are removed", || ok("ps -aq").is_empty());
+    let error = host.fails(&["swarm", "restore", "--key-file", &key_file, "--advertise-addr", "10.77.0.1", &backup]);
+    assert!(error.contains("db"), "{error}");
+    assert!(ok("service ps --no-trunc db").contains("a later one kept its data in new"));
+    assert_eq!(ok("ps -q"), "");
+
+    ok("service update -q --force db");
+    assert_eq!(ok("ps --format {{.Mounts}}"), "old\n");
+}
+
+#[test]
 fn interrupted_restore_is_completed_or_discarded() {
     let mut cluster = start(2);
     cluster.form(1, 0);

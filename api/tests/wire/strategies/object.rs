@@ -85,7 +85,7 @@ prop_compose! {
         spec_version in any::<u64>(),
         (volumes_since, runs) in (any::<u64>(), super::schedule::job_runs()),
         (removing, create_only, rebalances) in any::<(bool, bool, bool)>(),
-        (retiring, is_candidate, started_version) in any::<(bool, bool, u64)>(),
+        (retiring, is_candidate, started_version, revised) in any::<(bool, bool, u64, i64)>(),
         (skipped, added) in any::<([u32; 2], [u32; 2])>(),
         vips in few(vip()),
         ports in few(port_spec()),
@@ -97,7 +97,7 @@ prop_compose! {
         let outcome = if retiring { RevisionOutcome::Rejected } else { RevisionOutcome::Standby };
         let previous = update.is_some().then(|| Box::new(Revision { spec: spec.clone(), spec_version, outcome }));
         Service {
-            runs, retiring, incoming, outgoing, is_candidate, started_version,
+            runs, retiring, incoming, outgoing, is_candidate, started_version, revised_at: model::Timestamp(revised),
             id, meta, spec, spec_version, volumes_since, removing, create_only, endpoint, previous, update, rebalances,
             slots: model::SlotHistory { skipped: skipped.into_iter().collect(), added: added.into_iter().collect() },
         }
@@ -364,13 +364,13 @@ prop_compose! {
         ports in few(port_spec()),
         backends in few(backend()),
         orphaned_addresses in few(any::<IpAddr>()),
-        (balancing, may_be_idle) in (balancing(), any::<bool>()),
+        (balancing, may_be_idle, revised) in (balancing(), any::<bool>(), any::<i64>()),
         version in any::<u64>(),
         (labels, serving_labels) in (labels(), maybe((any::<u64>(), labels()))).boxed(),
         (canary, routes) in (maybe(super::canary::split()), few(super::route::route_spec())).boxed(),
     ) -> ServiceEndpoint {
         ServiceEndpoint {
-            canary, routes, serving_labels, may_be_idle,
+            canary, routes, serving_labels, may_be_idle, revised_at: model::Timestamp(revised),
             service, name, labels, stack, mode, networks, ports, backends, orphaned_addresses, balancing, version,
         }
     }

@@ -178,6 +178,12 @@ impl Draft<'_> {
             self.record_convergence(&member.stack);
         }
 
+        service.revised_at = match self.state.services.get(&service.id) {
+            Some(before) if before.spec_version == service.spec_version => before.revised_at,
+            Some(before) => before.revised_at.max(self.now),
+            None => self.now,
+        };
+
         self.sync_schedule(&mut service);
         service.meta = self.updated_meta(service.meta);
         self.events.insert(Event::Service(service.id));

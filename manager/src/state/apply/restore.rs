@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::held_task::{HeldTask, TASKS_MAX, spec_digest};
+use api::held_task::{HeldTask, TASKS_MAX, spec_digest, written_by};
 use model::{Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use super::{ApplyError, Draft, apply, schedules};
@@ -205,9 +205,11 @@ impl Draft<'_> {
 
     /// Records whether the task's node still has one of its volumes, but no longer mounts it for the slot.
     fn note_if_unmounted(&mut self, task: &Task, held: &[HeldTask]) {
-        let mounts = |volume: &String| held.iter().any(|it| is_in_slot_of(&self.state, it, task) && it.mounts(volume));
+        let mounts = |volume: &str| held.iter().any(|it| is_in_slot_of(&self.state, it, task) && it.mounts(volume));
         let present = task.node.and_then(|node| self.state.nodes.get(&node)).map(|it| &it.description.volumes);
-        if task.volumes.keys().any(|volume| present.is_some_and(|all| all.contains(volume)) && !mounts(volume)) {
+        let exists = |source: &str| source.starts_with('/') || present.is_some_and(|all| all.contains(source));
+
+        if written_by(task).any(|source| exists(source) && !mounts(source)) {
             self.state.restore.unmounted.insert(task.id);
         }
     }
@@ -216,7 +218,7 @@ impl Draft<'_> {
     /// confirm that it is unused, so that another worker cannot stop a service with an invented task.
     fn hold_superseded_tasks<'h>(&mut self, before: &State, unknown: impl Iterator<Item = &'h HeldTask>) {
         let writers = Vec::from_iter(unknown.filter(|held| !held.volumes.is_empty()));
-        for task in before.tasks.values().filter(|task| !task.volumes.is_empty()) {
+        for task in before.tasks.values().filter(|task| written_by(task).next().is_some()) {
             if writers.iter().any(|held| is_in_slot_of(before, held, task) && held.replaced_volume(task).is_some()) {
                 self.state.restore.superseded.insert(task.id);
             }
@@ -239,7 +241,7 @@ impl Draft<'_> {
             let reason = format!(
                 "a later version uses another volume in place of {}, so it does not start. Deploy that version, or \
                  return to the older data with `orca service update --force {}`",
-                Vec::from_iter(task.volumes.keys().map(String::as_str)).join(" or "),
+                Vec::from_iter(written_by(task)).join(" or "),
                 service.spec.name
             );
             self.fail(&Task { desired: TaskState::Running, ..Task::clone(task) }, reason);

@@ -24,6 +24,7 @@ pub fn import_id(address: &str, projects: &LocalState) -> String {
     for service in services {
         service.runs = Default::default();
         (service.meta, service.update, service.spec.placement.node) = (Meta::default(), None, None);
+        service.revised_at = model::Timestamp::default();
         service.previous.iter_mut().for_each(|previous| previous.spec.placement.node = None);
     }
     releases.iter_mut().flat_map(|release| &mut release.services).for_each(|spec| spec.placement.node = None);

@@ -226,6 +226,7 @@ pub fn state() -> State {
         outgoing: Default::default(),
         is_candidate: false,
         started_version: 1,
+        revised_at: Timestamp::default(),
         rebalances: false,
         slots: Default::default(),
         endpoint: endpoint(),
