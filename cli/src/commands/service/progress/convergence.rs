@@ -62,8 +62,8 @@ pub struct ConvergenceTracker {
     operation: Operation,
     /// The progress of each slot and spec version. It outlasts a task, which is replaced if it keeps crashing.
     task_progress: BTreeMap<(ServiceId, SlotKey, u64), TaskProgress>,
-    /// The completion time of each service's latest update that is known to have finished. Such an update does not
-    /// count as a failure of this command's change.
+    /// The start time of each service's latest update that has finished, or of an earlier rollback. It does not count
+    /// as a failure of this command's change.
     finished_updates: BTreeMap<ServiceId, Timestamp>,
     /// Global services for which no node is eligible.
     unschedulable: BTreeSet<ServiceId>,
@@ -78,7 +78,7 @@ impl ConvergenceTracker {
         Self { since, operation, task_progress, finished_updates, unschedulable, handover_deadlines: BTreeMap::new() }
     }
 
-    /// Sets the completion times of updates that finished before the change. Their outcome is ignored.
+    /// Sets the start times of rollbacks that began before the change. Their outcome is ignored.
     pub fn with_finished_updates(self, finished_updates: BTreeMap<ServiceId, Timestamp>) -> Self {
         Self { finished_updates, ..self }
     }
@@ -201,11 +201,11 @@ impl ConvergenceTracker {
                 let report = canary::report(service).filter(|_| phase == Some(CanaryPhase::Inconclusive));
                 Some(Convergence::failed(format!("service {name}: {}", report.as_ref().unwrap_or(&update.message))))
             }
-            // A rollback that finished before this change is not a failure of this change.
+            // A rollback that began before this change is not a failure of this change.
             UpdateState::RollbackCompleted
                 if self.operation != Operation::Rollback
                     && service.meta.version > self.since
-                    && self.finished_updates.get(&service.id) != Some(&update.completed_at) =>
+                    && self.finished_updates.get(&service.id) != Some(&update.started_at) =>
             {
                 let why = canary::report(service)
                     .or_else(|| update.message.split_once(": ").map(|(_, reason)| reason.to_owned()))
@@ -215,7 +215,7 @@ impl ConvergenceTracker {
                 Some(Convergence::Failed(WaitError::RolledBack(message)))
             }
             UpdateState::Completed | UpdateState::RollbackCompleted => {
-                self.finished_updates.insert(service.id, update.completed_at);
+                self.finished_updates.insert(service.id, update.started_at);
                 None
             }
         }

@@ -173,22 +173,22 @@ async fn converge(
     })
 }
 
-/// Returns the completion time of each service's rollback, if that rollback finished before this command's change.
+/// Returns the start time of each service's rollback, if that rollback began before this command's change.
 ///
-/// A rollback counts as earlier if `events`, the audit events since the change, contain no completed rollback of that
+/// A rollback counts as earlier if none of `events`, the audit events since the change, begins a rollback of that
 /// service. Comparing service versions would not work, because the managers may have modified the service after the
 /// change.
 fn earlier_rollbacks(view: &ProjectState, events: &[AuditEvent]) -> BTreeMap<ServiceId, Timestamp> {
-    let rolled_back = UpdateState::RollbackCompleted;
-    let is_new = |id: ServiceId| {
-        let id = id.to_string();
-        let mut states =
-            events.iter().filter(|event| event.id == id).filter_map(|event| event.attributes.get("updatestate.new"));
-        states.any(|state| state == rolled_back.as_str())
+    let begins_rollback = |event: &AuditEvent| {
+        let state = |key: &str| event.attributes.get(key).map_or("", String::as_str);
+        state("updatestate.new").starts_with("rollback")
+            && state("updatestate.old") != UpdateState::RollbackStarted.as_str()
     };
+    let is_new = |id: ServiceId| events.iter().any(|event| event.id == id.to_string() && begins_rollback(event));
+
     let updates = view.services.iter().filter_map(|service| Some((service.id, service.update.as_ref()?)));
-    let before = updates.filter(|(id, update)| update.state == rolled_back && !is_new(*id));
-    before.map(|(id, update)| (id, update.completed_at)).collect()
+    let before = updates.filter(|(id, update)| update.state.is_rollback() && !is_new(*id));
+    before.map(|(id, update)| (id, update.started_at)).collect()
 }
 
 /// Returns the cluster's nodes, or an empty list if no manager responds.
@@ -384,18 +384,19 @@ mod tests {
         let mut service = Service::new(id, meta, ServiceSpec::default(), false);
         service.update = Some(update);
         let view = ProjectState { services: vec![service], version: 6, ..ProjectState::default() };
-        let event = |state: &str| AuditEvent {
+        let event = |old: &str, new: &str| AuditEvent {
             id: id.to_string(),
-            attributes: [("updatestate.new".to_owned(), state.to_owned())].into(),
+            attributes: [("updatestate.old".into(), old.into()), ("updatestate.new".into(), new.into())].into(),
             ..AuditEvent::default()
         };
         for (events, is_past) in [
             (vec![], true),
-            (vec![event("completed")], true),
-            (vec![event("rollback_started"), event("rollback_completed")], false),
+            (vec![event("updating", "completed")], true),
+            (vec![event("rollback_started", "rollback_completed")], true),
+            (vec![event("updating", "rollback_started"), event("rollback_started", "rollback_completed")], false),
         ] {
             let before = earlier_rollbacks(&view, &events);
-            assert_eq!(before.get(&id), is_past.then_some(&Timestamp(7)), "{events:?}");
+            assert_eq!(before.get(&id), is_past.then_some(&Timestamp(1)), "{events:?}");
             let convergence = ConvergenceTracker::new(5, Operation::Update).with_finished_updates(before).evaluate(
                 &view,
                 &[id],
