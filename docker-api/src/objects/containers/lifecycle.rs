@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use api::client::Connection;
-use api::control::{ControlTasksRequest, IntentAction};
+use api::control::{ControlTasksRequest, IntentAction, ListServicesRequest, PauseScheduleRequest};
 use api::node::{Container, RestartContainerRequest, StartContainerRequest, StopContainerRequest};
 use api::types::ContainerPhase;
+use compose::containers::project_of_replica;
 use compose::{Error, Result};
 
 use super::list::inspect;
@@ -36,6 +37,26 @@ pub async fn start(client: &mut Connection, container: &Container) -> Result<boo
     match task_of(container).filter(|_| !is_up(container)) {
         Some(task) => set_intent_and_wait(client, task, start_action(container), container).await?,
         None => drop(client.node.start_container(StartContainerRequest { container: container.id.clone() }).await?),
+    }
+    Ok(true)
+}
+
+/// Resumes the schedule if the container is a run of a project's scheduled job, and returns whether it is one. Docker
+/// Compose starts every container of a project, and gives up on the others if one is refused.
+pub async fn resume_schedule(client: &mut Connection, container: &Container) -> Result<bool> {
+    let Some(task) = container.task.as_ref().filter(|_| project_of_replica(container).is_some()) else {
+        return Ok(false);
+    };
+
+    let request = ListServicesRequest { names: vec![task.service.clone()], ..Default::default() };
+    // The node can restart a running container without the managers.
+    let services = client.control.services(request).await.unwrap_or_default();
+    let Some(job) = services.iter().find(|it| it.id.to_string() == task.service && it.is_scheduled()) else {
+        return Ok(false);
+    };
+
+    if job.runs.paused {
+        client.control.pause_schedule(PauseScheduleRequest { service: task.service.clone(), paused: false }).await?;
     }
     Ok(true)
 }

@@ -22,6 +22,9 @@ pub async fn start(mut engine: Engine, Name(name): Name, query: Query, body: Bod
         return Err(ApiError::not_implemented("checkpoints are not supported: start the container without one"));
     }
     let container = inspect(&mut engine, &name).await?;
+    if lifecycle::resume_schedule(&mut engine, &container).await? {
+        return Ok(StatusCode::NOT_MODIFIED);
+    }
     Ok(changed(lifecycle::start(&mut engine, &container).await.map_err(start_error)?))
 }
 
@@ -52,7 +55,9 @@ pub async fn stop(mut engine: Engine, Name(name): Name, query: Query) -> Result<
 
 pub async fn restart(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
     let (options, container) = (stop_options(&query)?, inspect(&mut engine, &name).await?);
-    lifecycle::restart(&mut engine, &container, &options).await.map_err(start_error)?;
+    if !lifecycle::resume_schedule(&mut engine, &container).await? {
+        lifecycle::restart(&mut engine, &container, &options).await.map_err(start_error)?;
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 
