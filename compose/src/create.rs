@@ -106,7 +106,7 @@ pub async fn create<H: Hooks>(
     local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let volumes = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?;
-    let foreign =
+    let mut foreign =
         ForeignReplicas::take_replaced(&mut containers, &stack, options.recreate.one_off, options.no_recreate)?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
     leave_out_one_off(&mut stack, &view, options.recreate.one_off);
@@ -124,10 +124,10 @@ pub async fn create<H: Hooks>(
         check_conflicts(session, app.project, request).await?;
     }
     networks.check_endpoints(session, &stack, &[&containers[..], &foreign.0[..]].concat()).await?;
-    foreign.apply(lifecycle, Action::Remove, false).await?;
+    foreign.apply(lifecycle, Action::Stop, false).await?;
     let mut is_recreated = !networks.diverged.is_empty();
     networks.apply(lifecycle, app.project).await?;
-    is_recreated |= volumes.apply(lifecycle, hooks, &stack, options.assume_yes).await?;
+    is_recreated |= volumes.apply(lifecycle, hooks, &stack, &mut foreign, options.assume_yes).await?;
     let kept_replicas = options.kept_replicas(app.kept_replicas);
     let scaled =
         stack.services.iter().filter(|spec| !options.no_recreate && !kept_replicas.iter().any(|key| key == spec.key()));
@@ -151,7 +151,12 @@ pub async fn create<H: Hooks>(
         request.force.extend(sharers);
         plan = dry_run::plan(session, request.clone(), false).await?;
     }
-    Ok(submit(lifecycle, stack, request, &plan, view).await?)
+
+    // Until the managers have the stack, only the old containers know which anonymous volumes hold the data.
+    foreign.set_aside(session).await?;
+    let deployment = submit(lifecycle, stack, request, &plan, view).await?;
+    foreign.discard(session).await?;
+    Ok(deployment)
 }
 
 /// Reports the steps that [`create`] would take.

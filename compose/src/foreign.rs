@@ -3,7 +3,10 @@
 //! They are standalone containers, which the managers do not know. `up` replaces them, and the other commands act on
 //! them through the node.
 
-use api::node::{Container, RestartContainerRequest, StartContainerRequest, StopContainerRequest};
+use api::node::{
+    Container, RemoveContainerRequest, RenameContainerRequest, RestartContainerRequest, StartContainerRequest,
+    StopContainerRequest, UpdateContainerRequest,
+};
 use futures::future::try_join_all;
 use model::compose_label::DEPENDS_ON;
 use model::{Dependency, DependencyCondition, Mount, MountSource, Stack, VolumeSpec};
@@ -15,6 +18,7 @@ use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
 use crate::progress::Progress;
+use crate::session::Session;
 use crate::state::ProjectState;
 
 /// An operation on [`ForeignReplicas`].
@@ -93,6 +97,38 @@ impl ForeignReplicas {
             Mount { target: point.target.clone(), read_only: point.read_only, source }
         });
         mounts.collect()
+    }
+
+    /// Takes out the replicas that mount a volume.
+    pub(crate) fn take_users(&mut self, volume: &str) -> Self {
+        Self(self.0.extract_if(.., |it| it.mounts.iter().any(|point| point.name == volume)).collect())
+    }
+
+    /// Frees the names of these stopped replicas as Docker Compose does, and keeps them from starting at the next boot.
+    pub(crate) async fn set_aside(&self, session: &Session) -> Result<()> {
+        for Container { id, name, .. } in &self.0 {
+            let restart = Some(model::RestartPolicy::default().into());
+            let update = UpdateContainerRequest { container: id.clone(), restart, ..Default::default() };
+            session.node().update_container(update).await?;
+
+            let prefix = format!("{id:.12}_");
+            if !name.starts_with(&prefix) {
+                let rename = RenameContainerRequest { container: id.clone(), name: prefix + name };
+                session.node().rename_container(rename).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes these stopped replicas, and keeps their volumes.
+    pub(crate) async fn discard(self, session: &Session) -> Result<()> {
+        for Container { id, .. } in self.0 {
+            session
+                .node()
+                .remove_container(RemoveContainerRequest { container: id, force: true, volumes: false })
+                .await?;
+        }
+        Ok(())
     }
 
     pub(crate) fn steps(&self, action: Action) -> impl Iterator<Item = DryRunStep> {

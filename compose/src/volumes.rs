@@ -10,6 +10,7 @@ use model::{MountSource, ServiceSpec, Stack, VolumeSpec};
 use crate::down;
 use crate::error::{Error, Result};
 use crate::findings::at_resource;
+use crate::foreign::ForeignReplicas;
 use crate::hooks::Hooks;
 use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
@@ -80,6 +81,7 @@ impl VolumeChanges {
         lifecycle: Lifecycle<'_>,
         hooks: &mut H,
         stack: &Stack,
+        foreign: &mut ForeignReplicas,
         yes: bool,
     ) -> Result<bool, H::Error> {
         let (session, mut is_recreated) = (lifecycle.session, false);
@@ -88,6 +90,7 @@ impl VolumeChanges {
                 "Volume {name:?} exists but doesn't match configuration in compose file. Recreate (data will be lost)?"
             );
             if yes || hooks.confirm(&question)? {
+                foreign.take_users(&name).discard(session).await?;
                 remove(lifecycle, stack, &name).await?;
                 create(session, name, spec).await?;
                 is_recreated = true;

@@ -92,6 +92,13 @@ fn each_tool_replaces_and_removes_the_replicas_of_the_other() {
     };
     docker_compose_up();
     compose(&["exec", "-T", "--index", "1", "db", "touch", "/data/kept"]);
+
+    // This `up` ends after it has stopped the container, because the subnet is taken.
+    node.ok(&["network", "create", "--subnet", "10.66.0.0/24", "other"]);
+    let broken = node.file("broken.yaml", "networks: {default: {ipam: {config: [{subnet: 10.66.0.0/24}]}}}");
+    node.fails(1, &["compose", "-f", file.to_str().unwrap(), "-f", broken.to_str().unwrap(), "up", "-d"]);
+    assert_eq!(names(&api, "all=1"), ["/app-db-1"]);
+
     compose(&["up", "-d"]);
     assert_eq!(names(&api, "all=1"), ["/app-db-1"]);
     assert_eq!(node.ok(&["exec", "app-db-1", "ls", "/data"]).trim(), "kept");
@@ -103,6 +110,25 @@ fn each_tool_replaces_and_removes_the_replicas_of_the_other() {
     assert_eq!(names(&api, "").len(), 0);
     compose(&["down"]);
     assert_eq!(names(&api, "all=1").len(), 0);
+}
+
+#[test]
+fn starting_a_run_of_a_scheduled_job_only_resumes_its_schedule() {
+    let node = Node::start().with_busybox();
+    let api = Api::of(&node);
+    let job = "{image: busybox, command: echo ran, deploy: {x-orca-schedule: '@yearly'}}";
+    let file = node.file("compose.yaml", &format!("name: app\nservices:\n  job: {job}\n"));
+    node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
+    node.ok(&["service", "run", "app-job"]);
+
+    let next_run = || node.ok(&["service", "ls", "--format", "{{.NextRun}}"]);
+    node.ok(&["compose", "-p", "app", "stop"]);
+    let paused = next_run();
+
+    assert_eq!(api.call("POST /containers/app-job-1-run1/start").status, 304);
+    assert_eq!(api.call("POST /containers/app-job-1-run1/restart").status, 204);
+    assert_ne!(next_run(), paused);
+    assert_eq!(node.ok(&["logs", "app-job-1-run1"]), "ran\n");
 }
 
 #[test]
