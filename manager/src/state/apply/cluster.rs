@@ -60,6 +60,7 @@ impl Draft<'_> {
         let is_swarm = self.state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
         let is_new = self.state.nodes.get(&id).is_none_or(|node| node.state != NodeState::Ready);
         let had_conditions = self.state.nodes.get(&id).is_some_and(|node| node.description.conditions.is_impaired());
+        let has_booted = self.state.nodes.get(&id).is_some_and(|node| node.description.boot_id != description.boot_id);
         let node = match self.state.nodes.get(&id) {
             Some(node) => Node { description: description.clone(), state: NodeState::Ready, ..node.clone() },
             None if is_swarm => return Err(ApplyError::NotFound { kind: "node", name: id.to_string() }),
@@ -68,6 +69,9 @@ impl Draft<'_> {
         self.put_node(node);
         self.update_claims(id, &description.claims);
         self.observe_node_volumes(id);
+        if has_booted {
+            self.start_with_node(id);
+        }
         if is_new || had_conditions && !description.conditions.is_impaired() {
             self.trigger_auto_rebalance();
         }

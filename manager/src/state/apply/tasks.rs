@@ -249,6 +249,20 @@ impl Draft<'_> {
         }
     }
 
+    /// Starts the containers of Compose projects that have `restart: always` and that a user has stopped, as Docker
+    /// does after a boot.
+    pub(super) fn start_with_node(&mut self, node: NodeId) {
+        let starts = |task: &Task| {
+            let is_always = task.spec.container.restart.condition == model::RestartCondition::Always;
+            is_always && task.is_compose_container() && task.is_live() && task.intent.stopped && task.status.has_run()
+        };
+
+        for task in Vec::from_iter(self.state.tasks_on(node).filter(|task| starts(task)).map(|task| Task::clone(task)))
+        {
+            self.put_task(Task { intent: RunRequest { stopped: false, ..task.intent }, ..task });
+        }
+    }
+
     /// Clears a service's `create_only` flag (created but not started) once a user starts one of its tasks.
     fn clear_create_only(&mut self, service: ServiceId) {
         if let Some(service) = self.state.services.get(&service).filter(|service| service.create_only).cloned() {

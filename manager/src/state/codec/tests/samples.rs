@@ -211,25 +211,12 @@ pub fn state() -> State {
     state.nodes.insert(NODE, node);
     let (id, meta) = (SERVICE, meta());
     state.put_service(Service {
-        previous: None,
-        update: None,
-        id,
-        meta,
-        spec: service_spec(),
         spec_version: 14,
-        volumes_since: 0,
         removing: true,
-        create_only: false,
-        runs: Default::default(),
-        retiring: false,
-        incoming: Default::default(),
-        outgoing: Default::default(),
-        is_candidate: false,
         started_version: 1,
         revised_at: Timestamp::default(),
-        rebalances: false,
-        slots: Default::default(),
         endpoint: endpoint(),
+        ..Service::new(id, meta, service_spec(), false)
     });
     state.put_task(task());
     let leases = [(NODE, vec![subnet("10.4.0.64/26")])].into();
