@@ -93,6 +93,16 @@ impl Draft<'_> {
             self.put_service(service);
         }
 
+        let runs = |task: &Task| task.is_live() && !task.intent.stopped && task.status.is_serving();
+        let is_idle = if is_one_off(backup, service) {
+            service.is_scheduled() && service.runs.paused
+        } else {
+            !backup.tasks_of(service.id).any(runs)
+        };
+        if is_idle && !service.removing {
+            self.note(service, "was not running in the backup; deploy it again if it should run");
+        }
+
         for task in backup.tasks_of(service.id).filter(|task| task.is_live() && !task.status.state.is_terminal()) {
             if is_one_off(backup, service) {
                 self.note(service, "had not finished in the backup; work without a known result may be repeated");

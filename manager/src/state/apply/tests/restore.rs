@@ -204,3 +204,43 @@ fn manager_with_a_new_id_keeps_its_projects() {
     assert_eq!(world.task("web").node, Some(node(2)));
     assert!(world.task("web").status.is_serving());
 }
+
+/// Returns a cluster with a Compose container that a user has stopped.
+fn stopped(condition: RestartCondition) -> TestCluster {
+    let mut spec = crate::test_fixture::service("web");
+    spec.container.restart.condition = condition;
+    spec.placement.node = Some(node(1));
+
+    let mut world = TestCluster::joined();
+    world.up(stack([spec])).unwrap();
+    world.converge();
+
+    let mut task = world.task("web");
+    task.intent.stopped = true;
+    task.status.container.as_mut().unwrap().started_at = world.now;
+    world.state.put_task(task);
+    world
+}
+
+#[test]
+fn service_that_was_stopped_in_the_backup_is_listed() {
+    let mut world = stopped(RestartCondition::UnlessStopped);
+    let backup = world.state.clone();
+
+    restore(&mut world, &backup);
+    assert!(world.state.restore_differences().concat().contains("was not running in the backup"));
+}
+
+#[test]
+fn only_restart_always_undoes_a_stop_after_a_boot() {
+    use RestartCondition::{Always, UnlessStopped};
+
+    for (condition, boots, is_stopped) in [(Always, 1, false), (Always, 0, true), (UnlessStopped, 1, true)] {
+        let mut world = stopped(condition);
+        let mut description = world.state.nodes[&node(1)].description.clone();
+        description.boot_id += boots;
+
+        world.apply([Command::RegisterNode { node: node(1), description }]);
+        assert_eq!(world.task("web").intent.stopped, is_stopped, "{condition:?} {boots}");
+    }
+}
