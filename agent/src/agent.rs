@@ -30,7 +30,7 @@ use crate::network::{DriftReporter, NetworkController, default_network};
 use crate::node::Node;
 use crate::offload::blocking;
 use crate::paths::Paths;
-use crate::proxy::config::{proxy_config, stored_proxy_config};
+use crate::proxy::config::{LocalFacts, proxy_config, stored_proxy_config};
 use crate::proxy::{ProxySupervisor, Reconciler};
 use crate::record::BUILD_LABEL;
 use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
@@ -153,7 +153,8 @@ impl Agent {
             contents.local_networks,
             repairs,
         );
-        let stored = contents.assigned.as_ref().map(|it| stored_proxy_config(it, node_id, networks.ingress_device()));
+        let local = LocalFacts { node: node_id, ingress_device: networks.ingress_device(), statuses: BTreeMap::new() };
+        let stored = contents.assigned.as_ref().map(|it| stored_proxy_config(it, local));
         let proxy = Arc::new(ProxySupervisor::new(&paths, stored.unwrap_or_default()));
         let proxy_reconciler = Reconciler::new(proxy.clone(), programs.clone());
         let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
@@ -395,11 +396,17 @@ async fn reconcile_loop(
     let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
     let mut unreachable_peers = node.unreachable_peers.subscribe();
     let mut avoided = BTreeSet::new();
+    let mut last_routed = None;
     loop {
         let leased = lease.is_held();
         let unreachable = unreachable_peers.borrow_and_update().clone();
         let update = assignments.borrow_and_update().clone();
         if let Some(ManagerUpdates { message, node, assignments: assigned }) = update {
+            changes.borrow_and_update();
+            let has_routes = assigned.endpoints.values().any(|endpoint| !endpoint.routes.is_empty());
+            let statuses = if has_routes { containers.reports() } else { BTreeMap::new() };
+            let local = LocalFacts { node, ingress_device: networks.ingress_device(), statuses };
+
             // The assignments that the previous daemon saved may be too old to route by.
             let must_reroute = unreachable != avoided && message != MessageId::default();
             if must_reroute || !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &assigned)) {
@@ -431,14 +438,19 @@ async fn reconcile_loop(
                         containers.on_claims_updated();
                     }
                 }
-                proxy.configure(proxy_config(&routed, node, networks.ingress_device()));
+                proxy.configure(proxy_config(&routed, local));
+                last_routed = Some(routed);
                 // Only a manager knows whether a fence or a partial copy is still needed.
                 if message != MessageId::default() {
                     mover.assign(node, &assigned.moves);
                 }
                 handled_tx.send_replace((message, networks.last_request()));
+            } else if has_routes {
+                match &last_routed {
+                    Some(routed) => proxy.configure(proxy_config(routed, local)),
+                    None => proxy.configure_stored(stored_proxy_config(&assigned, local)),
+                }
             }
-            changes.borrow_and_update();
             containers.reconcile(&assigned);
         }
         let changed = tokio::select! {

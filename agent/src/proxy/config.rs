@@ -1,17 +1,32 @@
 //! Derives the proxy's configuration from the node's assignments. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use model::proxy::{ProxyBackend, ProxyConfig, RoutedService};
-use model::{Assignments, Attachment, Backend, NodeId, ServiceEndpoint};
+use model::{Assignments, Attachment, Backend, NodeId, ServiceEndpoint, Task, TaskId, TaskStatus};
 use net::peers::assign_zones;
 
-/// Returns the configuration of the proxy on `node`, which reaches other nodes through `ingress_device`.
-pub fn proxy_config(assigned: &Assignments, node: NodeId, ingress_device: String) -> ProxyConfig {
+/// What the proxy's own node knows without the managers.
+pub struct LocalFacts {
+    pub node: NodeId,
+    /// The device through which the proxy reaches other nodes.
+    pub ingress_device: String,
+    /// The current status of the node's tasks. A container may get another address whenever it starts.
+    pub statuses: BTreeMap<TaskId, TaskStatus>,
+}
+
+/// Returns the configuration of the proxy.
+pub fn proxy_config(assigned: &Assignments, local: LocalFacts) -> ProxyConfig {
+    let LocalFacts { node, ingress_device, statuses } = local;
     let zones = std::cell::LazyCell::new(|| assign_zones(assigned.peers.keys().copied()));
     let backend = |endpoint: &ServiceEndpoint, backend: &Backend| {
-        let address = task_address(endpoint, backend)?;
+        let container = statuses.get(&backend.task).and_then(|status| status.container.as_ref());
+        let attachments = match container {
+            Some(container) => container.pid.map(|_| &container.attachments)?,
+            None => &backend.attachments,
+        };
+        let address = task_address(endpoint, attachments)?;
         let source = match backend.node == node {
             true => None,
             false => Some(zones.get(&backend.node).filter(|_| address.is_ipv4())?.proxy_source()),
@@ -42,15 +57,22 @@ pub fn proxy_config(assigned: &Assignments, node: NodeId, ingress_device: String
 
 /// Returns the configuration for a proxy that starts before a manager has responded. It omits the tasks of other nodes,
 /// whose addresses may have been given to other services while this node was down.
-pub fn stored_proxy_config(stored: &Assignments, node: NodeId, ingress_device: String) -> ProxyConfig {
-    let mut config = proxy_config(stored, node, ingress_device);
-    config.services.iter_mut().for_each(|service| service.backends.retain(|backend| backend.source.is_none()));
-    config
+pub fn stored_proxy_config(stored: &Assignments, local: LocalFacts) -> ProxyConfig {
+    let mut own = stored.clone();
+    for endpoint in own.endpoints.values_mut() {
+        let tasks = stored.tasks.values().filter(|task| task.service == endpoint.service && !task.is_canary());
+        let backend = |task: &std::sync::Arc<Task>| {
+            let status = local.statuses.get(&task.id).filter(|status| status.is_serving())?.clone();
+            Backend::from_task(&Task { status, ..Task::clone(task) })
+        };
+        endpoint.backends = tasks.filter_map(backend).collect();
+    }
+    proxy_config(&own, local)
 }
 
 /// Returns the task's first IPv4 address, or else its first IPv6 address, on a network that its host can reach.
-fn task_address(endpoint: &ServiceEndpoint, backend: &Backend) -> Option<IpAddr> {
+fn task_address(endpoint: &ServiceEndpoint, attachments: &[Attachment]) -> Option<IpAddr> {
     let is_reachable =
         |on: &&Attachment| !endpoint.networks.iter().any(|it| it.network == on.network && it.bypasses_host);
-    backend.attachments.iter().filter(is_reachable).flat_map(|on| &on.addresses).copied().min_by_key(IpAddr::is_ipv6)
+    attachments.iter().filter(is_reachable).flat_map(|on| &on.addresses).copied().min_by_key(IpAddr::is_ipv6)
 }

@@ -112,6 +112,14 @@ impl ProxySupervisor {
         });
     }
 
+    /// Replaces the configuration that was passed to [`new`](Self::new).
+    pub(crate) fn configure_stored(&self, config: ProxyConfig) {
+        self.desired.send_if_modified(|desired| {
+            desired.assigned = Arc::new(config);
+            desired.refresh()
+        });
+    }
+
     /// Waits until every proxy has applied the current configuration or has been killed.
     pub(crate) async fn wait_applied(&self) {
         let revision = self.desired.borrow().revision;

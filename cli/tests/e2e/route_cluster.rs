@@ -226,3 +226,24 @@ networks:
     cluster.start_daemon(2);
     wait_for_route(&cluster, "private");
 }
+
+#[test]
+fn route_follows_a_local_container_after_a_boot_without_a_quorum() {
+    let mut cluster = start(2);
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("compose.yml");
+
+    // `once` does not return after the boot, so `web` gets its address.
+    let rest = "\n    restart: always\n    depends_on: [once]\n  once: {image: busybox, command: sleep 1000}\n";
+    std::fs::write(&file, whoami_service("app") + rest).unwrap();
+    run(cluster.host(1), "up -d -p app -f", file.to_str().unwrap());
+    wait_for_route(&cluster, "app");
+
+    cluster.cut_power(2);
+    cluster.stop_daemon(1);
+    cluster.cut_power(1);
+    cluster.boot(1);
+    cluster.wait_for("the route is served", || {
+        get(cluster.outside_command("curl"), &cluster.host(1).address(), "app").ends_with("200")
+    });
+}
