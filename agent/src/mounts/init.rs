@@ -1,8 +1,9 @@
 //! The init binary for containers created with `--init`. It is a copy of the Orca binary, so that no container can
 //! reach the file that the daemon runs from (CVE-2019-5736).
 
-use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::{fs, io};
 
 use parking_lot::Mutex;
 
@@ -14,26 +15,44 @@ use crate::{Error, Result};
 /// The path of the init binary in the container, as in Docker.
 pub const INIT: &str = "/sbin/docker-init";
 
-/// Returns the mount for the init binary. The binary is copied on first use after each daemon start, because an
-/// existing copy may be from another version.
+/// Returns the mount for the init binary, which is copied on its first use and after an upgrade. If the disk is full,
+/// the copy of an earlier version serves.
 ///
 /// # Errors
-/// Fails if the copy cannot be written, for example because the disk is full.
+/// Fails if there is no copy and none can be written.
 pub fn init(paths: &Paths) -> Result<MountPoint> {
     // Containers that are created concurrently wait for the same copy.
-    static COPIED: Mutex<bool> = Mutex::new(false);
-    let mut copied = COPIED.lock();
+    static COPYING: Mutex<()> = Mutex::new(());
+    let _copying = COPYING.lock();
+
     let path = paths.init();
-    if !*copied || !path.exists() {
-        let new = path.with_extension(format!("{}", std::process::id()));
-        // A partial copy would keep the disk full.
-        fs::copy("/proc/self/exe", &new)
-            .inspect_err(|_| drop(fs::remove_file(&new)))
-            .map_err(Error::io("write", &new))?;
-        fs::set_permissions(&new, fs::Permissions::from_mode(0o555)).map_err(Error::io("set the mode of", &new))?;
-        // Replace by rename, so that running containers keep the old file.
-        fs::rename(&new, &path).map_err(Error::io("replace", &path))?;
-        *copied = true;
+    if let Err(error) = refresh(&path) {
+        if !path.exists() {
+            return Err(Error::io("write", &path)(error));
+        }
+        tracing::warn!(%error, "failed to update the init binary; using the earlier version");
     }
     Ok(bind(INIT, path, true, model::Propagation::Rprivate))
+}
+
+/// Makes `path` a copy of this process's binary, unless it has the same size and modification time. A copy that a power
+/// loss has cut short has another size.
+fn refresh(path: &Path) -> io::Result<()> {
+    let mut source = fs::File::open("/proc/self/exe")?;
+    let version = |file: fs::Metadata| file.modified().map(|time| (file.len(), time));
+    let (size, modified) = version(source.metadata()?)?;
+    if fs::metadata(path).and_then(version).is_ok_and(|copy| copy == (size, modified)) {
+        return Ok(());
+    }
+
+    let staged = path.with_extension("new");
+    let mut write = || {
+        let mut file = fs::File::create(&staged)?;
+        io::copy(&mut source, &mut file)?;
+        file.set_permissions(fs::Permissions::from_mode(0o555))?;
+        file.set_modified(modified)
+    };
+
+    // Running containers keep the old file. A partial copy would keep the disk full.
+    write().and_then(|()| fs::rename(&staged, path)).inspect_err(|_| drop(fs::remove_file(&staged)))
 }
