@@ -64,6 +64,30 @@ fn full_disk_is_reported_keeps_containers_running_and_is_recoverable() {
 }
 
 #[test]
+fn project_container_stops_and_init_starts_on_a_full_disk() {
+    let mut node = Node::prepare(&[]);
+    node.mount_disk("512m");
+    node.start_daemon();
+    let mut node = node.with_busybox();
+    let service = "{image: busybox, command: sleep 1000, init: true, restart: always}";
+    let file = node.file("compose.yml", &format!("name: app\nservices: {{web: {service}}}"));
+    node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
+    let ballast = node.data_dir().join("ballast");
+    fill_disk(&ballast);
+
+    node.ok(&["stop", "app-web-1"]);
+    assert_eq!(node.ok(&["ps", "-q"]), "");
+
+    // The space that a start releases is less than the init binary takes.
+    node.kill_daemon();
+    node.start_daemon();
+    node.ok(&["run", "--rm", "--init", "busybox", "true"]);
+
+    std::fs::remove_file(&ballast).unwrap();
+    node.ok(&["up", "-d", "--wait", "-f", file.to_str().unwrap()]);
+}
+
+#[test]
 fn network_connect_is_rolled_back_if_it_cannot_be_saved() {
     let mut node = Node::prepare(&[]);
     node.mount_disk("96m");

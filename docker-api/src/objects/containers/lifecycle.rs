@@ -65,16 +65,18 @@ pub async fn resume_schedule(client: &mut Connection, container: &Container) -> 
 pub async fn stop(client: &mut Connection, container: &Container, options: &StopOptions) -> Result<()> {
     // A swarm task has no stopped state to record. Its node ends it, also on a worker or without a quorum.
     let mut task = task_of(container).filter(|_| !container.labels.contains_key("com.docker.swarm.task.id"));
-    // A task intent cannot carry a signal or a timeout. If either is given, the intent is recorded after the stop.
+
+    // The node keeps the container stopped even if the managers cannot record that, as on a full disk. An intent
+    // cannot carry a signal or a timeout, so with either it is recorded after the stop.
     if let Some(task) = task.take_if(|_| *options == StopOptions::default()) {
-        set_intent(client, task, IntentAction::Stop).await?;
+        let _ = set_intent(client, task, IntentAction::Stop).await;
     }
     let (timeout, signal) = (options.timeout_nanos(), options.signal.clone());
     client.node.stop_container(StopContainerRequest { container: container.id.clone(), timeout, signal }).await?;
-    match task {
-        Some(task) => set_intent(client, task, IntentAction::Stop).await,
-        None => Ok(()),
+    if let Some(task) = task {
+        let _ = set_intent(client, task, IntentAction::Stop).await;
     }
+    Ok(())
 }
 
 /// Restarts a container and waits until its new process has started.
