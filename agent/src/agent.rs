@@ -20,7 +20,7 @@ use crate::containers::ContainerManager;
 use crate::db::{Db, startable_assignments};
 use crate::events::Events;
 use crate::executor::{self, ContainerSocket, Executor, ExecutorDeps, Logging, UsernsConfig};
-use crate::identity::Identity;
+use crate::identity::{Identity, Origin};
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
 use crate::keyed_lock::KeyedLocks;
 use crate::lease::Lease;
@@ -32,8 +32,9 @@ use crate::offload::blocking;
 use crate::paths::Paths;
 use crate::proxy::config::{LocalFacts, proxy_config, stored_proxy_config};
 use crate::proxy::{ProxySupervisor, Reconciler};
-use crate::record::BUILD_LABEL;
+use crate::record::{BUILD_LABEL, ContainerRecord};
 use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
+use crate::task::DesiredState;
 use crate::volume_mover::VolumeMover;
 use crate::{Reexec, Result};
 
@@ -216,6 +217,11 @@ impl Agent {
         loops.spawn(networks.clone().track_path_mtu());
         loops.spawn(proxy_reconciler.run(networks.clone()));
         let used = !contents.containers.is_empty();
+        let copied = Origin::if_copied(own_paths.data());
+        if copied.is_some() {
+            tracing::warn!("the data directory is a copy; tasks that write to volumes wait for a manager");
+            contents.containers.iter_mut().for_each(hold_writer);
+        }
         containers.recover(contents.containers).await;
         networks.finish_restore(used).await;
         loops.spawn(containers.clone().run_timer());
@@ -226,7 +232,15 @@ impl Agent {
         let mover = Arc::new(VolumeMover::new(node.clone(), managers.clone()));
         loops.spawn(mover.clone().run());
         let ends = (assignments, session.subscribe());
-        loops.spawn(reconcile_loop(node.clone(), mover.clone(), db, lease.clone(), ends, contents_sender, handled_tx));
+        loops.spawn(reconcile_loop(
+            node.clone(),
+            mover.clone(),
+            (db, copied),
+            lease.clone(),
+            ends,
+            contents_sender,
+            handled_tx,
+        ));
         let (services, services_rx) = watch::channel(None);
         let session_loop = Session {
             tunnel: ReverseTunnel::new(services_rx),
@@ -323,6 +337,14 @@ impl Agent {
     }
 }
 
+/// Keeps a swarm task from a backup off its volumes, which may have moved since, until a manager assigns it again.
+fn hold_writer(record: &mut ContainerRecord) {
+    let writes = record.spec.mounts.iter().any(|mount| mount.writable_volume().is_some());
+    if writes && record.is_balanced() && record.lifecycle.desired_state == DesiredState::Run {
+        record.lifecycle.desired_state = DesiredState::AwaitLease;
+    }
+}
+
 fn tag_replicator(node: &Node) -> TagReplicator {
     let (store, sources, containers) = (node.images.clone(), node.image_sources.clone(), node.containers.clone());
     TagReplicator { store, sources, image_users: Arc::new(move || containers.image_users()) }
@@ -380,12 +402,12 @@ fn watch_advertise_addr(
 
 /// Reconciles containers whenever the assignments or the containers change.
 ///
-/// Until a manager responds, the loop uses the assignments that the previous daemon saved. If none were saved, the loop
-/// does not reconcile, and each container keeps the desired state in its persisted record.
+/// Until a manager responds, the loop uses the assignments that the previous daemon saved. If none were saved, or the
+/// data directory was `copied`, the loop does not reconcile, and each container keeps the desired state in its record.
 async fn reconcile_loop(
     node: Arc<Node>,
     mover: Arc<VolumeMover>,
-    db: Arc<Db>,
+    (db, mut copied): (Arc<Db>, Option<Origin>),
     lease: Arc<Lease>,
     (mut assignments, session): (watch::Receiver<Option<ManagerUpdates>>, watch::Receiver<SessionStatus>),
     contents: watch::Sender<Arc<Assignments>>,
@@ -451,7 +473,14 @@ async fn reconcile_loop(
                     None => proxy.configure_stored(stored_proxy_config(&assigned, local)),
                 }
             }
-            containers.reconcile(&assigned);
+
+            if last_routed.is_some() || copied.is_none() {
+                containers.reconcile(&assigned);
+                if let Some(origin) = copied.take() {
+                    db.checkpoint().await;
+                    origin.confirm();
+                }
+            }
         }
         let changed = tokio::select! {
             () = lease.wait_for_change(leased) => true,

@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use model::NodeId;
 use net::plan::NodeKey;
@@ -65,6 +65,36 @@ pub(crate) fn boot_id(tmpfs: &Path) -> Result<u64> {
     let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits = kernel.chars().filter_map(|digit| digit.to_digit(16));
     Ok(digits.fold(0, |bits: u64, digit| bits << 4 | u64::from(digit)) ^ device)
+}
+
+/// A file that holds its own inode number and creation time, and so reveals that the data directory is a copy.
+#[derive(Debug, Clone)]
+pub(crate) struct Origin(PathBuf);
+
+impl Origin {
+    /// Returns the file if `data_dir` was copied since the last [`confirm`](Self::confirm), as from a backup.
+    pub fn if_copied(data_dir: &Path) -> Option<Self> {
+        let origin = Self(data_dir.join("origin"));
+        let recorded = fs::read_to_string(&origin.0).unwrap_or_default();
+        if recorded.is_empty() {
+            origin.confirm();
+            return None;
+        }
+        origin.stamp().is_ok_and(|stamp| stamp != recorded).then_some(origin)
+    }
+
+    /// Records that the directory's contents are current.
+    pub fn confirm(self) {
+        if let Err(error) = File::create(&self.0).and_then(|mut file| file.write_all(self.stamp()?.as_bytes())) {
+            tracing::warn!(%error, file = %self.0.display(), "failed to write; a restore will not be noticed");
+        }
+    }
+
+    fn stamp(&self) -> std::io::Result<String> {
+        let file = fs::metadata(&self.0)?;
+        let created = file.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        Ok(format!("{} {}\n", file.ino(), created.unwrap_or_default().as_nanos()))
+    }
 }
 
 fn read_or_create(data_dir: &Path) -> Result<NodeId> {

@@ -9,8 +9,16 @@ use std::process::{Output, Stdio};
 use crate::support::Node;
 
 /// Files that hold no state: locks, markers, reserved space, and the copy of the binary.
-const STATELESS: [&str; 7] =
-    ["daemon.lock", "init", "reserve", "image/lock", "image/index.created", "raft/log.created", "swarm/member"];
+const STATELESS: [&str; 8] = [
+    "daemon.lock",
+    "init",
+    "origin",
+    "reserve",
+    "image/lock",
+    "image/index.created",
+    "raft/log.created",
+    "swarm/member",
+];
 /// Files that an operator may move away to reset them.
 const OPTIONAL: [&str; 2] = ["agent.db", "contents.key"];
 

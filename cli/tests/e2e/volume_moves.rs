@@ -137,3 +137,22 @@ fn drain_waits_for_no_failing_service_and_leaves_the_volumes_of_global_ones() {
     ok(first, "node drain --move-volumes --timeout 40s host2");
     assert_eq!(on_disk(cluster.host(2)), "logs\n");
 }
+
+#[test]
+fn writer_from_a_restored_data_directory_waits_for_a_manager() {
+    let mut cluster = with_database(start(2));
+    ok(cluster.host(2), "run -d --restart always --name plain busybox sleep 1000");
+    cluster.stop_daemon(1);
+    cluster.stop_daemon(2);
+    cluster.cut_power(2);
+
+    let origin = cluster.host(2).data_dir().join("origin");
+    std::fs::copy(&origin, origin.with_extension("copy")).unwrap();
+    std::fs::rename(origin.with_extension("copy"), &origin).unwrap();
+    cluster.boot(2);
+    cluster.wait_for("other containers run", || ok(cluster.host(2), "ps -f status=running").contains("plain"));
+    assert_eq!(ok(cluster.host(2), "ps -a -f name=db --format {{.State}}"), "exited\n");
+
+    cluster.start_daemon(1);
+    wait_for_starts(&cluster, "db.1", 2);
+}
