@@ -183,7 +183,12 @@ impl Session {
                 Err(error) => error.to_string(),
             };
             tracing::debug!(reason, "no session with a manager; retrying");
-            self.status.send_modify(|status| status.error = Some(reason));
+            self.status.send_modify(|status| {
+                // A starting daemon may have read its record of a rejection since the check above.
+                if status.clone_of != Some(node) {
+                    status.error = Some(reason);
+                }
+            });
             if self.submitted.has_changed().is_err() {
                 return; // The agent has shut down.
             }
