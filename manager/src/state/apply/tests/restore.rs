@@ -244,3 +244,28 @@ fn only_restart_always_undoes_a_stop_after_a_boot() {
         assert_eq!(world.task("web").intent.stopped, is_stopped, "{condition:?} {boots}");
     }
 }
+
+#[test]
+fn project_container_that_ran_returns_although_its_dependency_is_stopped() {
+    let [db, mut web] = ["db", "web"].map(|key| {
+        let mut spec = crate::test_fixture::service(key);
+        spec.placement.node = Some(node(1));
+        spec
+    });
+    web.depends_on.insert("db".into(), crate::test_fixture::dependency(model::DependencyCondition::ServiceStarted));
+
+    for (state, expected) in [(TaskState::Running, TaskState::Ready), (TaskState::Failed, TaskState::Running)] {
+        let mut world = TestCluster::joined();
+        world.up(stack([db.clone(), web.clone()])).unwrap();
+        world.converge();
+        world.report(&world.task("db"), state, |_| ());
+
+        let backup = world.state.clone();
+        restore(&mut world, &backup);
+        world.apply([Command::RebuildTasks { node: node(1), tasks: Vec::new() }]);
+        assert_eq!(world.task("web").desired, expected);
+
+        report(&mut world, 9, Vec::new());
+        assert!(world.task("web").status.is_serving());
+    }
+}
