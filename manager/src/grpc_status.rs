@@ -118,6 +118,7 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::CannotRun { .. }
         | ApplyError::ClusterFull { .. }
         | ApplyError::NoRelease { .. }
+        | ApplyError::ReleaseVolumeGone { .. }
         | ApplyError::NoPreviousSpec { .. }
         | ApplyError::Canary { .. }
         | ApplyError::LastManager { .. }

@@ -206,3 +206,17 @@ fn node_that_reports_late_does_not_return_to_a_replaced_volume() {
     assert_eq!(world.task("db").status.state, TaskState::Failed);
     assert_eq!(world.state.stopped_by_restore().count(), 1);
 }
+
+#[test]
+fn stack_does_not_roll_back_to_a_pruned_volume() {
+    let mut world = swarm();
+    deploy(&mut world, [with_volumes("db", 1, &["newer"])]);
+    restart_database(&mut world);
+    let rollback = || [Command::RollbackStack { stack: STACK.into(), release: 1, ids: crate::state::IdSource::new(7) }];
+
+    report_volumes(&mut world, 1, &["newer"]);
+    assert!(matches!(world.try_apply(rollback()), Err(ApplyError::ReleaseVolumeGone { .. })));
+
+    report_volumes(&mut world, 1, &["data", "newer"]);
+    world.apply(rollback());
+}

@@ -308,6 +308,12 @@ pub enum ApplyError {
     /// A job has a restart policy with which it would never complete.
     #[error("service {service} is a job, so it must restart only on failure or never")]
     JobRestarts { service: String },
+    /// A volume in which the release to roll back to kept its data was removed.
+    #[error(
+        "cannot roll back: service {service} kept its data in volume {volume}, which no node has any more. Restore it \
+         with `orca volume import`, or deploy that release's file to start with an empty volume"
+    )]
+    ReleaseVolumeGone { service: String, volume: String },
     /// A run of a job cannot start, or cannot take the requested step.
     #[error("cannot run service {service}: {reason}")]
     CannotRun { service: String, reason: &'static str },

@@ -86,6 +86,7 @@ impl Draft<'_> {
         };
         let no_release = || ApplyError::NoRelease { stack: stack.to_owned(), release };
         let found = found.cloned().ok_or_else(no_release)?;
+        self.check_volumes_exist(&found)?;
         let scaled = releases.back().map(|present| present.keep_replicas.clone()).unwrap_or_default();
         let before = self.state.clone();
         self.adopt_labelled(stack);
@@ -109,6 +110,30 @@ impl Draft<'_> {
         self.start_stopped(&found.services, &mut ids);
         self.mark_updates_as_rollback(stack);
         self.record_release(stack, found.number, &scaled);
+        Ok(())
+    }
+
+    /// Checks that a rollback does not start a service on an empty volume in place of one that was pruned. The
+    /// scheduler guards the volumes that are still bound.
+    fn check_volumes_exist(&self, release: &Release) -> Result<(), ApplyError> {
+        let exists = |name: &String| {
+            let mut nodes = self.state.nodes.values().map(|node| &node.description);
+            nodes.any(|node| node.volumes.contains(name) || node.volume_ids.contains_key(name))
+                || self.state.volumes.named(name).any(|copy| self.state.is_volume_in_use(copy))
+        };
+
+        for spec in release.services.iter().filter(|spec| release.converged && spec.schedule.is_none()) {
+            let Some(current) = self.state.service_named(&spec.name) else { continue };
+            let earlier = Service::new(current.id, current.meta, spec.clone(), false);
+            let names =
+                |service: &Service| BTreeSet::from_iter(model::SlotVolume::of_slot(service, 1).map(|it| it.name()));
+
+            let regained = &names(&earlier) - &names(current);
+            let mut needed = regained.into_iter().filter(|name| spec.mode.slots() != Some(0) && !name.contains("{{"));
+            if let Some(volume) = needed.find(|name| !exists(name)) {
+                return Err(ApplyError::ReleaseVolumeGone { service: spec.name.clone(), volume });
+            }
+        }
         Ok(())
     }
 
