@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{MoveId, Node, NodeId, VolumeClaims};
+use crate::{MoveId, Node, NodeId, PortSpec, VolumeClaims};
 
 /// A move of volumes from one node to another. Volumes that one task mounts move together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +14,10 @@ pub struct VolumeMove {
     pub volumes: VolumeClaims,
     /// The images that the target fetches before the tasks stop.
     pub images: BTreeSet<String>,
+    /// The paths that must exist on the target, because the tasks mount them.
+    pub bind_sources: BTreeSet<String>,
+    /// The ports that must be free on the target, because the tasks publish them in host mode.
+    pub host_ports: Vec<PortSpec>,
     pub phase: MovePhase,
     /// The number of phase changes so far. A phase can repeat, so reports refer to this number.
     pub step: u32,

@@ -246,6 +246,8 @@ mod tests {
             target: NodeId::from_random(2),
             volumes: [("data".to_owned(), Some(VolumeId::from_random(9)))].into(),
             images: Default::default(),
+            bind_sources: Default::default(),
+            host_ports: Vec::new(),
             phase: MovePhase::Verifying,
             step: 2,
             error: String::new(),

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,10 +30,28 @@ const DISK_FULL: &str = "the disk is full on the target: free some space there, 
 /// The copies of one move's volumes, by name. They remember between steps which files are verified.
 pub(super) type Copies = Arc<Mutex<BTreeMap<String, Receiver>>>;
 
+/// Returns a reason why the tasks of a move could not start on this node, which the managers cannot know. Blocks.
+fn obstacle(step: &VolumeMove) -> Option<String> {
+    if let Some(path) = step.bind_sources.iter().find(|path| !Path::new(path).exists()) {
+        return Some(format!("the target lacks the bind source {path}"));
+    }
+
+    step.host_ports.iter().find_map(|port| {
+        let address = SocketAddr::new(port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.published?);
+        let error = net::netd::can_bind(port.protocol, address).err()?;
+        Some(format!("the target cannot publish {address}/{} ({error})", port.protocol))
+    })
+}
+
 impl VolumeMover {
     /// Takes a `Copying` or `Verifying` step.
     pub(super) async fn fetch(&self, step: &VolumeMove, copies: &Copies) -> Result<(), Setback> {
         let prepare = async {
+            let checked = step.clone();
+            if let Some(reason) = blocking("checking a move", move || Ok(obstacle(&checked))).await? {
+                return Err(Setback::Permanent(format!("{reason}: correct that, or choose another node")));
+            }
+
             for image in step.images.iter().filter(|_| step.phase == MovePhase::Copying) {
                 let fetched = self.node.containers.prefetch_image(image).await;
                 fetched.map_err(|error| match error {

@@ -84,13 +84,16 @@ impl TryFrom<types::VolumeBinding> for model::VolumeBinding {
 
 impl From<model::VolumeMove> for types::VolumeMove {
     fn from(value: model::VolumeMove) -> Self {
-        let model::VolumeMove { id, source, target, volumes, images, phase, step, error } = value;
+        let model::VolumeMove { id, source, target, volumes, images, bind_sources, host_ports, phase, step, error } =
+            value;
         Self {
             id: id.to_string(),
             source: source.to_string(),
             target: target.to_string(),
             volumes: claims_to_wire(volumes),
             images: images.into_iter().collect(),
+            bind_sources: bind_sources.into_iter().collect(),
+            host_ports: to_wire_list(host_ports),
             phase: phase.number(),
             step,
             error,
@@ -102,13 +105,16 @@ impl TryFrom<types::VolumeMove> for model::VolumeMove {
     type Error = Error;
 
     fn try_from(value: types::VolumeMove) -> Result<Self, Error> {
-        let types::VolumeMove { id, source, target, volumes, images, phase, step, error } = value;
+        let types::VolumeMove { id, source, target, volumes, images, bind_sources, host_ports, phase, step, error } =
+            value;
         Ok(Self {
             id: parse_field("volume_move.id", id)?,
             source: parse_field("volume_move.source", source)?,
             target: parse_field("volume_move.target", target)?,
             volumes: claims_from_wire(volumes)?,
             images: images.into_iter().collect(),
+            bind_sources: bind_sources.into_iter().collect(),
+            host_ports: from_wire_list(host_ports)?,
             phase: WireEnum::from_number("volume_move.phase", phase)?,
             step,
             error,

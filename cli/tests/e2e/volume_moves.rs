@@ -156,3 +156,32 @@ fn writer_from_a_restored_data_directory_waits_for_a_manager() {
     cluster.start_daemon(1);
     wait_for_starts(&cluster, "db.1", 2);
 }
+
+#[test]
+fn volume_stays_if_its_task_could_not_start_on_the_target() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    ok(cluster.host(2), "volume create data");
+    let first = cluster.host(1);
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("host2")).unwrap();
+    let mount = format!("type=bind,src={}/{{{{.Node.Hostname}}}},dst=/conf", dir.path().display());
+    let port = "mode=host,published=5432,target=5432";
+    let create = "service create -q --name db --stop-grace-period 0s --update-monitor 1ms --mount src=data,dst=/d";
+    cluster.wait_for("the volume is reported", || volumes(first).contains("data host2"));
+    ok(first, &format!("{create} --mount {mount} --publish {port} busybox sleep 1000"));
+    let container = ok(cluster.host(2), "ps -q");
+
+    fails(first, "volume move data --to host1", "lacks the bind source");
+    std::fs::create_dir(dir.path().join("host1")).unwrap();
+
+    ok(first, "run -d --name holder -p 5432:80 busybox sleep 1000");
+    fails(first, "volume move data --to host1", "cannot publish 0.0.0.0:5432/tcp");
+    assert_eq!(ok(cluster.host(2), "ps -q"), container);
+
+    ok(first, "rm -f holder");
+    cluster.wait_for("the port is free", || !first.run(&["ss", "-ltn"]).contains(":5432"));
+    ok(first, "volume move data --to host1");
+    assert_eq!(volumes(first), "data host1 available db.1\n");
+}

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Availability, MoveId, MovePhase, Node, NodeId, NodeState, SlotVolume, Task, VolumeClaims, VolumeMove, VolumeUser,
+    Availability, MountSource, MoveId, MovePhase, Node, NodeId, NodeState, PortSpec, PublishMode, SlotVolume, Task,
+    TemplateContext, VolumeClaims, VolumeMove, VolumeUser,
 };
 
 use super::filter::rejection_reason;
@@ -50,9 +51,19 @@ pub fn prepare(
         let reason = match check_target(state, &volumes, source, node) {
             Err(reason) => reason,
             Ok(()) => {
-                let images = tasks(state, &volumes, source).map(|task| task.spec.container.image.clone()).collect();
-                let (source, target, phase) = (source.id, node.id, MovePhase::Copying);
-                return Ok(VolumeMove { id, source, target, volumes, images, phase, step: 0, error: String::new() });
+                let moving = Vec::from_iter(tasks(state, &volumes, source));
+                return Ok(VolumeMove {
+                    id,
+                    source: source.id,
+                    target: node.id,
+                    volumes,
+                    images: moving.iter().map(|task| task.spec.container.image.clone()).collect(),
+                    bind_sources: moving.iter().flat_map(|task| bind_sources(state, task, node)).collect(),
+                    host_ports: moving.iter().flat_map(|task| host_ports(state, task)).collect(),
+                    phase: MovePhase::Copying,
+                    step: 0,
+                    error: String::new(),
+                });
             }
         };
         if target.is_some() {
@@ -61,6 +72,28 @@ pub fn prepare(
         *reasons.entry(reason).or_default() += 1;
     }
     Err(if reasons.is_empty() { "there is no other node to move it to".into() } else { super::explain(&reasons) })
+}
+
+/// Returns the host paths that `task` would mount on `node`, and that the node does not create.
+fn bind_sources(state: &State, task: &Task, node: &Node) -> Vec<String> {
+    let Some(service) = state.services.get(&task.service) else { return Vec::new() };
+    let names = TemplateContext {
+        node_id: node.id.to_string(),
+        service_name: service.spec.name.clone(),
+        service_labels: service.spec_for(task.spec_version).labels.clone(),
+        ..TemplateContext::new(task, None, &node.description.hostname)
+    };
+
+    let sources = task.spec.container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Bind { path, create: false, .. } => Some(names.expand(path)),
+        _ => None,
+    });
+    sources.filter(|path| !model::api_socket::is_source(path)).collect()
+}
+
+fn host_ports(state: &State, task: &Task) -> Vec<PortSpec> {
+    let ports = state.services.get(&task.service).into_iter().flat_map(|it| &it.spec_for(task.spec_version).ports);
+    ports.filter(|port| port.mode == PublishMode::Host).cloned().collect()
 }
 
 /// Checks that a move would still be accepted. The cluster may have changed while the files were copied.

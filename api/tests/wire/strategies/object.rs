@@ -388,10 +388,15 @@ prop_compose! {
         (source, target) in (id(NodeId::from_random), id(NodeId::from_random)),
         volumes in btree_map(text(), maybe(id(model::VolumeId::from_random)), 0..3),
         image in text(),
+        path in text(),
+        port in super::service::port_spec(),
         report in move_report(),
     ) -> model::VolumeMove {
         let (model::MoveReport { id, step, error, .. }, phase) = (report, model::MovePhase::Releasing);
-        model::VolumeMove { id, source, target, volumes, images: [image].into(), phase, step, error }
+        model::VolumeMove {
+            id, source, target, volumes, phase, step, error,
+            images: [image].into(), bind_sources: [path].into(), host_ports: vec![port],
+        }
     }
 }
 
