@@ -97,9 +97,9 @@ fn containers_cannot_reach_node_tunnel_addresses() {
     t.on_host(|| Network::new(key()).apply(&plan).unwrap());
     // Assign tunnel addresses as on nodes that use kernel WireGuard.
     let [own, other] = [1, 2].map(|node| tunnel_address(NodeId::from_random(node)));
-    t.ip("host", &format!("addr add {own}/128 dev {} nodad", key().mesh_device()));
+    t.add_address("host", &key().mesh_device(), &own.to_string());
     t.ip("host", &format!("route add {other} dev {}", key().mesh_device()));
-    t.ip("outside", &format!("addr add {other}/128 dev mesh0 nodad"));
+    t.add_address("outside", "mesh0", &other.to_string());
     let listen = || Ok(UdpSocket::bind((other, 4789)).unwrap());
     let listener = netns::within(&t.path("outside"), listen).unwrap();
     listener.set_read_timeout(Some(Duration::from_secs(10))).unwrap();

@@ -160,9 +160,10 @@ fn an_ipv4_only_network_gives_no_ipv6_path_to_the_host() {
     // its datagram must be the first to arrive.
     for name in ["a", "c", "outside"] {
         if name == "outside" {
-            t.ip("host", "addr add fe80::1/64 dev uplink0 nodad");
+            t.add_address("host", "uplink0", "fe80::1/64");
         }
-        t.sh(name, "echo 0 >/proc/sys/net/ipv6/conf/eth0/disable_ipv6; ip addr add fe80::5/64 dev eth0 nodad");
+        t.sh(name, "echo 0 >/proc/sys/net/ipv6/conf/eth0/disable_ipv6");
+        t.add_address(name, "eth0", "fe80::5/64");
         t.within(name, || {
             let device = nix::net::if_::if_nametoindex("eth0").unwrap();
             let all_nodes = SocketAddrV6::new("ff02::1".parse().unwrap(), 99, 0, device);

@@ -175,7 +175,7 @@ fn host_ports_and_cloud_metadata_require_explicit_access() {
     let metadata = ["169.254.169.254", "100.100.100.200", "168.63.129.16", "fd00:ec2::254", "fd20:ce::254"];
     let metadata = metadata.map(|address| address.parse::<IpAddr>().unwrap());
     for address in metadata {
-        t.ip("outside", &format!("addr add {address} dev eth0 nodad"));
+        t.add_address("outside", "eth0", &address.to_string());
         t.ip("host", &format!("route add {address} dev uplink0"));
     }
     let request_metadata =

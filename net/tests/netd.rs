@@ -328,7 +328,7 @@ fn netd_proxies_ports_that_nftables_cannot_forward() {
     // A client accepts replies only from the address that it sent to, even if the host would prefer another source
     // address.
     let other = "2001:db8::3".parse::<std::net::Ipv6Addr>().unwrap();
-    t.ip("host", &format!("addr add {other}/64 dev uplink0 nodad"));
+    t.add_address("host", "uplink0", &format!("{other}/64"));
     let check = || {
         for (from, to) in [("host", local), ("outside", HOST6), ("outside", other)] {
             for kind in ["tcp", "udp"] {

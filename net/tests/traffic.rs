@@ -325,7 +325,7 @@ fn ipv6_behaves_like_ipv4() {
     assert_eq!(t.request("a", "tcp", HOST6, 8080), "a fd00:1::1", "hairpin traffic must come from the gateway");
 
     // A spoofed source address is dropped.
-    t.ip("c", "addr add fd00:1::5/128 dev eth0 nodad");
+    t.add_address("c", "eth0", "fd00:1::5");
     t.ip("c", "route add fd00:1::6 via fe80::1 dev eth0 src fd00:1::5");
     assert_eq!(t.request("c", "tcp", v6("fd00:1::6"), 80), "TimeoutError");
 

@@ -120,6 +120,22 @@ impl Topology {
         assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
+    /// Adds an address to a device that is up, and waits until it receives packets. Even with `nodad`, the kernel adds
+    /// the local route of an IPv6 address later, from a work queue.
+    pub fn add_address(&self, name: &str, device: &str, address: &str) {
+        self.ip(name, &format!("addr add {address} dev {device} nodad"));
+
+        let ip = address.split('/').next().unwrap();
+        let route = format!("local {ip} dev {device} ");
+        for _ in 0..3000 {
+            if self.sh(name, "ip route show table all").contains(&route) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        panic!("{name} has no local route for {address}");
+    }
+
     pub fn run(&self, name: &str, program: &str, arguments: &[&str]) -> Output {
         self.command(name, program).args(arguments).output().unwrap()
     }
@@ -288,7 +304,7 @@ pub fn dual_stack_plan(topology: &mut Topology) -> NodePlan {
             "echo 0 > /proc/sys/net/ipv6/conf/{device}/disable_ipv6; echo 0 > /proc/sys/net/ipv6/icmp/ratelimit"
         );
         assert!(topology.run(name, "sh", &["-c", &enable_ipv6]).status.success());
-        topology.ip(name, &format!("addr add {address}/64 dev {device} nodad"));
+        topology.add_address(name, device, &format!("{address}/64"));
     }
     let mut plan = plan(topology);
     let subnet_v6 =
