@@ -209,14 +209,31 @@ fn node_that_reports_late_does_not_return_to_a_replaced_volume() {
 
 #[test]
 fn stack_does_not_roll_back_to_a_pruned_volume() {
-    let mut world = swarm();
-    deploy(&mut world, [with_volumes("db", 1, &["newer"])]);
-    restart_database(&mut world);
     let rollback = || [Command::RollbackStack { stack: STACK.into(), release: 1, ids: crate::state::IdSource::new(7) }];
 
-    report_volumes(&mut world, 1, &["newer"]);
-    assert!(matches!(world.try_apply(rollback()), Err(ApplyError::ReleaseVolumeGone { .. })));
+    for (mode, template, successor, pruned) in [
+        (replicas(1), "data", "db", "data"),
+        (replicas(1), "data", "renamed", "data"),
+        (replicas(2), "data-{{.Task.Slot}}", "db", "data-2"),
+        (replicas(1), "data-{{.Node.Hostname}}", "db", "data-n1"),
+        (model::ServiceMode::Global, "data", "db", "data"),
+    ] {
+        let mut world = TestCluster::joined();
+        report_volumes(&mut world, 1, &[]);
+        deploy(&mut world, [ServiceSpec { mode, ..with_volumes("db", 1, &[template]) }]);
+        // The second update replaces the definition that protects the volume.
+        for name in ["newer", "newest"] {
+            let next = stack([ServiceSpec { mode, ..with_volumes(successor, 1, &[name]) }]);
+            let command = world.apply_command(next, |apply| apply.remove_orphans = true);
+            run(&mut world, command);
+            world.finish();
+        }
 
-    report_volumes(&mut world, 1, &["data", "newer"]);
-    world.apply(rollback());
+        report_volumes(&mut world, 1, &["data-1", "newer", "newest"]);
+        let result = world.try_apply(rollback());
+        assert!(matches!(result, Err(ApplyError::ReleaseVolumeGone { .. })), "{mode:?} {template} {successor}");
+
+        report_volumes(&mut world, 1, &["data-1", "newer", "newest", pruned]);
+        world.apply(rollback());
+    }
 }

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{Release, Service, ServiceId, ServiceSpec, TaskState, UpdateState, UpdateStatus};
+use model::{
+    Mount, Node, Release, Service, ServiceId, ServiceSpec, SlotVolume, TaskState, UpdateState, UpdateStatus,
+    global_volumes,
+};
 
 use super::handover::Unclaimed;
 use super::stack::{ChangedObjects, check_owner, keep_replicas, recreation};
@@ -116,21 +119,17 @@ impl Draft<'_> {
     /// Checks that a rollback does not start a service on an empty volume in place of one that was pruned. The
     /// scheduler guards the volumes that are still bound.
     fn check_volumes_exist(&self, release: &Release) -> Result<(), ApplyError> {
-        let exists = |name: &String| {
-            let mut nodes = self.state.nodes.values().map(|node| &node.description);
-            nodes.any(|node| node.volumes.contains(name) || node.volume_ids.contains_key(name))
-                || self.state.volumes.named(name).any(|copy| self.state.is_volume_in_use(copy))
-        };
-
+        // A failed release, or a job whose time had not come, may never have created its volumes.
         for spec in release.services.iter().filter(|spec| release.converged && spec.schedule.is_none()) {
-            let Some(current) = self.state.service_named(&spec.name) else { continue };
-            let earlier = Service::new(current.id, current.meta, spec.clone(), false);
-            let names =
-                |service: &Service| BTreeSet::from_iter(model::SlotVolume::of_slot(service, 1).map(|it| it.name()));
+            let current = self.state.service_named(&spec.name);
+            let id = current.map_or(ServiceId::from_random(0), |current| current.id);
 
-            let regained = &names(&earlier) - &names(current);
-            let mut needed = regained.into_iter().filter(|name| spec.mode.slots() != Some(0) && !name.contains("{{"));
-            if let Some(volume) = needed.find(|name| !exists(name)) {
+            let mut regained = spec.clone();
+            let kept = current.iter().flat_map(|current| &current.serving_spec().container.mounts);
+            let kept = BTreeSet::from_iter(kept.filter_map(Mount::writable_volume));
+            regained.container.mounts.retain(|mount| mount.writable_volume().is_some_and(|name| !kept.contains(name)));
+
+            if let Some(volume) = self.state.missing_volume(&Service::new(id, self.new_meta(), regained, false)) {
                 return Err(ApplyError::ReleaseVolumeGone { service: spec.name.clone(), volume });
             }
         }
@@ -223,6 +222,28 @@ impl Draft<'_> {
 }
 
 impl State {
+    /// Returns a volume in which `service` keeps data, and of which no node has a copy.
+    fn missing_volume(&self, service: &Service) -> Option<String> {
+        let has = |node: &Node, name: &String| {
+            node.description.volumes.contains(name)
+                || node.description.volume_ids.contains_key(name)
+                || self.volumes.get(name, node.id).is_some_and(|copy| self.is_volume_in_use(copy))
+        };
+
+        let Some(slots) = service.spec.mode.slots() else {
+            // A node that joined later never had the volumes of a global service.
+            let nodes = self.nodes.values().filter(|node| service.spec.placement.unmet(node).is_none());
+            let missing = nodes.map(|node| global_volumes(service, node).into_iter().find(|name| !has(node, name)));
+            return missing.collect::<Option<Vec<_>>>()?.pop();
+        };
+
+        let exists = |it: &SlotVolume| {
+            self.nodes.values().any(|node| has(node, &it.name_on(node.id, &node.description.hostname)))
+        };
+        let of_slot = |slot| SlotVolume::of_slot(service, slot).filter(move |it| slot == 1 || it.is_per_slot());
+        (1..=slots).flat_map(of_slot).find(|it| !exists(it)).map(|it| it.name())
+    }
+
     /// Returns whether all services of the stack's current release serve it, or have done so.
     pub(crate) fn has_converged(&self, stack: &str) -> bool {
         let serves = |spec: &ServiceSpec| {
