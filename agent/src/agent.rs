@@ -337,9 +337,9 @@ impl Agent {
     }
 }
 
-/// Keeps a swarm task from a backup off its volumes, which may have moved since, until a manager assigns it again.
+/// Keeps a swarm task from a backup off its data, which may have moved since, until a manager assigns it again.
 fn hold_writer(record: &mut ContainerRecord) {
-    let writes = record.spec.mounts.iter().any(|mount| mount.writable_volume().is_some());
+    let writes = record.spec.mounts.iter().any(|mount| mount.writable_volume().or(mount.writable_path()).is_some());
     if writes && record.is_balanced() && record.lifecycle.desired_state == DesiredState::Run {
         record.lifecycle.desired_state = DesiredState::AwaitLease;
     }
