@@ -65,7 +65,12 @@ pub fn stored_proxy_config(stored: &Assignments, local: LocalFacts) -> ProxyConf
             let status = local.statuses.get(&task.id).filter(|status| status.is_serving())?.clone();
             Backend::from_task(&Task { status, ..Task::clone(task) })
         };
-        endpoint.backends = tasks.filter_map(backend).collect();
+
+        // The managers may have withheld traffic from a healthy task, as from the old half of a blue-green update.
+        let was_routed =
+            |now: &Backend| endpoint.backends.iter().any(|it| it.task == now.task && it.accepts_requests());
+        let (routed, others): (Vec<_>, _) = tasks.filter_map(backend).partition(was_routed);
+        endpoint.backends = if routed.is_empty() { others } else { routed };
     }
     proxy_config(&own, local)
 }
@@ -75,4 +80,52 @@ fn task_address(endpoint: &ServiceEndpoint, attachments: &[Attachment]) -> Optio
     let is_reachable =
         |on: &&Attachment| !endpoint.networks.iter().any(|it| it.network == on.network && it.bypasses_host);
     attachments.iter().filter(is_reachable).flat_map(|on| &on.addresses).copied().min_by_key(IpAddr::is_ipv6)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{ContainerId, ContainerPhase, ContainerStatus, EndpointMode, Health, RouteSpec, TaskState, Timestamp};
+
+    use super::*;
+    use crate::network::tests::endpoint;
+    use crate::worker::tests::task;
+
+    fn running(attachments: Vec<Attachment>) -> TaskStatus {
+        let container = ContainerStatus {
+            id: ContainerId::from_random([1; 32]),
+            phase: ContainerPhase::Running,
+            pid: Some(1),
+            exit_code: None,
+            oom_killed: false,
+            health: Health::None,
+            restart_count: 0,
+            restarts_done: 0,
+            started_at: Timestamp(1),
+            finished_at: Timestamp(0),
+            attachments,
+        };
+        TaskStatus { state: TaskState::Running, container: Some(container), ..TaskStatus::default() }
+    }
+
+    #[test]
+    fn task_that_had_no_traffic_gets_it_only_if_it_is_alone() {
+        // Task 65 had traffic, and task 67 had none.
+        let web = ServiceEndpoint { routes: vec![RouteSpec::default()], ..endpoint(EndpointMode::Vip, Vec::new()) };
+        let status = running(web.backends[0].attachments.clone());
+        let tasks = [65, 67].map(|number| task(number, "web", TaskState::Running));
+        let stored = Assignments {
+            tasks: tasks.into_iter().map(|task| (task.id, task.into())).collect(),
+            endpoints: [(web.service, web)].into_iter().collect(),
+            ..Assignments::default()
+        };
+
+        for (started, expected) in [(&[65, 67][..], 65), (&[67], 67)] {
+            let statuses = started.iter().map(|&number| (TaskId::from_random(number), status.clone())).collect();
+            let local = LocalFacts { node: NodeId::from_random(1), ingress_device: String::new(), statuses };
+
+            let config = stored_proxy_config(&stored, local);
+            let routed = Vec::from_iter(config.services[0].backends.iter().map(|backend| backend.task));
+            assert_eq!(routed, [TaskId::from_random(expected)]);
+        }
+    }
 }

@@ -4,7 +4,7 @@
 //! remaining ones.
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn task(n: u8, name: &str, desired: TaskState) -> Task {
+pub(crate) fn task(n: u8, name: &str, desired: TaskState) -> Task {
     Task {
         id: TaskId::from_random(n.into()),
         meta: Meta::default(),
