@@ -342,3 +342,27 @@ async fn assert_stream_denied_after_demotion(manager: api::tls::Identity, other:
     let status = responses.message().await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::PermissionDenied, "{status}");
 }
+
+#[test]
+fn exits_are_recorded_although_the_leader_briefly_refuses_writes() {
+    let mut cluster = start(2);
+    crate::cluster::with_busybox(&cluster);
+    cluster.form(2, 0);
+    let leader = cluster.host(1);
+    let create = "service create --name=web --replicas=3 --restart-condition=none --constraint=node.hostname==host1";
+    leader.ok(&Vec::from_iter(create.split(' ').chain(["--network=host", "busybox", "sleep", "600"])));
+
+    // The leader's lease expires after 700 ms. If the follower returns soon after that, the sessions stay open.
+    for (container, millis) in leader.ok(&["ps", "-q"]).lines().zip([600, 700, 800]) {
+        cluster.suspend_daemon(2);
+        std::thread::sleep(std::time::Duration::from_millis(millis));
+        leader.ok(&["kill", container]);
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        cluster.resume_daemon(2);
+
+        let expected = format!("{}/3\n", leader.ok(&["ps", "-q"]).lines().count());
+        cluster.wait_for("the managers know of the exit", || {
+            leader.orca(&["service", "ls", "--format={{.Replicas}}"]).stdout == expected.as_bytes()
+        });
+    }
+}

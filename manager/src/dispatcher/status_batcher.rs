@@ -92,7 +92,9 @@ async fn propose(store: &Store, queue: &mut mpsc::Receiver<Report>, mut batch: B
             Err(error) => error,
         };
         match error {
-            Error::NotLeader | Error::OutcomeUnknown | Error::Stopped { .. } => return,
+            Error::Stopped { .. } => return,
+            // A leader also refuses writes while its followers are slow to respond, and then keeps its sessions.
+            Error::NotLeader | Error::OutcomeUnknown if !store.is_leader() => return,
             Error::Rejected(refusal) if batch.len() == 1 => {
                 tracing::error!(%refusal, nodes = ?batch.keys(), "task status reports were rejected");
                 return;
