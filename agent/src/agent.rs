@@ -1,21 +1,20 @@
 //! Agent startup and shutdown, and the background loops that run in between.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use image::Unpacker;
-use model::event::EventType;
 use model::ipam::LocalNetworkConfig;
-use model::{Assignments, NodeDescription, NodeId};
+use model::{NodeDescription, NodeId};
 use net::netlink::netns;
 use net::plan::NodeKey;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
 
-use crate::conditions::avoid_unreachable;
+use crate::assignment_loop::AssignmentLoop;
 use crate::containers::ContainerManager;
 use crate::db::{Db, startable_assignments};
 use crate::events::Events;
@@ -24,16 +23,16 @@ use crate::identity::{Identity, Origin};
 use crate::images::{ImagePeers, ImageSources, PeerImageServer, TagReplicator};
 use crate::keyed_lock::KeyedLocks;
 use crate::lease::Lease;
-use crate::managers::{CurrentId, ManagerEndpoints};
+use crate::managers::{CurrentId, ManagerEndpoints, PROJECTS_SOCKET};
 use crate::mounts::{Volumes, mount_secrets};
 use crate::network::{DriftReporter, NetworkController, default_network};
 use crate::node::Node;
 use crate::offload::blocking;
 use crate::paths::Paths;
-use crate::proxy::config::{LocalFacts, proxy_config, stored_proxy_config};
+use crate::proxy::config::{LocalFacts, stored_proxy_config};
 use crate::proxy::{ProxySupervisor, Reconciler};
 use crate::record::{BUILD_LABEL, ContainerRecord};
-use crate::session::{ManagerUpdates, MessageId, ReverseTunnel, Session, SessionStatus};
+use crate::session::{ManagerUpdates, ReverseTunnel, Session, SessionStatus, Source};
 use crate::task::DesiredState;
 use crate::volume_mover::VolumeMover;
 use crate::{Reexec, Result};
@@ -157,6 +156,7 @@ impl Agent {
         let local = LocalFacts { node: node_id, ingress_device: networks.ingress_device(), statuses: BTreeMap::new() };
         let stored = contents.assigned.as_ref().map(|it| stored_proxy_config(it, local));
         let proxy = Arc::new(ProxySupervisor::new(&paths, stored.unwrap_or_default()));
+        contents.assigned.iter().for_each(|assigned| proxy.reserve_ports(assigned));
         let proxy_reconciler = Reconciler::new(proxy.clone(), programs.clone());
         let with_contents = contents.assigned.as_ref().map(startable_assignments).unwrap_or_default();
         let (contents_sender, contents_receiver) = watch::channel(Arc::new(with_contents));
@@ -231,19 +231,20 @@ impl Agent {
         loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));
         let mover = Arc::new(VolumeMover::new(node.clone(), managers.clone()));
         loops.spawn(mover.clone().run());
-        let ends = (assignments, session.subscribe());
-        loops.spawn(reconcile_loop(
-            node.clone(),
-            mover.clone(),
-            (db, copied),
-            lease.clone(),
-            ends,
-            contents_sender,
-            handled_tx,
-        ));
+        let reconciler = AssignmentLoop {
+            node: node.clone(),
+            mover: mover.clone(),
+            db,
+            lease: lease.clone(),
+            session: session.subscribe(),
+            contents: contents_sender,
+            submitted: handled_tx,
+        };
+        loops.spawn(reconciler.run(assignments, copied));
         let (services, services_rx) = watch::channel(None);
         let session_loop = Session {
-            tunnel: ReverseTunnel::new(services_rx),
+            source: Source::Primary,
+            tunnel: Arc::new(ReverseTunnel::new(services_rx)),
             local_id: identity.id,
             description: description.clone(),
             conditions: node.conditions.subscribe(),
@@ -263,6 +264,7 @@ impl Agent {
             proxy,
             mesh: networks.watch_mesh_endpoint(),
         };
+        loops.spawn(session_loop.clone().run_for_projects(run_dir.join(PROJECTS_SOCKET)));
         loops.spawn(session_loop.run());
         Ok(Self { identity, current_id, description, paths: own_paths, node, loops, mover, services })
     }
@@ -350,25 +352,6 @@ fn tag_replicator(node: &Node) -> TagReplicator {
     TagReplicator { store, sources, image_users: Arc::new(move || containers.image_users()) }
 }
 
-/// Returns the parts of the assignments that determine the node's network configuration.
-fn network_inputs(of: &Assignments) -> impl PartialEq {
-    (of.data_path_port, of.proxy_ports, &of.firewall, &of.networks, &of.endpoints, &of.peers, &of.peer_endpoints)
-}
-
-/// Emits `create` and `destroy` events for the networks that were added to or removed from the node's assignments.
-fn emit_network_events(events: &Events, before: &Assignments, now: &Assignments) {
-    let emit = |action: &str, network: &model::NetworkAssignment| {
-        let attributes = [("name", network.name.clone()), ("type", "bridge".into())];
-        events.record(EventType::Network, action, network.id.to_string(), &attributes);
-    };
-    let only = |these: &Assignments, others: &Assignments, action: &str| {
-        let alone = these.networks.values().filter(|network| !others.networks.contains_key(&network.id));
-        alone.for_each(|network| emit(action, network));
-    };
-    only(before, now, "destroy");
-    only(now, before, "create");
-}
-
 /// Removes containers left by builds that the previous daemon did not finish.
 async fn remove_build_containers(containers: ContainerManager) {
     for container in containers.list().into_iter().filter(|container| container.labels.contains_key(BUILD_LABEL)) {
@@ -396,100 +379,6 @@ fn watch_advertise_addr(
                 set(advertise_addr);
                 known = advertise_addr;
             }
-        }
-    }
-}
-
-/// Reconciles containers whenever the assignments or the containers change.
-///
-/// Until a manager responds, the loop uses the assignments that the previous daemon saved. If none were saved, or the
-/// data directory was `copied`, the loop does not reconcile, and each container keeps the desired state in its record.
-async fn reconcile_loop(
-    node: Arc<Node>,
-    mover: Arc<VolumeMover>,
-    (db, mut copied): (Arc<Db>, Option<Origin>),
-    lease: Arc<Lease>,
-    (mut assignments, session): (watch::Receiver<Option<ManagerUpdates>>, watch::Receiver<SessionStatus>),
-    contents: watch::Sender<Arc<Assignments>>,
-    handled_tx: watch::Sender<(MessageId, u64)>,
-) {
-    let Node { containers, networks, proxy, events, volumes, images, .. } = &*node;
-    let mut changes = containers.changes();
-    let mut known = assignments.borrow().as_ref().map(|update| update.assignments.clone());
-    let mut unreachable_peers = node.unreachable_peers.subscribe();
-    let mut avoided = BTreeSet::new();
-    let mut last_routed = None;
-    loop {
-        let leased = lease.is_held();
-        let unreachable = unreachable_peers.borrow_and_update().clone();
-        let update = assignments.borrow_and_update().clone();
-        if let Some(ManagerUpdates { message, node, assignments: assigned }) = update {
-            changes.borrow_and_update();
-            let has_routes = assigned.endpoints.values().any(|endpoint| !endpoint.routes.is_empty());
-            let statuses = if has_routes { containers.reports() } else { BTreeMap::new() };
-            let local = LocalFacts { node, ingress_device: networks.ingress_device(), statuses };
-
-            // The assignments that the previous daemon saved may be too old to route by.
-            let must_reroute = unreachable != avoided && message != MessageId::default();
-            if must_reroute || !known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &assigned)) {
-                known = Some(assigned.clone());
-                let with_contents = session.borrow().view.as_ref().is_some_and(|view| view.persists_secrets);
-                // Save the assignments before writing any state that is derived from them.
-                db.save_assigned(&assigned, with_contents);
-                if volumes.set_bindings(&assigned.volumes) {
-                    db.save_networks(&assigned);
-                    containers.on_volumes_changed();
-                }
-                if images.set_needed(&assigned.images) {
-                    db.save_networks(&assigned);
-                }
-                contents.send_replace(assigned.clone());
-
-                avoided = unreachable;
-                let routed = avoid_unreachable(&assigned, &avoided);
-                let before = networks.assignments();
-                emit_network_events(events, &before, &assigned);
-                if node != networks.node() || network_inputs(&before) != network_inputs(&routed) {
-                    db.save_networks(&assigned);
-                    if before.firewall != assigned.firewall {
-                        // Otherwise a restarted daemon could reopen a port until it reaches a manager.
-                        db.checkpoint().await;
-                    }
-                    networks.set_assignments(node, routed.clone());
-                    if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
-                        containers.on_claims_updated();
-                    }
-                }
-                proxy.configure(proxy_config(&routed, local));
-                last_routed = Some(routed);
-                // Only a manager knows whether a fence or a partial copy is still needed.
-                if message != MessageId::default() {
-                    mover.assign(node, &assigned.moves);
-                }
-                handled_tx.send_replace((message, networks.last_request()));
-            } else if has_routes {
-                match &last_routed {
-                    Some(routed) => proxy.configure(proxy_config(routed, local)),
-                    None => proxy.configure_stored(stored_proxy_config(&assigned, local)),
-                }
-            }
-
-            if last_routed.is_some() || copied.is_none() {
-                containers.reconcile(&assigned);
-                if let Some(origin) = copied.take() {
-                    db.checkpoint().await;
-                    origin.confirm();
-                }
-            }
-        }
-        let changed = tokio::select! {
-            () = lease.wait_for_change(leased) => true,
-            changed = assignments.changed() => changed.is_ok(),
-            changed = changes.changed() => changed.is_ok(),
-            changed = unreachable_peers.changed() => changed.is_ok(),
-        };
-        if !changed {
-            return;
         }
     }
 }

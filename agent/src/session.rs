@@ -7,8 +7,10 @@ pub mod backoff;
 pub mod outgoing;
 pub mod protocol;
 mod reverse_tunnel;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,7 +21,7 @@ use api::dispatcher::{
     ManagerMessage, TaskReport,
 };
 use api::tables::AssignmentReceiver;
-use model::{Assignments, AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
+use model::{AssignmentsDiff, IpSubnet, NodeDescription, NodeId, NodeRole, TaskId, WireGuardEndpoint};
 use tokio::sync::{mpsc, watch};
 
 use crate::barrier::DescriptionBarrier;
@@ -32,6 +34,8 @@ use crate::{Error, Result, random};
 use backoff::Backoff;
 use protocol::{QUEUE_CAPACITY, await_handshake, send, send_heartbeats, session_error};
 pub use reverse_tunnel::ReverseTunnel;
+use updates::Part;
+pub use updates::{ManagerUpdates, MessageId, Source, Submitted};
 
 /// Status changes within this interval are batched into one message.
 const STATUS_DEBOUNCE: Duration = Duration::from_millis(2);
@@ -48,6 +52,8 @@ const SUBNET_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the first session waits for the node's network to be set up. It must not exceed the time that managers wait
 /// for a node.
 const NETWORK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the first session with the swarm waits for the project manager, if projects have routes.
+const PROJECTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a rejected clone reports to the managers that it still exists.
 const CLONE_REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -79,35 +85,10 @@ pub struct ClusterInfo {
     pub persists_secrets: bool,
 }
 
-/// The latest assignments received from the managers.
-#[derive(Debug, Clone)]
-pub struct ManagerUpdates {
-    /// The message that delivered the latest change.
-    pub message: MessageId,
-    /// The node ID to which the assignments were sent.
-    pub node: NodeId,
-    /// The complete set of assignments.
-    pub assignments: Arc<Assignments>,
-}
-
-impl ManagerUpdates {
-    /// Wraps the assignments that the previous daemon stored.
-    pub fn restored(node: NodeId, assignments: Assignments) -> Self {
-        Self { message: MessageId::default(), node, assignments: Arc::new(assignments) }
-    }
-}
-
-/// Identifies an assignments message from the managers.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct MessageId {
-    /// The session number, counted from the agent's start.
-    pub session: u64,
-    /// The message's sequence number within the session.
-    pub sequence: u64,
-}
-
 /// The state and dependencies of the agent's session loop.
+#[derive(Clone)]
 pub struct Session {
+    pub source: Source,
     /// This node's local ID, which it uses unless [`ManagerEndpoints::node`] is set.
     pub local_id: NodeId,
     /// The static part of the node's description.
@@ -136,18 +117,47 @@ pub struct Session {
     pub lease: Arc<crate::lease::Lease>,
     /// Publishes received assignments. Until the first full set arrives, it holds those stored by the previous daemon.
     pub assigned: watch::Sender<Option<ManagerUpdates>>,
-    /// The last assignments message that was passed to the network controller, and the sequence number of the apply
-    /// request that covers it.
-    pub submitted: watch::Receiver<(MessageId, u64)>,
+    pub submitted: watch::Receiver<Submitted>,
     pub networks: Arc<NetworkController>,
     pub proxy: Arc<ProxySupervisor>,
     /// Opens reverse tunnels through which managers call this node.
-    pub tunnel: ReverseTunnel,
+    pub tunnel: Arc<ReverseTunnel>,
     /// This node's WireGuard endpoint, which is part of its description.
     pub mesh: watch::Receiver<Option<WireGuardEndpoint>>,
 }
 
 impl Session {
+    /// Maintains a second session, with the project manager at `socket`, whenever the node is in a swarm.
+    pub async fn run_for_projects(self, socket: PathBuf) {
+        let endpoints = ManagerEndpoints::local(socket);
+        let mut membership = self.managers.clone();
+        // The project manager sees a standalone node, and must not answer for the swarm.
+        let projects = Self {
+            source: Source::Projects,
+            status: watch::Sender::default(),
+            barrier: Arc::new(DescriptionBarrier::new(membership.clone())),
+            ..self
+        };
+
+        let mut attempts = Backoff::default();
+        for session in 1.. {
+            if membership.wait_for(|now| now.identity.is_some()).await.is_err() {
+                return;
+            }
+
+            let mut receiver = AssignmentReceiver::default();
+            let left = async { membership.wait_for(|now| now.identity.is_none()).await.is_ok() };
+            tokio::select! {
+                biased;
+                true = left => continue,
+                ended = projects.connect_and_serve(session, &endpoints, &mut attempts, &mut receiver) => {
+                    tracing::debug!(?ended, "no session with the project manager; retrying");
+                }
+            }
+            tokio::time::sleep(attempts.failed(1, random::jitter())).await;
+        }
+    }
+
     /// Maintains a session, reconnecting as needed, until the agent shuts down.
     pub async fn run(self) {
         let mut attempts = Backoff::default();
@@ -202,12 +212,31 @@ impl Session {
 
     fn drop_cluster_tasks(&self, node: NodeId, reason: String) {
         self.status.send_modify(|status| status.error = Some(reason));
-        let kept = self.assigned.borrow().as_ref().map(|last| crate::worker::after_removal(&last.assignments));
-        self.assigned.send_replace(Some(ManagerUpdates::restored(node, kept.unwrap_or_default())));
+        let kept = crate::worker::after_removal(&self.last_assignments());
+        self.publish(node, Part::new(MessageId::default(), Arc::new(kept)));
     }
 
-    fn held_tasks(&self) -> Vec<api::held_task::HeldTask> {
-        let last = self.assigned.borrow().as_ref().map(|last| last.assignments.clone()).unwrap_or_default();
+    fn last_assignments(&self) -> Arc<model::Assignments> {
+        self.assigned.borrow().as_ref().map(|last| last.part(self.source).assignments.clone()).unwrap_or_default()
+    }
+
+    /// Replaces this session's part of the assignments.
+    fn publish(&self, node: NodeId, part: Part) {
+        let own = self.managers.borrow().node.unwrap_or(self.local_id);
+        let empty = || ManagerUpdates::restored(own, Default::default());
+        self.assigned.send_modify(|updates| updates.get_or_insert_with(empty).set(self.source, node, part));
+    }
+
+    /// Returns whether the session is with a swarm's manager. While the node joins or leaves, it may still be.
+    fn is_with_swarm(&self, connected: &ManagerEndpoints) -> bool {
+        self.source == Source::Primary && (connected.identity.is_some() || self.managers.borrow().identity.is_some())
+    }
+
+    fn held_tasks(&self, connected: &ManagerEndpoints) -> Vec<api::held_task::HeldTask> {
+        let mut last = self.assigned.borrow().as_ref().map(|last| last.assignments.clone()).unwrap_or_default();
+        if self.is_with_swarm(connected) {
+            last = crate::worker::with_projects(&last, &Arc::default(), self.local_id);
+        }
         let reports = self.containers.reports();
         api::held_task::report(&last, |id| reports.get(&id).is_some_and(|it| it.state == model::TaskState::Complete))
     }
@@ -226,6 +255,13 @@ impl Session {
             channel = managers.connect(failures, timeout).await.unwrap_or(channel);
         }
 
+        if self.is_with_swarm(managers) {
+            // The swarm's assignments reconfigure the proxy, which would drop the keys of the projects' hosts.
+            let has_keys =
+                |now: &Option<ManagerUpdates>| now.as_ref().is_none_or(|it| !it.has_stored_routes(Source::Projects));
+            let _ = tokio::time::timeout(PROJECTS_TIMEOUT, self.assigned.subscribe().wait_for(has_keys)).await;
+        }
+
         let (outgoing, messages) = mpsc::channel(QUEUE_CAPACITY);
         let mut mesh = self.mesh.clone();
         let subnets = self.subnets(BTreeMap::new()).await;
@@ -234,7 +270,8 @@ impl Session {
             NodeDescription { subnets, claims, ..self.current_description(managers, *mesh.borrow_and_update()) };
         let node = managers.node.unwrap_or(self.local_id);
         let digests = receiver.start_session();
-        let hello = protocol::hello(node, last_sent.clone(), digests, self.is_clone_of(node), self.held_tasks());
+        let hello =
+            protocol::hello(node, last_sent.clone(), digests, self.is_clone_of(node), self.held_tasks(managers));
         send(&outgoing, hello).await?;
         let mut incoming = match protocol::open(channel, messages, attempts).await {
             Ok(incoming) => incoming,
@@ -247,25 +284,34 @@ impl Session {
             status.removed = None;
             status.clone_of = None;
         });
-        tracing::info!(%node, "session with the manager opened");
+        tracing::info!(%node, source = ?self.source, "session with the manager opened");
         let call = |call: DialRequest| {
             // A session outlives the certificates that it was opened with.
             let tls = self.managers.borrow().tls.clone();
             self.tunnel.open(ManagerEndpoints { tls, ..managers.clone() }, failures, call);
         };
         tokio::select! {
-            done = self.receive((session, node), &mut incoming, &outgoing, receiver, &call) => done,
+            done = self.receive((session, managers), &mut incoming, &outgoing, receiver, &call) => done,
             done = self.acknowledge(session, &outgoing) => done,
             done = self.report(&outgoing) => done,
-            done = self.report_canaries(&outgoing) => done,
+            done = self.report_canaries(&outgoing), if self.source == Source::Primary => done,
             done = self.send_descriptions(managers, &outgoing, &mut mesh, last_sent) => done,
             done = send_heartbeats(&outgoing, period) => done,
         }
     }
 
     fn current_description(&self, connected: &ManagerEndpoints, mesh: Option<WireGuardEndpoint>) -> NodeDescription {
+        if self.source == Source::Projects {
+            return NodeDescription {
+                conditions: *self.conditions.borrow(),
+                port_conflicts: self.networks.port_conflicts(),
+                proxy: self.proxy.status(),
+                ..self.description.clone()
+            };
+        }
+
         // A node that has just left must not report an empty list of volumes to its former managers.
-        let is_standalone = connected.identity.is_none() && self.managers.borrow().identity.is_none();
+        let is_standalone = !self.is_with_swarm(connected);
         let (images, authority) = {
             let managers = self.managers.borrow();
             (managers.image_addr, managers.issuer_digest.clone())
@@ -374,12 +420,13 @@ impl Session {
 
     async fn receive(
         &self,
-        (session, node): (u64, NodeId),
+        (session, connected): (u64, &ManagerEndpoints),
         incoming: &mut tonic::Streaming<ManagerMessage>,
         outgoing: &mpsc::Sender<AgentMessage>,
         receiver: &mut AssignmentReceiver,
         call: &impl Fn(DialRequest),
     ) -> Result<()> {
+        let node = connected.node.unwrap_or(self.local_id);
         loop {
             let message = match incoming.message().await {
                 Ok(Some(ManagerMessage { message })) => message,
@@ -392,6 +439,8 @@ impl Session {
                     receiver.stage(tables)?;
                     continue;
                 }
+                // Only the swarm can say that no other node runs its singletons.
+                Some(FromManager::Lease(_)) if self.source == Source::Projects => continue,
                 Some(FromManager::Lease(Lease { heartbeat, duration })) => {
                     self.lease.renew(Duration::from_nanos(heartbeat.saturating_add(duration)));
                     continue;
@@ -416,8 +465,12 @@ impl Session {
             }
             let diff = message.diff.unwrap_or_default();
             let assignments = receiver.apply(node, AssignmentsDiff::try_from(diff)?, message.full)?;
-            let message = MessageId { session, sequence: message.sequence };
-            self.assigned.send_replace(Some(ManagerUpdates { message, node, assignments }));
+            let part = Part::new(MessageId { session, sequence: message.sequence }, assignments);
+            if self.source == Source::Projects || self.is_with_swarm(connected) {
+                self.publish(node, part);
+            } else {
+                self.assigned.send_replace(Some(ManagerUpdates::from_one_source(node, part)));
+            }
         }
     }
 
@@ -444,10 +497,15 @@ impl Session {
         let mut handed = self.submitted.clone();
         let mut last_sent = 0;
         loop {
-            let is_new = |(message, _): &(MessageId, u64)| message.session == session && message.sequence > last_sent;
-            let (MessageId { sequence, .. }, request) =
+            let is_new = |submitted: &Submitted| {
+                let message = submitted.message(self.source);
+                message.session == session && message.sequence > last_sent
+            };
+            let submitted =
                 *handed.wait_for(is_new).await.map_err(|_| Error::Session("the agent is shutting down".into()))?;
-            self.networks.wait_applied(request).await?;
+            let sequence = submitted.message(self.source).sequence;
+
+            self.networks.wait_applied(submitted.request).await?;
             self.proxy.wait_applied().await;
             send(outgoing, ToManager::Acknowledge(Acknowledge { sequence })).await?;
             last_sent = sequence;
@@ -506,7 +564,10 @@ async fn coalesced(changes: &mut watch::Receiver<u64>) -> std::result::Result<()
 /// the next session.
 async fn wait_for_manager_change(changes: &mut watch::Receiver<ManagerEndpoints>, before: &ManagerEndpoints) {
     let differs = |now: &ManagerEndpoints| {
-        now.socket != before.socket || now.node != before.node || now.is_removed != before.is_removed
+        now.socket != before.socket
+            || now.node != before.node
+            || now.is_removed != before.is_removed
+            || now.identity.is_some() != before.identity.is_some()
     };
     if changes.wait_for(differs).await.is_err() {
         std::future::pending::<()>().await;

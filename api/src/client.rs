@@ -265,7 +265,6 @@ const READ_ONLY_METHODS: &[&str] = &[
     "orca.control.v1.Control/ListSecrets",
     "orca.control.v1.Control/ListConfigs",
     "orca.control.v1.Control/ListClusterVolumes",
-    "orca.control.v1.Control/ListImports",
     "orca.control.v1.Control/ListUsers",
     "orca.control.v1.Control/WatchStack",
     "orca.control.v1.Control/WatchCluster",
@@ -314,6 +313,9 @@ pub const EXIT_CODE_KEY: &str = "orca-exit-code";
 /// The error that a worker returns for cluster management requests.
 pub const NOT_A_MANAGER: &str = "this node is not a manager: worker nodes can't be used to view or modify cluster state. Run this command on a manager (`orca info` lists them), select one with --context or --host, or promote this node from a manager";
 
+/// Metadata key that sends a request to the manager of the node's Compose projects instead of the swarm's (ADR 85).
+pub const PROJECTS_HEADER: &str = "orca-projects";
+
 /// An interceptor that can restrict a connection to read-only RPCs and route its calls to another node.
 #[derive(Debug, Clone, Default)]
 pub struct CallPolicy {
@@ -321,6 +323,8 @@ pub struct CallPolicy {
     pub read_only: bool,
     /// The node that should serve the calls, if it is not the connected node.
     pub node: Option<AsciiMetadataValue>,
+    /// Whether the calls carry [`PROJECTS_HEADER`].
+    pub for_projects: bool,
 }
 
 /// A channel with a [`CallPolicy`] applied.
@@ -330,6 +334,9 @@ impl Interceptor for CallPolicy {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(node) = &self.node {
             request.metadata_mut().insert(crate::tunnel::NODE_HEADER, node.clone());
+        }
+        if self.for_projects {
+            request.metadata_mut().insert(PROJECTS_HEADER, AsciiMetadataValue::from_static("true"));
         }
         if !self.read_only {
             return Ok(request);
@@ -396,12 +403,11 @@ mod tests {
             request.extensions_mut().insert(GrpcMethod::new(service, method));
             request
         };
-        let mut policy = CallPolicy { read_only: true, node: None };
+        let mut policy = CallPolicy { read_only: true, ..Default::default() };
         for (service, method) in [
             ("orca.control.v1.Control", "Plan"),
             ("orca.control.v1.Control", "ListSecrets"),
             ("orca.control.v1.Control", "ListConfigs"),
-            ("orca.control.v1.Control", "ListImports"),
             ("orca.daemon.v1.Daemon", "GetDaemon"),
             ("orca.daemon.v1.Daemon", "GetState"),
             ("orca.image.v1.Builder", "ListBuildCache"),

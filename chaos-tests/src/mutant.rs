@@ -117,8 +117,6 @@ pub enum Mutant {
     ReportsEarly,
     /// Removed services stop before the services that depend on them.
     IgnoresRemovalOrder,
-    /// Managers approve every import that a node requests. Only [`crate::imports`] detects this.
-    ApprovesImports,
     /// The reaper deletes secrets that only have a stack's label. Only [`crate::labelled_stack`] detects this.
     ReapsLabelledSecrets,
     /// An automatic rollback restores a host that another stack has taken. Only [`crate::hosts`] detects this.

@@ -172,15 +172,6 @@ fn revoked_and_expired_certificates_are_never_accepted() {
     assert!(failure.contains("is still accepted"), "{failure}");
 }
 
-#[test]
-fn unapproved_imports_never_change_the_state() {
-    let run = |seed, mutant| chaos_tests::imports::run(RunConfig { seed, nodes: None, mutant });
-    let outcomes = parallel_filter_map(20, |seed| Some(run(seed, None).unwrap_or_else(|failure| panic!("{failure}"))));
-    assert!(outcomes.iter().any(|outcome| outcome.imported > 1 && outcome.rejected > 1), "{outcomes:?}");
-    let failure = run(0, Some(Mutant::ApprovesImports)).unwrap_err();
-    assert!(failure.contains("imported projects imported-"), "{failure}");
-}
-
 /// `make sim-scale` measures the time and memory that this scenario takes.
 #[test]
 fn leader_starts_ten_thousand_tasks() {

@@ -8,10 +8,10 @@ use api::control::{ApplyStackRequest, PlanAction, Recreate};
 use api::node::Container;
 use compose_spec::Project;
 use model::compose_label::CONFIG_HASH;
-use model::{NetworkSpec, ServiceMode, ServiceSpec, Stack, Task, Timestamp, VolumeSpec};
+use model::{NetworkSpec, ServiceSpec, Stack, Task, Timestamp, VolumeSpec};
 
 use crate::deployment::Deployment;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::foreign::{Action, ForeignReplicas};
 use crate::graph::ServiceGraph;
 use crate::hooks::{Hooks, PendingImages};
@@ -103,13 +103,12 @@ pub async fn create<H: Hooks>(
     hooks.ensure_images(&service_keys(&stack)).await?;
     let lifecycle = Lifecycle { session, project: &app.project.name, timeout: options.recreate.timeout };
     let (mut view, mut containers) = ProjectState::with_containers(session, lifecycle.project).await?;
-    local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let volumes = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?;
     let mut foreign =
         ForeignReplicas::take_replaced(&mut containers, &stack, options.recreate.one_off, options.no_recreate)?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
-    leave_out_one_off(&mut stack, &view, options.recreate.one_off);
+    stack.services.retain(|spec| Some(spec.owner()) != options.recreate.one_off);
     if !options.recreate.volumes {
         inherited_mounts::apply(session, hooks, &mut stack, &view, &foreign).await?;
     }
@@ -191,13 +190,12 @@ pub async fn prepare<H: Hooks>(
     let NetworkChanges { missing: networks, diverged } = bind_to_node(session, &app, &mut stack, options).await?;
     let PendingImages { to_pull: pulled, to_build: built } = hooks.pending_images(&service_keys(&stack)).await?;
     let (view, mut containers) = ProjectState::with_containers(session, &stack.name).await?;
-    local_node::check_owns_project(session, &stack.name, &view).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let (recreated, implicit) = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?.dry_run();
     let foreign =
         ForeignReplicas::take_replaced(&mut containers, &stack, options.recreate.one_off, options.no_recreate)?;
     let stale = options.stale_containers(hooks, &stack, &containers).await?;
-    leave_out_one_off(&mut stack, &view, options.recreate.one_off);
+    stack.services.retain(|spec| Some(spec.owner()) != options.recreate.one_off);
     if !options.recreate.volumes {
         inherited_mounts::apply(session, hooks, &mut stack, &view, &foreign).await?;
     }
@@ -226,8 +224,8 @@ async fn bind_to_node(
     stack: &mut Stack,
     options: &CreateOptions<'_>,
 ) -> Result<NetworkChanges> {
-    // On a worker, fail before any image is pulled or built.
-    StateWatch::open(session, &stack.name).await.map_err(Error::explain_worker)?;
+    // If the name is that of a stack, fail before anything else.
+    StateWatch::open(session, &stack.name).await?.next().await?.check_not_a_stack(&stack.name)?;
     name_conflict::check(session, app.project, app.is_remote).await?;
     local_node::pin(session, stack).await?;
     stack.networks.extend(app.unused_networks.iter().cloned());
@@ -241,18 +239,6 @@ async fn bind_to_node(
 
 fn service_keys(stack: &Stack) -> BTreeSet<&str> {
     stack.services.iter().map(|service| service.key()).collect()
-}
-
-/// Removes the service of a one-off container from the stack. The managers keep an overlay network only while a service
-/// uses it, so if the stack has such networks and the service has no containers, it stays with zero replicas.
-fn leave_out_one_off(stack: &mut Stack, view: &ProjectState, one_off: Option<&str>) {
-    let Some(key) = one_off else { return };
-    let holds_networks = !stack.networks.is_empty() && view.service(key).is_none_or(|it| !it.wants_containers());
-    stack.services.retain(|spec| spec.owner() != key || holds_networks && spec.key() == key);
-    for spec in stack.services.iter_mut().filter(|spec| spec.key() == key) {
-        (spec.mode, spec.schedule) = (ServiceMode::Replicated { replicas: 0 }, None);
-        spec.routes = view.service(key).map(|it| it.spec.routes.clone()).unwrap_or_default();
-    }
 }
 
 /// Returns the outdated containers that scaling a service down removes. As in Compose, they go before the containers

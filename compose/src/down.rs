@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use api::control::plan_request::Change;
 use api::control::{ControlTasksRequest, IntentAction, RemoveStackRequest};
-use api::network::RemoveRequest;
 use api::node::{
     Container, ListVolumesRequest, RemoveContainerRequest, RemoveImageRequest, RemoveVolumeRequest,
     StopContainerRequest, WaitCondition, WaitContainerRequest,
@@ -22,7 +21,7 @@ use crate::plan::DryRunStep;
 use crate::progress::{Baseline, Progress};
 use crate::session::Session;
 use crate::state::ProjectState;
-use crate::{containers, dry_run};
+use crate::{containers, dry_run, networks};
 
 /// How long to wait for a stopped container to be removed. Deleting its files can be slow.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,7 +33,7 @@ pub struct Data {
     pub anonymous_volumes: Vec<String>,
     pub named_volumes: Vec<String>,
     pub images: BTreeSet<String>,
-    /// The local networks, as returned by [`of_project`](crate::networks::of_project).
+    /// The networks, as returned by [`of_project`](crate::networks::of_project).
     pub networks: Vec<String>,
 }
 
@@ -43,8 +42,7 @@ impl Data {
     pub async fn remove(self, session: &Session) -> Result<()> {
         for network in self.networks {
             session.reporter().working("Network", &network, "Removing");
-            let request = RemoveRequest { network: network.clone(), force: false };
-            report_removal(session, "Network", &network, session.networks().remove_network(request).await.map(drop))?;
+            report_removal(session, "Network", &network, networks::remove_one(session, &network, false).await)?;
         }
         remove_anonymous(session, self.anonymous_volumes).await?;
         for volume in self.named_volumes {

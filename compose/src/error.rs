@@ -18,21 +18,11 @@ pub enum Error {
     /// The daemon reported a malformed ID for its own node.
     #[error("the daemon cannot report its node ID: {0}")]
     NodeId(#[source] model::ParseIdError),
-    /// The project's name is in use on the node with this hostname.
-    #[error(
-        "project {project} runs on node {node}: run the command there, choose another name with -p NAME, or remove the project with `orca down -p {project}`"
-    )]
-    OtherNode { project: String, node: String },
     /// The project's name belongs to a stack.
     #[error(
         "{0} is a stack, not a Compose project: choose another name with -p NAME, or remove it with `orca stack rm {0}`"
     )]
     Stack(String),
-    /// The daemon is a swarm worker.
-    #[error(
-        "cannot manage a Compose project here: this node is not a manager, and only managers store projects. Promote it with `orca node promote`, or run `orca stack deploy` on a manager with a placement constraint for this node"
-    )]
-    Worker,
     /// The node's preflight checks found these problems.
     #[error("{}", .0.join("\n"))]
     Preflight(Vec<String>),
@@ -46,14 +36,6 @@ pub enum Error {
 pub const DETACHED_NOTICE: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
 
 impl Error {
-    /// Replaces a worker's rejection, whose advice to use a manager would run the project on another machine.
-    pub(crate) fn explain_worker(self) -> Self {
-        match self {
-            Self::Request(status) if status.message() == api::client::NOT_A_MANAGER => Self::Worker,
-            other => other,
-        }
-    }
-
     /// Adds a notice to a connection error, saying that the operation continues in the background. Other errors are
     /// returned unchanged.
     pub fn with_detached_notice(self) -> Self {

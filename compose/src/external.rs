@@ -16,20 +16,17 @@ use crate::session::Session;
 /// # Errors
 /// Returns [`Error::Preflight`] with the file, line and key of each missing object.
 pub async fn check(session: &Session, project: &Project, stack: &Stack, start: bool) -> Result<()> {
-    let mut problems = missing_networks(session, project, stack).await?;
+    let mut problems = missing_networks(project, stack);
     problems.extend(missing_files(session, project, stack).await?);
     problems.extend(missing_containers(session, project, stack, start).await?);
     problems.dedup();
     if problems.is_empty() { Ok(()) } else { Err(Error::Preflight(problems)) }
 }
 
-async fn missing_networks(session: &Session, project: &Project, stack: &Stack) -> Result<Vec<String>> {
-    if stack.external_networks.is_empty() {
-        return Ok(Vec::new());
-    }
-    let existing: Vec<String> = session.control().networks().await?.into_iter().map(|it| it.spec.name).collect();
+/// Describes the external networks that the node does not have, or to which containers may not attach.
+fn missing_networks(project: &Project, stack: &Stack) -> Vec<String> {
     let describe = |name: &String| {
-        let hint = "create it with `orca network create`";
+        let hint = "create it with `orca network create`, and with --attachable if it is an overlay network";
         if let Some(service) = project.services().find(|service| service.text("network_mode") == Some(name.as_str())) {
             return at_attribute(
                 project,
@@ -42,7 +39,7 @@ async fn missing_networks(session: &Session, project: &Project, stack: &Stack) -
         let reason = format!("network {name} declared as external, but could not be found; {hint}");
         at_resource(project, ResourceKind::Network, name, &reason)
     };
-    Ok(stack.external_networks.iter().filter(|name| !existing.contains(name)).map(describe).collect())
+    stack.external_networks.iter().map(describe).collect()
 }
 
 async fn missing_files(session: &Session, project: &Project, stack: &Stack) -> Result<Vec<String>> {
@@ -50,21 +47,39 @@ async fn missing_files(session: &Session, project: &Project, stack: &Stack) -> R
     let mut secrets: Vec<&String> = containers().flat_map(|it| &it.secrets).map(|file| &file.secret).collect();
     secrets.extend(stack.services.iter().flat_map(ServiceSpec::route_secrets));
     secrets.retain(|name| stack.secrets.iter().all(|own| own.name != **name));
-    if !secrets.is_empty() {
-        let existing = session.control().list_secrets(ListSecretsRequest {}).await?.into_inner().secrets;
-        secrets.retain(|name| existing.iter().flat_map(|it| &it.spec).all(|spec| spec.name != **name));
-    }
     let mut configs: Vec<&String> = containers().flat_map(|it| &it.configs).map(|file| &file.config).collect();
     configs.retain(|name| stack.configs.iter().all(|own| own.name != **name));
-    if !configs.is_empty() {
-        let existing = session.control().list_configs(ListConfigsRequest {}).await?.into_inner().configs;
-        configs.retain(|name| existing.iter().flat_map(|it| &it.spec).all(|spec| spec.name != **name));
+
+    // The swarm is asked only for those of which the node has no copy.
+    for mut control in [session.control(), session.swarm_control()] {
+        if !secrets.is_empty() {
+            let existing = unless_worker(control.list_secrets(ListSecretsRequest {}).await)?.secrets;
+            secrets.retain(|name| existing.iter().flat_map(|it| &it.spec).all(|spec| spec.name != **name));
+        }
+        if !configs.is_empty() {
+            let existing = unless_worker(control.list_configs(ListConfigsRequest {}).await)?.configs;
+            configs.retain(|name| existing.iter().flat_map(|it| &it.spec).all(|spec| spec.name != **name));
+        }
     }
+
     let describe = |kind, noun: &str, name: &str| {
-        at_resource(project, kind, name, &format!("no such {noun}: {name}; create it with `orca {noun} create`"))
+        at_resource(
+            project,
+            kind,
+            name,
+            &format!("no such {noun}: {name}; create it with `orca {noun} create` (on a swarm worker, use a file)"),
+        )
     };
     let secrets = secrets.into_iter().map(|name| describe(ResourceKind::Secret, "secret", name));
     Ok(secrets.chain(configs.into_iter().map(|name| describe(ResourceKind::Config, "config", name))).collect())
+}
+
+/// Returns an empty list on a worker, which may not read the swarm's objects.
+fn unless_worker<T: Default>(reply: Result<tonic::Response<T>, tonic::Status>) -> Result<T> {
+    match reply {
+        Err(status) if status.code() == Code::FailedPrecondition => Ok(T::default()),
+        reply => Ok(reply?.into_inner()),
+    }
 }
 
 async fn missing_containers(session: &Session, project: &Project, stack: &Stack, start: bool) -> Result<Vec<String>> {

@@ -1,16 +1,19 @@
-//! Creates and removes the local networks of a project.
+//! Creates and removes the networks of a project.
 //!
-//! As in Docker, they are ordinary networks of the node that carry the project's labels. The managers know only a
-//! project's overlay networks (ADR 52).
+//! As in Docker, they are ordinary networks that carry the project's labels: local ones (ADR 52), or attachable overlay
+//! networks of the swarm. The node resolves their names, and the project's manager knows none of them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use api::control::{CreateNetworkRequest, RemoveNetworkRequest};
 use api::network::{CreateRequest, ListRequest, Network, RemoveRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
 use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{IpSubnet, NetworkMode, NetworkSpec, Stack, Task};
+use tonic::Status;
 
 use crate::containers;
 use crate::error::{Error, Result};
@@ -20,7 +23,13 @@ use crate::progress::Progress;
 use crate::session::Session;
 use crate::state::ProjectState;
 
-/// The local networks that must be created before a project's containers can start.
+const OVERLAY: &str = "overlay";
+/// How long to wait for the list of the swarm's networks. Projects must also work without a leader.
+const SWARM_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a change to an overlay network may take to reach the node.
+const OVERLAY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The networks that must be created before a project's containers can start.
 #[derive(Debug, Default)]
 pub struct NetworkChanges {
     /// The networks that do not exist.
@@ -29,8 +38,8 @@ pub struct NetworkChanges {
     pub diverged: Vec<NetworkSpec>,
 }
 
-/// Takes the local networks out of `stack`, and marks the attachments to them and to external local networks. Changes
-/// nothing on the node.
+/// Takes the networks out of `stack`, except for the external ones that the node lacks, and marks the attachments to
+/// them as local. Changes nothing on the node.
 ///
 /// # Errors
 /// Fails if a static address is outside the subnets of an external local network.
@@ -39,30 +48,49 @@ pub async fn resolve(session: &Session, project: &Project, stack: &mut Stack) ->
     if stack.networks.is_empty() && stack.external_networks.is_empty() {
         return Ok(changes);
     }
-    let existing = list(session).await?;
+    let mut existing = list(session).await?;
+    // A local network hides one of the swarm that has the same name.
+    existing.sort_by_key(|(_, on)| on.stack.is_some());
     let find = |name: &str| existing.iter().find(|(network, _)| network.name == name);
-    let (overlays, declared): (Vec<_>, Vec<_>) = stack.networks.drain(..).partition(|spec| spec.driver == "overlay");
-    stack.networks = overlays;
-    let is_local = |name: &String| find(name).is_some_and(|(it, on)| on.stack.is_none() && !it.pools.is_empty());
+    let declared = std::mem::take(&mut stack.networks);
+    let is_local = |name: &String| {
+        find(name).is_some_and(|(it, on)| (on.stack.is_none() || it.attachable) && !it.pools.is_empty())
+    };
     let (mut local, shared): (Vec<_>, Vec<_>) = stack.external_networks.drain(..).partition(is_local);
     stack.external_networks = shared;
     for (network, _) in local.iter().filter_map(|name| find(name)) {
         check_addresses(project, stack, network)?;
     }
-    for spec in declared {
+    for mut spec in declared {
+        // A single node needs no overlay.
+        if spec.driver == OVERLAY && !session.is_in_swarm().await? {
+            spec.driver.clear();
+        }
+
         let name = spec.name.clone();
         let differs = |hash: &String| spec.labels.get(CONFIG_HASH) != Some(hash);
         match find(&name) {
+            None if spec.driver == OVERLAY && !spec.attachable => {
+                let reason = "the containers of a project can join an overlay network only if it is attachable";
+                return Err(Error::Preflight(vec![at_resource(project, ResourceKind::Network, &name, reason)]));
+            }
             None => changes.missing.push(spec),
+            Some((found, on)) if on.stack.is_some() && !found.attachable => {
+                let reason = format!("the swarm has a network {name} that is not attachable; choose another name");
+                return Err(Error::Preflight(vec![at_resource(project, ResourceKind::Network, &name, &reason)]));
+            }
+            // Replacing a network with an overlay could fail halfway, because it needs the managers.
+            Some((_, on)) if spec.driver == OVERLAY => {
+                if on.stack.is_none() {
+                    let advice = "run `orca down` and `orca up` to make it an overlay network";
+                    session.reporter().warn(&format!("network {name} exists only on this node; {advice}"));
+                }
+            }
             Some((found, on)) if on.stack.is_some() || found.labels.get(PROJECT) != Some(&stack.name) => {
                 session.reporter().warn(&format!(
                     "a network with name {name} exists but was not created for project {:?}; set `external: true` to use an existing network",
                     stack.name
                 ));
-                if on.stack.is_some() {
-                    stack.external_networks.push(name);
-                    continue;
-                }
             }
             Some((found, _)) if found.labels.get(CONFIG_HASH).is_some_and(differs) => changes.diverged.push(spec),
             Some(_) => {}
@@ -143,14 +171,12 @@ pub async fn create(session: &Session, file: Option<&Project>, mut specs: Vec<Ne
     }
     // A subnet that is chosen for one network must not be one that a later network declares.
     specs.sort_by_key(|spec| !spec.subnets.iter().any(IpSubnet::is_ipv4));
-    let cluster_subnets = cluster_subnets(session).await?;
+    let cluster_subnets = cluster_subnets(session).await;
     for spec in specs {
         let name = spec.name.clone();
-        let request = CreateRequest { cluster_subnets: cluster_subnets.clone(), ..spec.into() };
         session.reporter().working("Network", &name, "Creating");
-        match session.networks().create_network(request).await {
-            Ok(reply) => {
-                reply.into_inner().warnings.iter().for_each(|warning| session.reporter().warn(warning));
+        match create_one(session, spec, &cluster_subnets).await {
+            Ok(()) => {
                 session.reporter().done("Network", &name, "Created");
                 created.push(name);
             }
@@ -167,6 +193,50 @@ pub async fn create(session: &Session, file: Option<&Project>, mut specs: Vec<Ne
     Ok(created)
 }
 
+async fn create_one(session: &Session, spec: NetworkSpec, taken: &BTreeMap<String, String>) -> Result<(), Status> {
+    if spec.driver == OVERLAY {
+        let name = spec.name.clone();
+        let request = CreateNetworkRequest { spec: Some(NetworkSpec { stack: None, ..spec }.into()) };
+        session.swarm_control().create_network(request).await?;
+        return wait_for_overlay(session, &name, true).await;
+    }
+
+    let reply =
+        session.networks().create_network(CreateRequest { cluster_subnets: taken.clone(), ..spec.into() }).await?;
+    reply.into_inner().warnings.iter().for_each(|warning| session.reporter().warn(warning));
+    Ok(())
+}
+
+/// Removes a local or an overlay network. With `force`, stopped containers do not keep a local one.
+pub(crate) async fn remove_one(session: &Session, name: &str, force: bool) -> Result<(), Status> {
+    let named = list(session).await?.into_iter().filter(|(network, _)| network.name == name);
+    let Some((overlay, _)) = named.min_by_key(|(_, on)| on.stack.is_some()).filter(|(_, on)| on.stack.is_some()) else {
+        return session.networks().remove_network(RemoveRequest { network: name.to_owned(), force }).await.map(drop);
+    };
+
+    session.swarm_control().remove_network(RemoveNetworkRequest { network: overlay.id, wait: true }).await?;
+    wait_for_overlay(session, name, false).await
+}
+
+async fn wait_for_overlay(session: &Session, name: &str, exists: bool) -> Result<(), Status> {
+    let deadline = tokio::time::Instant::now() + OVERLAY_TIMEOUT;
+    while list(session).await?.iter().any(|(network, _)| network.name == name) != exists {
+        if tokio::time::Instant::now() > deadline {
+            return Err(Status::unavailable(format!(
+                "the change to network {name} has not reached this node; try again"
+            )));
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    Ok(())
+}
+
+/// Returns the swarm's networks, or none if the managers cannot be asked.
+async fn swarm_networks(session: &Session) -> Vec<model::Network> {
+    let listed = tokio::time::timeout(SWARM_TIMEOUT, session.swarm_control().networks()).await;
+    listed.ok().and_then(Result::ok).unwrap_or_default()
+}
+
 /// Removes networks that were created for a change that then failed. A network that cannot be removed stays.
 pub async fn discard(session: &Session, names: Vec<String>) {
     for name in names {
@@ -177,15 +247,15 @@ pub async fn discard(session: &Session, names: Vec<String>) {
 }
 
 /// Returns the names of the cluster's networks by subnet.
-async fn cluster_subnets(session: &Session) -> Result<BTreeMap<String, String>> {
-    let networks = session.control().networks().await?;
+async fn cluster_subnets(session: &Session) -> BTreeMap<String, String> {
+    let networks = swarm_networks(session).await;
     let mut subnets = BTreeMap::new();
     for network in networks {
         // No node routes the subnet of the managers' `bridge`, because each has its own network of that name.
         let routed = network.subnets.iter().filter(|_| network.spec.name != "bridge");
         subnets.extend(routed.map(|subnet| (subnet.to_string(), network.spec.name.clone())));
     }
-    Ok(subnets)
+    subnets
 }
 
 async fn remove_diverged(lifecycle: Lifecycle<'_>, name: &str) -> Result<()> {
@@ -198,12 +268,12 @@ async fn remove_diverged(lifecycle: Lifecycle<'_>, name: &str) -> Result<()> {
 }
 
 async fn remove(session: &Session, name: &str) -> Result<()> {
-    session.networks().remove_network(RemoveRequest { network: name.to_owned(), force: true }).await?;
+    remove_one(session, name, true).await?;
     session.reporter().done("Network", name, "Removed");
     Ok(())
 }
 
-/// Returns the names of the local networks that were created for a project, except those that its Compose `file` now
+/// Returns the names of the networks that were created for a project, except those that its Compose `file` now
 /// declares as external.
 pub async fn of_project(session: &Session, project: &str, file: Option<&Project>) -> Result<Vec<String>> {
     let declared = file.into_iter().flat_map(|file| &file.networks);
@@ -211,13 +281,21 @@ pub async fn of_project(session: &Session, project: &str, file: Option<&Project>
         .filter(|(_, node)| node.get("external").and_then(|flag| flag.as_bool()) == Some(true))
         .map(|(key, node)| node.get("name").and_then(|name| name.as_str()).unwrap_or(key))
         .collect();
-    let networks = list(session).await?.into_iter().map(|(network, _)| network);
-    let own = networks.filter(|network| network.labels.get(PROJECT).is_some_and(|owner| owner == project));
-    Ok(own.map(|network| network.name).filter(|name| !external.contains(&name.as_str())).collect())
+
+    let (overlays, local): (Vec<_>, Vec<_>) = list(session).await?.into_iter().partition(|(_, on)| on.stack.is_some());
+    let mut networks = Vec::from_iter(local.into_iter().map(|(network, _)| (network.name, network.labels)));
+    // Only the managers know the labels of an overlay network.
+    if overlays.iter().any(|(network, _)| network.attachable) {
+        let unowned = swarm_networks(session).await.into_iter().filter(|network| network.spec.stack.is_none());
+        networks.extend(unowned.map(|network| (network.spec.name, network.spec.labels)));
+    }
+
+    let own = networks.into_iter().filter(|(_, labels)| labels.get(PROJECT).is_some_and(|owner| owner == project));
+    Ok(own.map(|(name, _)| name).filter(|name| !external.contains(&name.as_str())).collect())
 }
 
 /// Returns the node's networks, each as its settings and the rest of its description.
-async fn list(session: &Session) -> Result<Vec<(LocalNetwork, Network)>> {
+async fn list(session: &Session) -> Result<Vec<(LocalNetwork, Network)>, Status> {
     let networks = session.networks().list_networks(ListRequest {}).await?.into_inner().networks;
     Ok(networks.into_iter().filter_map(|mut network| Some((network.network.take()?, network))).collect())
 }

@@ -44,6 +44,15 @@ impl Session {
         self.connection.control.clone()
     }
 
+    /// Returns the API of the swarm's managers, even in the session of a project.
+    pub(crate) fn swarm_control(&self) -> ControlClient<PolicyChannel> {
+        self.connection.for_swarm().control
+    }
+
+    pub(crate) async fn is_in_swarm(&self) -> Result<bool, tonic::Status> {
+        self.connection.is_in_swarm().await
+    }
+
     pub(crate) fn networks(&self) -> NetworksClient<PolicyChannel> {
         self.connection.networks.clone()
     }

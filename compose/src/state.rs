@@ -80,16 +80,20 @@ impl ProjectState {
     /// Returns [`Error::Stack`] if the name is that of a stack, which Compose commands must not change.
     pub async fn with_containers(session: &Session, project: &str) -> Result<(Self, Vec<Container>)> {
         let (view, containers) = Self::read(session, project).await?;
-        if view.services.iter().any(|service| service.spec.uses_rolling_updates() && !service.removing) {
+        view.check_not_a_stack(project)?;
+        Ok((view, containers))
+    }
+
+    pub(crate) fn check_not_a_stack(&self, project: &str) -> Result<()> {
+        if self.services.iter().any(|service| service.spec.uses_rolling_updates() && !service.removing) {
             return Err(Error::Stack(project.to_owned()));
         }
-        Ok((view, containers))
+        Ok(())
     }
 
     async fn read(session: &Session, project: &str) -> Result<(Self, Vec<Container>)> {
         let (mut watch, containers) =
-            tokio::try_join!(StateWatch::open(session, project), containers::list(session, project, &[], true))
-                .map_err(Error::explain_worker)?;
+            tokio::try_join!(StateWatch::open(session, project), containers::list(session, project, &[], true))?;
         let mut view = watch.next().await?;
         let deadline = tokio::time::Instant::now() + REPORT_TIMEOUT;
         while view.lags_behind(&containers) {

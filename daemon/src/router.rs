@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use api::client::NOT_A_MANAGER;
+use api::client::{NOT_A_MANAGER, PROJECTS_HEADER};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use manager::middleware::{self, Actor, AuthProxyLayer};
@@ -43,6 +43,7 @@ fn is_manager_path(path: &str) -> bool {
 pub struct Router {
     manager: watch::Receiver<Option<AuthProxyLayer>>,
     locked: watch::Receiver<bool>,
+    projects: Option<watch::Receiver<Option<AuthProxyLayer>>>,
     node_services: Option<Routes>,
     audit: Recorder,
     calls: Quota,
@@ -51,7 +52,14 @@ pub struct Router {
 impl Router {
     /// Creates a router that serves only the manager's API, for agents and other managers.
     pub fn manager_only(manager: watch::Receiver<Option<AuthProxyLayer>>, locked: watch::Receiver<bool>) -> Self {
-        Self { manager, locked, node_services: None, audit: Recorder::default(), calls: Quota::for_calls() }
+        Self {
+            manager,
+            locked,
+            projects: None,
+            node_services: None,
+            audit: Recorder::default(),
+            calls: Quota::for_calls(),
+        }
     }
 
     /// Creates a router that serves the manager's API and `services`, for CLI clients.
@@ -61,7 +69,12 @@ impl Router {
         services: Routes,
         audit: Recorder,
     ) -> Self {
-        Self { manager, locked, node_services: Some(services), audit, calls: Quota::for_calls() }
+        Self { manager, locked, projects: None, node_services: Some(services), audit, calls: Quota::for_calls() }
+    }
+
+    /// Sends the requests for Compose projects to `projects`, while that manager is running.
+    pub fn with_projects(self, projects: watch::Receiver<Option<AuthProxyLayer>>) -> Self {
+        Self { projects: Some(projects), ..self }
     }
 
     /// Checks that a client may use an Engine API route for the object `name`.
@@ -69,11 +82,22 @@ impl Router {
         policy::authorize_route(&self.audit, principal, route, name)
     }
 
-    async fn serve_client(self, principal: Principal, request: Request<Body>) -> Response<Body> {
+    async fn serve_client(mut self, mut principal: Principal, request: Request<Body>) -> Response<Body> {
         let call = match (principal.role != Role::Admin).then(|| self.calls.admit(principal.clone())) {
             Some(None) => return Status::resource_exhausted(TOO_MANY_CALLS).into_http(),
             call => call.flatten(),
         };
+
+        if request.headers().contains_key(PROJECTS_HEADER)
+            && let Some(projects) = self.projects.take().filter(|projects| projects.borrow().is_some())
+        {
+            self.manager = projects;
+            // A deployer's stacks are in the swarm. A project with the same name is not one of them.
+            if principal.role == Role::Deployer {
+                principal = Principal::new(principal.name, Role::Viewer);
+            }
+        }
+
         let audit = self.audit.clone();
         let response = policy::enforce(&audit, principal, request, |request| self.route(request)).await;
         let Some(call) = call else { return response };

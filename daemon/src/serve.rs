@@ -127,11 +127,12 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
         channels,
         images: agent.peer_image_server(),
         volumes: agent.volume_mover(),
+        networks: Arc::clone(&agent.node().networks),
         addresses,
         feature_level,
     })
     .await?;
-    tokio::spawn(cluster.protect_ports(Arc::clone(&agent.node().networks), listening));
+    tokio::spawn(cluster.protect_ports(listening));
     let _monitoring = crate::conditions::spawn(&agent, cluster.clone(), &data_dir, auto_prune);
     if let Some(address) = metrics {
         Metrics::new(Arc::clone(agent.node()), data_dir.clone(), cluster.clone()).serve(address).await?;
@@ -140,6 +141,10 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     let dispatcher = Server::builder().layer(cluster.manager_layer()).add_routes(Routes::default());
     let incoming = UnixListenerStream::new(listen(&manager_socket, Access::Root)?);
     servers.spawn("serve its agent", dispatcher.serve_with_incoming_shutdown(incoming, servers.stopped()));
+
+    let projects = Server::builder().layer(cluster.projects_layer()).add_routes(Routes::default());
+    let incoming = UnixListenerStream::new(listen(&run_dir.join(agent::managers::PROJECTS_SOCKET), Access::Root)?);
+    servers.spawn("serve its agent", projects.serve_with_incoming_shutdown(incoming, servers.stopped()));
 
     if has_demo {
         let (images, program) = (Arc::clone(&agent.node().images), program.clone());

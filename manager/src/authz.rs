@@ -46,7 +46,6 @@ pub enum Caller {
 
 const ISSUE_CERTIFICATE: &str = "/orca.swarm.v1.Membership/IssueNodeCertificate";
 const JOIN_RAFT: &str = "/orca.swarm.v1.Membership/JoinRaft";
-pub(crate) const IMPORT: &str = "/orca.swarm.v1.Membership/Import";
 const LEAVE_CLUSTER: &str = "/orca.swarm.v1.Membership/LeaveCluster";
 const SESSION: &str = "/orca.dispatcher.v1.Dispatcher/Session";
 const TUNNEL: &str = "/orca.dispatcher.v1.Dispatcher/Tunnel";
@@ -84,10 +83,9 @@ pub fn is_long_lived(path: &str) -> bool {
 }
 
 /// Returns the largest request body that `caller` may send to the unary call `path`, in bytes.
-pub fn request_max(path: &str, caller: Caller) -> usize {
+pub fn request_max(caller: Caller) -> usize {
     match caller {
         Caller::Local | Caller::Node { role: NodeRole::Manager, .. } => api::client::MESSAGE_MAX,
-        Caller::Node { .. } if path == IMPORT => api::client::MESSAGE_MAX,
         Caller::Node { .. } | Caller::Anonymous => 64 << 10,
     }
 }
@@ -97,7 +95,6 @@ pub fn concurrency_max(path: &str) -> usize {
     match path {
         // One tunnel for each call that the leader may have open to the node.
         TUNNEL => 64,
-        IMPORT => 2,
         _ => 8,
     }
 }
@@ -193,10 +190,10 @@ pub fn check(path: &str, caller: Caller) -> Result<(), Denial> {
         Caller::Local => !path.starts_with(RAFT),
         Caller::Anonymous => path == ISSUE_CERTIFICATE,
         Caller::Node { role: NodeRole::Worker, .. } => {
-            [ISSUE_CERTIFICATE, IMPORT, LEAVE_CLUSTER, SESSION, TUNNEL].contains(&path)
+            [ISSUE_CERTIFICATE, LEAVE_CLUSTER, SESSION, TUNNEL].contains(&path)
         }
         Caller::Node { role: NodeRole::Manager, .. } => {
-            [ISSUE_CERTIFICATE, IMPORT, LEAVE_CLUSTER, SESSION, TUNNEL, JOIN_RAFT].contains(&path)
+            [ISSUE_CERTIFICATE, LEAVE_CLUSTER, SESSION, TUNNEL, JOIN_RAFT].contains(&path)
                 || path.starts_with(RAFT)
                 || path.starts_with(CONTROL)
         }

@@ -114,7 +114,6 @@ fn apply_error_code(refusal: &ApplyError) -> Code {
         | ApplyError::InvalidDesiredState { .. } => Code::InvalidArgument,
         ApplyError::KeyMismatch { .. } | ApplyError::DuplicateMeshKey { .. } => Code::AlreadyExists,
         ApplyError::NotInSwarm
-        | ApplyError::ImportNotApproved { .. }
         | ApplyError::CannotRun { .. }
         | ApplyError::ClusterFull { .. }
         | ApplyError::NoRelease { .. }

@@ -9,7 +9,8 @@ use api::control::control_server::ControlServer;
 use api::dispatcher::dispatcher_server::DispatcherServer;
 use api::swarm::membership_server::MembershipServer;
 use api::swarm::raft_server::RaftServer;
-use model::{ClusterId, ClusterSpec, NodeId, NodeRole, RootCa, UnlockKey};
+use model::proxy::ProxyPorts;
+use model::{ClusterId, ClusterSpec, Firewall, FirewallMatch, FirewallRule, NodeId, NodeRole, RootCa, UnlockKey};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -21,10 +22,9 @@ use crate::ca;
 use crate::autolock::Autolock;
 use crate::ca::external::OptionalSigner;
 use crate::certificates;
-use crate::control::ControlApi;
+use crate::control::{ControlApi, SwarmStore};
 use crate::dispatcher::{AckTracker, DispatcherApi};
 use crate::error::Error;
-use crate::import::PendingImports;
 use crate::leader::{self, NodeMonitor};
 use crate::membership::MembershipApi;
 use crate::middleware::AuthProxyLayer;
@@ -65,7 +65,7 @@ pub struct Manager {
     acks: Arc<AckTracker>,
     leader: Mutex<Option<JoinHandle<()>>>,
     autolock: Autolock,
-    imports: Arc<PendingImports>,
+    swarm: SwarmStore,
     signers: OptionalSigner,
 }
 
@@ -95,7 +95,7 @@ impl Manager {
             acks,
             leader: Mutex::new(Some(leader)),
             autolock,
-            imports: Arc::default(),
+            swarm: Arc::default(),
             signers,
         };
         // A swarm member does not wait: there may be no leader yet, and the node must serve requests regardless.
@@ -200,7 +200,7 @@ impl Manager {
             self.nodes.clone(),
             self.acks.clone(),
             self.signers.clone(),
-            self.imports.clone(),
+            self.swarm.clone(),
         ))
         .max_decoding_message_size(MESSAGE_MAX)
     }
@@ -214,8 +214,7 @@ impl Manager {
 
     /// Returns all gRPC services for nodes, other managers and local commands, behind the authorization middleware.
     pub fn authorized_services(&self) -> AuthProxyLayer {
-        let membership =
-            MembershipServer::new(MembershipApi::new(self.store.clone(), self.signers.clone(), self.imports.clone()));
+        let membership = MembershipServer::new(MembershipApi::new(self.store.clone(), self.signers.clone()));
         let membership = membership.max_decoding_message_size(MESSAGE_MAX);
         let raft = RaftServer::new(self.store.raft().service()).max_decoding_message_size(MESSAGE_MAX);
         let services = Routes::new(self.control_service()).add_service(self.dispatcher_service());
@@ -254,6 +253,39 @@ impl Manager {
             init.address_pools = allocator::default_pools();
         }
         self.store.propose(vec![Command::InitSwarm(Box::new(init))]).await.map(|_| ())
+    }
+
+    /// Sets the swarm manager whose secrets and configs the projects of this project manager may use.
+    pub fn set_swarm_manager(&self, swarm: Option<&Self>) {
+        *self.swarm.lock() = swarm.map(|manager| manager.store.clone());
+    }
+
+    /// Records in a project manager the swarm's settings for this node. They still apply to the projects after the node
+    /// has left the swarm.
+    ///
+    /// # Errors
+    /// Fails if a change is rejected or cannot be committed.
+    pub async fn inherit_settings(&self, proxy_ports: ProxyPorts, firewall: &Firewall) -> Result<(), Error> {
+        let state = self.store.snapshot();
+        let Some(cluster) = &state.cluster else { return Ok(()) };
+
+        // If two rules become identical, the one with precedence is inserted last and wins.
+        let rules = firewall.rules().iter().rev().filter(|_| !state.services.is_empty());
+        let wanted: Firewall =
+            rules.map(|it| FirewallRule { clients: FirewallMatch { node: None, ..it.clients }, ..*it }).collect();
+        if cluster.firewall != wanted {
+            let removed = cluster.firewall.rules().iter().map(|rule| (rule.clients, None));
+            let added = wanted.rules().iter().map(|rule| (rule.clients, Some(rule.access)));
+            let commands = removed.chain(added).map(|(clients, access)| Command::SetFirewallRule { clients, access });
+            self.store.propose(commands.collect()).await?;
+        }
+
+        if cluster.spec.proxy_ports != proxy_ports {
+            self.store
+                .propose(vec![Command::UpdateCluster { spec: ClusterSpec { proxy_ports, ..cluster.spec } }])
+                .await?;
+        }
+        Ok(())
     }
 
     /// Shuts the manager down gracefully. This also ends open control and dispatcher streams.

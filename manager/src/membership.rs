@@ -1,17 +1,16 @@
 //! The membership API, which nodes call to join the cluster, renew their certificates and leave.
 
 mod certificates;
-mod import;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::swarm::membership_server::Membership;
 use api::swarm::{
-    ImportRequest, ImportResponse, IssueNodeCertificateRequest, IssueNodeCertificateResponse, JoinRaftRequest,
-    JoinRaftResponse, LeaveClusterRequest, LeaveClusterResponse,
+    IssueNodeCertificateRequest, IssueNodeCertificateResponse, JoinRaftRequest, JoinRaftResponse, LeaveClusterRequest,
+    LeaveClusterResponse,
 };
-use model::{Cluster, LocalState, NodeId, NodeRole, NodeSpec, RaftMember, RootCa};
+use model::{Cluster, NodeId, NodeRole, NodeSpec, RaftMember, RootCa};
 use tonic::{Code, Request, Response, Status};
 
 use crate::authz::Caller;
@@ -19,7 +18,6 @@ use crate::ca::external::OptionalSigner;
 use crate::control::check_demotion;
 use crate::error::Error;
 use crate::grpc_status::to_status;
-use crate::import::PendingImports;
 use crate::state::{Command, State};
 use crate::store::Store;
 use crate::throttle::Throttle;
@@ -31,8 +29,6 @@ const RAFT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct MembershipApi {
     store: Arc<Store>,
     signers: OptionalSigner,
-    imports: Arc<PendingImports>,
-    import_lock: Arc<tokio::sync::Mutex<()>>,
     throttle: Throttle,
 }
 
@@ -55,8 +51,8 @@ fn caller<T>(request: &Request<T>) -> Caller {
 
 impl MembershipApi {
     /// Creates the service. `signers` is the client to use if the cluster has an external CA.
-    pub fn new(store: Arc<Store>, signers: OptionalSigner, imports: Arc<PendingImports>) -> Self {
-        Self { store, signers, imports, import_lock: Arc::default(), throttle: Throttle::default() }
+    pub fn new(store: Arc<Store>, signers: OptionalSigner) -> Self {
+        Self { store, signers, throttle: Throttle::default() }
     }
 
     async fn propose(&self, command: Command) -> Result<Arc<State>, Status> {
@@ -71,13 +67,6 @@ impl MembershipApi {
         cluster.ok_or_else(|| {
             Status::failed_precondition("this node is not part of a cluster: run `orca swarm init` there")
         })
-    }
-
-    /// Returns a summary of the Compose projects that are pinned to `node`.
-    fn pinned_projects(&self, node: NodeId) -> String {
-        let state = self.store.snapshot();
-        let services = state.services.values().filter(|service| service.spec.placement.node == Some(node));
-        LocalState { services: services.cloned().collect(), ..LocalState::default() }.summary()
     }
 
     /// Demotes a leaving manager and waits until it is out of the Raft group, so that the quorum does not count it.
@@ -135,14 +124,6 @@ impl Membership for MembershipApi {
         Ok(Response::new(JoinRaftResponse {}))
     }
 
-    async fn import(&self, request: Request<ImportRequest>) -> Result<Response<ImportResponse>, Status> {
-        let Caller::Node { node, .. } = caller(&request) else {
-            return Err(Status::permission_denied("only a cluster node can import projects, and only its own"));
-        };
-        self.import_projects(node, request.into_inner()).await?;
-        Ok(Response::new(ImportResponse {}))
-    }
-
     async fn leave_cluster(
         &self,
         request: Request<LeaveClusterRequest>,
@@ -150,10 +131,6 @@ impl Membership for MembershipApi {
         let Caller::Node { node, .. } = caller(&request) else {
             return Err(Status::permission_denied("only a cluster node can leave, and only for itself"));
         };
-        let projects = if request.into_inner().protect_projects { self.pinned_projects(node) } else { String::new() };
-        if !projects.is_empty() {
-            return Ok(Response::new(LeaveClusterResponse { projects }));
-        }
         self.leave_raft(node).await?;
         self.store.propose(leave_commands(&self.store.snapshot(), node)).await.map_err(|error| to_status(&error))?;
         tracing::info!(%node, "a node has left the cluster");

@@ -200,7 +200,7 @@ impl AuthProxyLayer {
                 None => response,
             });
         }
-        let reply = match self.serve_via_leader(request, &origin, authz::request_max(&path, caller)).await {
+        let reply = match self.serve_via_leader(request, &origin, authz::request_max(caller)).await {
             Err(status) if status.code() == Code::Unavailable && caller == Caller::Local => {
                 let Some(tls) = self.shared.tls.borrow().clone() else { return Err(status) };
                 return Err(quorum::diagnose(&self.shared.store, tls).await.unwrap_or(status));
@@ -274,9 +274,6 @@ impl AuthProxyLayer {
             false => Status::cancelled(format!("failed to read the request body: {error}")),
         };
         let body = body.map_err(failed)?.to_bytes();
-        if parts.uri.path() == authz::IMPORT {
-            crate::import::check_encoded(&body).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        }
         parts.extensions.insert(RequestBytes(body.len()));
         let (deadline, mut is_retry) = (Instant::now() + LEADER_TIMEOUT, false);
         loop {

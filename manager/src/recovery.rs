@@ -129,14 +129,14 @@ pub async fn force_new_cluster(data_dir: &Path, seed: &SeedManager, unlock: Opti
     force_new_cluster::force_single_member(&data_dir.join(RAFT_DIR), seed.node, &seed.address, unlock, entry).await
 }
 
-fn remove(dir: &Path) -> Result<(), Error> {
+pub(crate) fn remove(dir: &Path) -> Result<(), Error> {
     match fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::file("remove", dir, error)),
         _ => Ok(()),
     }
 }
 
-fn rename(from: &PathBuf, to: &Path) -> Result<(), Error> {
+pub(crate) fn rename(from: &PathBuf, to: &Path) -> Result<(), Error> {
     let renamed = fs::rename(from, to);
     let synced = renamed.and_then(|()| to.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all()));
     synced.map_err(|source| Error::file("rename", from, source))

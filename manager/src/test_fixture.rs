@@ -55,26 +55,9 @@ impl TestCluster {
         world
     }
 
-    /// Creates a standalone node that runs `stack`. The node's ID differs from the ID that [`joined`](Self::joined)
-    /// admits.
-    pub fn standalone(stack: Stack) -> Self {
-        let mut world = Self::new(0);
-        world.ids = IdSource::new(99);
-        world.apply([Command::RegisterNode { node: node(8), description: description() }]);
-        world.up(stack).unwrap();
-        world.converge();
-        // Give its containers IDs that differ from those in the cluster.
-        let rename = |container: &mut ContainerStatus| container.id = ContainerId::from_random([8; 32]);
-        for task in world.state.tasks.values().cloned().collect::<Vec<_>>() {
-            world.report(&task, task.status.state, |status| status.container.iter_mut().for_each(rename));
-        }
-        world
-    }
-
     /// Creates a swarm that has admitted `node(9)`, which has not connected yet.
     pub fn joined() -> Self {
         let mut world = Self::new(1);
-        // Later than anything that happened on the standalone node.
         world.now = world.now.plus(ONE_DAY);
         let (ca, signer, ca_key, worker_secret, manager_secret, unlock_key) = Default::default();
         let identity = model::RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };

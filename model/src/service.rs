@@ -99,6 +99,11 @@ impl ServiceSpec {
         (self.endpoint_mode == EndpointMode::Container).then_some(&self.ports)
     }
 
+    /// Returns whether the service is part of a Compose project, which belongs to its node and not to a swarm (ADR 85).
+    pub fn belongs_to_node(&self) -> bool {
+        self.placement.node.is_some()
+    }
+
     /// Returns whether the service uses rolling updates and keeps a task history, as in Swarm.
     pub fn uses_rolling_updates(&self) -> bool {
         self.update.is_some()

@@ -7,6 +7,7 @@ use model::ipam::CreateNetwork;
 use model::{AttachmentSpec, ContainerId, LocalNetwork, NetworkMode};
 
 use super::links::resolve_links;
+use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, State};
 use crate::network::NetworkView;
 use crate::record::{ContainerRecord, ContainerView};
@@ -30,6 +31,7 @@ impl ContainerManager {
             self.shared.db.delete_network(network.id);
             return Err(error);
         }
+        self.reattach_stranded();
         // As in Docker, the bridge exists on return, so that a script can add routes and firewall rules for it.
         self.shared.executor.networks().wait_attempted(APPLY_TIMEOUT).await;
         self.shared.emit_network_event("create", &NetworkView::local(&network), None);
@@ -156,6 +158,29 @@ impl ContainerManager {
             Ok(())
         })
         .await
+    }
+
+    /// Gives new addresses, in the background, to the running containers whose overlay network has been replaced, or
+    /// has other address blocks for this node. That happens to those that outlast `swarm leave` or a restore.
+    pub(crate) fn reattach_stranded(&self) {
+        let is_stranded = |entry: &&Entry| {
+            matches!(entry.machine.state(), ContainerState::Running { .. })
+                && self.shared.executor.networks().is_stranded(&entry.record)
+        };
+        let stranded =
+            Vec::from_iter(self.shared.state.lock().entries.values().filter(is_stranded).map(|it| it.record.id));
+
+        for id in stranded {
+            let containers = self.clone();
+            self.shared.spawn(async move {
+                let reattached = containers.change_networks(id, |shared, state, record| {
+                    shared.executor.networks().allocate_addresses(record, &state.entries.held_addresses(id))
+                });
+                if let Err(error) = reattached.await {
+                    tracing::warn!(container = %id.short(), %error, "failed to attach the container to its networks again");
+                }
+            });
+        }
     }
 
     /// Applies a network change to a container's record and, if the container is running, to the kernel and its `/etc`

@@ -79,7 +79,7 @@ impl ContainerManagerInner {
     fn addresses_to_claim(&self, record: &ContainerRecord) -> Vec<(NetworkId, IpAddr)> {
         let networks = self.executor.networks();
         let mut needed = Vec::new();
-        for spec in record.network.attachments().iter().filter(|_| record.task.is_none() && !record.is_one_off()) {
+        for spec in record.network.attachments().iter().filter(|_| !record.is_balanced()) {
             for address in spec.ipv4_address.into_iter().chain(spec.ipv6_address) {
                 let network = networks.get_by_name(&spec.network, true);
                 let network = network.filter(|network| needs_claim(&networks.assignments(), network, address));

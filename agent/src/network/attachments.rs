@@ -102,14 +102,30 @@ impl NetworkController {
             let shared = active.attachments.iter().filter(|on| state.assigned.networks.contains_key(&on.network));
             shared.map(attached).collect::<Vec<_>>()
         };
-        state.sandboxes.iter().filter(|(_, active)| active.ready && active.task.is_none()).flat_map(on).collect()
+        state.sandboxes.iter().filter(|(_, active)| active.ready && !active.is_balanced).flat_map(on).collect()
+    }
+
+    /// Returns whether all networks of a container exist, but one of its addresses is no longer valid. The managers
+    /// replace a swarm task instead.
+    pub fn is_stranded(&self, record: &ContainerRecord) -> bool {
+        let assigned = self.assignments();
+        let specs = record.network.attachments();
+        let is_static =
+            |at: IpAddr| specs.iter().any(|spec| [spec.ipv4_address, spec.ipv6_address].contains(&Some(at)));
+        let is_valid = |on: &Attachment| match assigned.networks.get(&on.network) {
+            Some(network) => {
+                on.addresses.iter().all(|&at| is_static(at) || network.blocks.iter().any(|block| block.contains(at)))
+            }
+            None => self.get_by_id(on.network).is_some(),
+        };
+
+        !record.is_balanced() && !record.attachments.iter().all(is_valid) && self.resolve(&record.network, true).is_ok()
     }
 
     /// Allocates addresses for a container, keeping its existing ones where possible. `held` lists the addresses of
     /// other containers.
     pub fn allocate_addresses(&self, record: &mut ContainerRecord, held: &HeldAddresses) -> Result<()> {
-        // A one-off container is not a task, but it may still join its project's networks.
-        let networks = self.resolve(&record.network, record.task.is_none() && !record.is_one_off())?;
+        let networks = self.resolve(&record.network, !record.is_balanced())?;
         let allocate = |(spec, network): &(_, _)| self.allocate_on_network(record, spec, network, held);
         let attachments = networks.iter().map(allocate).collect::<Result<Vec<_>>>()?;
 
@@ -178,7 +194,9 @@ impl NetworkController {
             };
             // On a local network, every start takes the lowest free address.
             let kept = kept.iter().copied().find(|address| Family::of(*address) == family);
-            let kept = kept.filter(|_| !is_local || held.is_using_own);
+            // On an overlay network, the block of an old address may belong to another node by now.
+            let is_own = |address: &IpAddr| blocks.iter().any(|block| block.contains(*address));
+            let kept = kept.filter(|address| if is_local { held.is_using_own } else { is_own(address) });
             // On `bridge`, derive a swarm task's address from its ID. Every node has the same `bridge` subnet, and a
             // published port can only balance across distinct addresses.
             let task = record.task.filter(|_| network.id == self.bridge.id && !spec.local);

@@ -465,7 +465,10 @@ impl NetworkController {
     fn register_sandbox(&self, record: &ContainerRecord, generation: u64) -> Result<()> {
         let active = self.build_sandbox(record, generation);
         let mut state = self.state.lock();
-        let service_bound: Vec<_> = match active.ports.is_empty() {
+        // A swarm does not know the ports of its nodes' containers, and must not take them during a restart or a boot.
+        let restarts = record.task.is_some() || record.spec.restart.condition != model::RestartCondition::No;
+        let had_ports = generation > 1 && restarts && state.assigned.data_path_port.is_some();
+        let service_bound: Vec<_> = match active.ports.is_empty() || had_ports {
             true => Vec::new(),
             false => service_ports(&state.assigned, &state.sandboxes, state.node).collect(),
         };

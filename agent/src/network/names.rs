@@ -30,8 +30,7 @@ pub fn dns_tables(inputs: &Inputs<'_>) -> Tables {
             let is_bridge = inputs.assigned.networks.get(&on.network).is_some_and(|network| network.driver == "bridge");
             let only_node = is_bridge.then_some(inputs.node);
             match endpoint.mode {
-                EndpointMode::Container if is_bridge => {}
-                EndpointMode::Container => add_remote_replicas(zone, endpoint, on, inputs.node),
+                EndpointMode::Container => {}
                 EndpointMode::Vip | EndpointMode::Dnsrr => add_service(zone, endpoint, on, &held, only_node),
             }
         }
@@ -111,17 +110,6 @@ fn dns_client(inputs: &Inputs<'_>, active: &Sandbox) -> DnsClient {
         servers: active.dns.iter().map(|server| SocketAddr::new(server.address, 53)).collect(),
         server_zones: active.dns.iter().map(|server| server.zone.clone()).collect(),
         links: links.map(|(alias, name)| (alias.to_ascii_lowercase(), name.clone())).collect(),
-    }
-}
-
-/// Adds the containers of a Compose service that runs on another node and shares an overlay network with this one.
-fn add_remote_replicas(zone: &mut Zone, endpoint: &ServiceEndpoint, on: &EndpointNetwork, node: NodeId) {
-    for backend in endpoint.backends.iter().filter(|backend| backend.node != node) {
-        for address in addresses_on(backend, on.network) {
-            add_host(zone, &backend.name, address);
-            zone.add_task(short_name(endpoint), address);
-            on.aliases.iter().for_each(|alias| zone.add(alias, address));
-        }
     }
 }
 

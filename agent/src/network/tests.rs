@@ -379,12 +379,21 @@ fn dns_resolves_only_names_on_the_clients_networks() {
 }
 
 #[test]
-fn compose_service_resolves_to_local_containers_and_to_replicas_on_other_nodes() {
+fn compose_service_resolves_to_local_containers_and_to_those_of_other_nodes() {
     let service = endpoint(EndpointMode::Container, vec![]);
     let mut replica = sandbox("shop-web-1", &[(1, 70)]);
     (replica.service, replica.hostname) = (Some(service.service), Some("node1".into()));
     replica.attachments[0].aliases = vec!["www".into()];
-    let tables = with_inputs(service, replica, dns_tables);
+    let tables = with_inputs(service, replica, |inputs| {
+        let remote = model::StandaloneEndpoint {
+            network: NetworkId::from_random(1),
+            names: vec!["www".into()],
+            addresses: vec![address(1, 66).into()],
+        };
+        let mut assigned = inputs.assigned.clone();
+        assigned.peer_endpoints.insert(NodeId::from_random(2), vec![remote]);
+        dns_tables(&Inputs { assigned: &assigned, ..*inputs })
+    });
     let ask = |name| lookup(&tables, ContainerId::from_random([9; 32]), name, QueryType::A, 0);
     // The managers still list tasks 65 and 67 on this node, but their containers are gone.
     assert_eq!(ask("www"), LookupResult::Addresses(vec![address(1, 66).into(), address(1, 70).into()]));

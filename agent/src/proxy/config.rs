@@ -63,7 +63,7 @@ pub fn stored_proxy_config(stored: &Assignments, local: LocalFacts) -> ProxyConf
         let tasks = stored.tasks.values().filter(|task| task.service == endpoint.service && !task.is_canary());
         let backend = |task: &std::sync::Arc<Task>| {
             let status = local.statuses.get(&task.id).filter(|status| status.is_serving())?.clone();
-            Backend::from_task(&Task { status, ..Task::clone(task) })
+            Backend::from_task(&Task { status, node: Some(local.node), ..Task::clone(task) })
         };
 
         // The managers may have withheld traffic from a healthy task, as from the old half of a blue-green update.
@@ -73,6 +73,21 @@ pub fn stored_proxy_config(stored: &Assignments, local: LocalFacts) -> ProxyConf
         endpoint.backends = if routed.is_empty() { others } else { routed };
     }
     proxy_config(&own, local)
+}
+
+/// Returns the proxy's ports that a project's container publishes, each with the container's name. A swarm may get its
+/// first route without knowing of them, and its proxy must not take them while the container restarts.
+pub fn reserved_ports(assigned: &Assignments) -> BTreeMap<u16, String> {
+    let is_wanted = |task: &Task| task.is_live() && !task.intent.stopped && !task.status.state.is_terminal();
+    let own = [assigned.proxy_ports.http, assigned.proxy_ports.https];
+
+    let mut reserved = BTreeMap::new();
+    for task in assigned.tasks.values().filter(|task| assigned.data_path_port.is_some() && is_wanted(task)) {
+        let ports = task.spec.ports.iter().filter(|port| port.protocol == model::Protocol::Tcp);
+        let numbers = ports.filter_map(|port| port.published).filter(|number| own.contains(number));
+        reserved.extend(numbers.map(|number| (number, task.name.clone())));
+    }
+    reserved
 }
 
 /// Returns the task's first IPv4 address, or else its first IPv6 address, on a network that its host can reach.

@@ -28,12 +28,17 @@ impl Listeners {
     }
 
     /// Opens the missing listeners and closes those on other ports. Returns whether any was opened or closed, and a
-    /// message for each port that is unavailable.
-    pub fn update(&mut self, ports: ProxyPorts) -> (bool, Vec<String>) {
+    /// message for each port that is unavailable. The `reserved` ports are left to the containers with these names.
+    pub fn update(&mut self, ports: ProxyPorts, reserved: &BTreeMap<u16, String>) -> (bool, Vec<String>) {
         let (ports, before) = ([ports.http, ports.https], self.0.len());
-        self.0.retain(|port, listener| ports.contains(port) && is_listening(listener));
+        self.0.retain(|port, listener| ports.contains(port) && !reserved.contains_key(port) && is_listening(listener));
         let (mut has_changed, mut errors) = (self.0.len() != before, Vec::new());
         for port in ports {
+            if let Some(container) = reserved.get(&port) {
+                errors.push(format!("cannot listen on port {port}: container {container} publishes it"));
+                continue;
+            }
+
             let Entry::Vacant(entry) = self.0.entry(port) else { continue };
             match listen(port) {
                 Ok(listener) => {

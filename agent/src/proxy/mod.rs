@@ -12,7 +12,7 @@ mod process;
 mod reconcile;
 mod stats;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +43,8 @@ struct Desired {
     /// Whether `config` was read from disk, because no manager has responded yet.
     is_stored: bool,
     is_reset: bool,
+    /// See [`config::reserved_ports`].
+    reserved_ports: BTreeMap<u16, String>,
 }
 
 impl Desired {
@@ -90,8 +92,15 @@ impl ProxySupervisor {
     /// running.
     pub(crate) fn new(paths: &Paths, stored: ProxyConfig) -> Self {
         let (config, stopping) = (Arc::new(stored), BTreeSet::new());
-        let desired =
-            Desired { revision: 1, assigned: config.clone(), stopping, config, is_stored: true, is_reset: false };
+        let desired = Desired {
+            revision: 1,
+            assigned: config.clone(),
+            stopping,
+            config,
+            is_stored: true,
+            is_reset: false,
+            reserved_ports: BTreeMap::new(),
+        };
         Self {
             run_dir: paths.run().to_owned(),
             socket_dir: paths.run().join("proxy"),
@@ -109,6 +118,17 @@ impl ProxySupervisor {
             desired.revision += u64::from(was_stored);
             desired.assigned = Arc::new(config);
             desired.refresh() || was_stored
+        });
+    }
+
+    /// Leaves to the node's projects those of the proxy's ports that they publish.
+    pub(crate) fn reserve_ports(&self, assigned: &model::Assignments) {
+        let ports = config::reserved_ports(assigned);
+        self.desired.send_if_modified(|desired| {
+            let has_changed = desired.reserved_ports != ports;
+            desired.reserved_ports = ports;
+            desired.revision += u64::from(has_changed);
+            has_changed
         });
     }
 

@@ -118,7 +118,7 @@ impl Reconciler {
         let mut errors = Vec::new();
         if desired.has_routes() {
             let has_changed;
-            (has_changed, errors) = self.listeners.update(desired.config.ports);
+            (has_changed, errors) = self.listeners.update(desired.config.ports, &desired.reserved_ports);
             // Starting a proxy takes time, during which a preflight check must know who holds the ports.
             self.supervisor.observed.send_modify(|observed| observed.ports = self.listeners.ports());
             self.instances.iter_mut().for_each(|instance| instance.has_listeners &= !has_changed);

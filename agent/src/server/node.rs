@@ -21,6 +21,7 @@ pub async fn get_node(service: &NodeService, _: wire::GetNodeRequest) -> Result<
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     Ok(wire::GetNodeResponse {
         id: parts.id.get().to_string(),
+        local_id: parts.id.local.to_string(),
         description: Some(parts.description.clone().into()),
         data_dir: parts.data_dir.display().to_string(),
         daemon_pid: std::process::id(),

@@ -32,7 +32,9 @@ pub async fn preflight(
     let mut published = published(service);
     published.push(proxy_ports(&proxy, &specs));
     let standalone = service.containers().list().into_iter().filter(|view| view.is_up() && view.task.is_none());
-    let standalone: Vec<String> = standalone.map(|view| view.name).collect();
+    let assigned = service.node().networks.assignments();
+    let others = Vec::from_iter(services_of_other_manager(&assigned, &specs));
+    let standalone = Vec::from_iter(standalone.map(|view| view.name).chain(others.iter().map(|it| it.name.clone())));
     let publishes = specs.iter().any(|spec| !spec.ports.is_empty() || !spec.routes.is_empty());
     let mut warnings = warnings(&specs, service.node().networks.creation_warnings(publishes).await);
     let unpublishable = specs.iter().filter(|spec| !spec.ports.is_empty()).filter_map(|spec| {
@@ -43,6 +45,10 @@ pub async fn preflight(
         Some(findings::of_service(spec, error_finding(Setting::PublishedPorts, "", reason)))
     });
     let mut findings: Vec<_> = unpublishable.collect();
+    for spec in specs.iter().filter(|spec| spec.belongs_to_node()) {
+        findings.extend(taken_host(spec, &others));
+        findings.extend(taken_volume(spec, &others, &assigned));
+    }
     findings.extend(findings::of_services(service, &specs).await?);
     let store = service.node().images.clone();
     let check = move || {
@@ -54,6 +60,47 @@ pub async fn preflight(
     findings.extend(problems);
     warnings.extend(missing_files);
     Ok(wire::PreflightResponse { warnings, findings })
+}
+
+/// Returns the swarm's services if `specs` are a project, and the reverse. No manager checks one against the other.
+fn services_of_other_manager<'a>(
+    assigned: &'a model::Assignments,
+    specs: &[ServiceSpec],
+) -> impl Iterator<Item = &'a model::ServiceEndpoint> + use<'a> {
+    let is_in_swarm = assigned.data_path_port.is_some();
+    let is_project = specs.iter().any(ServiceSpec::belongs_to_node);
+    assigned.endpoints.values().filter(move |it| is_in_swarm && crate::worker::is_of_project(it) != is_project)
+}
+
+/// Returns a finding if one of the `swarm`'s services has a route for a host of the project's service.
+fn taken_host(spec: &ServiceSpec, swarm: &[&model::ServiceEndpoint]) -> Option<wire::SettingFinding> {
+    spec.routes.iter().find_map(|route| {
+        let holder = swarm.iter().find(|service| service.routes.iter().any(|other| other.host == route.host))?;
+        let reason =
+            format!("host {} belongs to service {} of the swarm; choose another host", route.host, holder.name);
+        Some(findings::of_service(spec, error_finding(Setting::Routes, "", reason)))
+    })
+}
+
+/// Returns a finding if a stack with the project's name has a task here that writes to a volume of the service, or
+/// waits to. Such a task would take the volume while the project's container is recreated.
+fn taken_volume(
+    spec: &ServiceSpec,
+    swarm: &[&model::ServiceEndpoint],
+    assigned: &model::Assignments,
+) -> Option<wire::SettingFinding> {
+    let name = &spec.stack.as_ref()?.stack;
+    let namesakes = swarm.iter().filter(|service| service.stack.as_ref().is_some_and(|member| member.stack == *name));
+    let tasks =
+        namesakes.flat_map(|it| assigned.tasks.values().filter(|task| task.service == it.service && task.is_live()));
+    let mut volumes = tasks.flat_map(|task| &task.spec.container.mounts).filter_map(model::Mount::exclusive_volume);
+    let volume =
+        volumes.find(|volume| spec.container.mounts.iter().any(|own| own.exclusive_volume() == Some(volume)))?;
+
+    let reason = format!(
+        "stack {name} also writes to volume {volume}; remove it with `orca stack rm {name}`, or choose another name with -p"
+    );
+    Some(findings::of_service(spec, error_finding(Setting::Volume, volume, reason)))
 }
 
 fn published(service: &NodeService) -> Vec<PublishedPorts> {

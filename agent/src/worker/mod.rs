@@ -3,6 +3,7 @@
 //! Reconciliation works from any state and is idempotent: if its actions are interrupted, the next call returns the
 //! remaining ones.
 
+mod projects;
 #[cfg(test)]
 pub(crate) mod tests;
 mod writers;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{Assignments, ContainerId, RunRequest, Task, TaskId, TaskState, Timestamp};
 
 use crate::task::DesiredState;
+pub use projects::{is_of_project, with_projects};
 pub use writers::VolumeWriter;
 use writers::Writers;
 
@@ -128,7 +130,7 @@ pub fn reconcile(desired: &Assignments, observed: &Observed) -> Vec<Action> {
                 reconcile_existing(task, (**id, container), observed.leased, &mut writers, &mut actions)
             }
             None => {
-                let action = reconcile_missing(task, &by_task, observed);
+                let action = reconcile_missing(task, desired, &by_task, observed);
                 if let Some(Action::Adopt { container, .. }) = action {
                     adopted.insert(container);
                 }
@@ -190,6 +192,7 @@ fn reconcile_existing<'a>(
 
 fn reconcile_missing(
     task: &Task,
+    desired: &Assignments,
     by_task: &BTreeMap<TaskId, (&ContainerId, &ObservedContainer)>,
     observed: &Observed,
 ) -> Option<Action> {
@@ -210,16 +213,22 @@ fn reconcile_missing(
         let is_being_removed = matches!(container.desired_state, DesiredState::Remove { .. });
         return (!is_being_removed).then_some(Action::Adopt { task: task.id, container: **id });
     }
+
+    // The swarm and the node's projects choose their names independently.
+    let is_earlier = |holder: &ObservedContainer| {
+        let is_same_kind = |other: &Task| other.is_compose_container() == task.is_compose_container();
+        holder.task.is_some_and(|id| desired.tasks.get(&id).is_none_or(|other| is_same_kind(other)))
+    };
     match observed.containers.iter().find(|(_, container)| container.name == task.name) {
         None => Some(Action::Create(task.id)),
         Some((_, holder)) if matches!(holder.desired_state, DesiredState::Remove { .. }) => None,
         // Remove the stopped container of an earlier task with the same name.
-        Some((id, holder)) if holder.task.is_some() && holder.is_idle => {
+        Some((id, holder)) if is_earlier(holder) && holder.is_idle => {
             Some(Action::SetDesiredState { container: *id, desired_state: removal(holder.keeps_volumes) })
         }
         // The name is taken. If an earlier task's container is still running, wait, because its own desired state will
-        // stop it. If a standalone container has the name, the creation picks another name for a swarm task, and
+        // stop it. If an unrelated container has the name, the creation picks another name for a swarm task, and
         // otherwise fails with an error that identifies that container.
-        Some((_, holder)) => holder.task.is_none().then_some(Action::Create(task.id)),
+        Some((_, holder)) => (!is_earlier(holder)).then_some(Action::Create(task.id)),
     }
 }

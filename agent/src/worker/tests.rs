@@ -356,3 +356,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn swarm_task_does_not_remove_the_stopped_container_of_a_project_with_its_name() {
+    let of_project = Task { volumes_since: Some(1), ..task(1, "db", TaskState::Running) };
+    let of_swarm = task(2, "db", TaskState::Running);
+    let now = observed([(id(1), container("db", Some(1), DesiredState::Run))]);
+
+    assert_eq!(reconcile(&desired([of_project, of_swarm.clone()]), &now), [Action::Create(of_swarm.id)]);
+}
+
+#[test]
+fn each_manager_decides_only_about_its_own_tasks() {
+    let assigned = |of_swarm, of_project| {
+        let of_project = Task { volumes_since: Some(1), ..task(of_project, "db", TaskState::Running) };
+        std::sync::Arc::new(desired([task(of_swarm, "web", TaskState::Running), of_project]))
+    };
+
+    assert_eq!(with_projects(&assigned(1, 2), &assigned(3, 4), NodeId::from_random(1)), assigned(1, 4));
+}

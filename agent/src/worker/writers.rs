@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use model::{Assignments, ContainerId, Mount, ServiceId, Task, TaskState, has_shared_label};
 
-use super::{Observed, ObservedContainer};
+use super::{Observed, ObservedContainer, is_of_project};
 
 /// The named volumes that a task's container mounts writable.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +71,15 @@ impl<'a> Writers<'a> {
 
         let task = container.task.and_then(|task| self.desired.tasks.get(&task));
         let is_earlier = is_same_service && writer.slot == next.slot || task.is_none_or(|task| is_withdrawn(task));
-        is_earlier && !writer.volumes.is_disjoint(&next.exclusive)
+        (is_earlier || self.are_namesakes(writer.service, next.service)) && !writer.volumes.is_disjoint(&next.exclusive)
+    }
+
+    /// Returns whether the services belong to a project and a stack of one name, which gives their volumes equal names.
+    fn are_namesakes(&self, one: ServiceId, other: ServiceId) -> bool {
+        let owner = |service| {
+            let endpoint = self.desired.endpoints.get(&service)?;
+            Some((&endpoint.stack.as_ref()?.stack, is_of_project(endpoint)))
+        };
+        owner(one).is_some_and(|(name, is_project)| owner(other) == Some((name, !is_project)))
     }
 }

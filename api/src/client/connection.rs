@@ -35,14 +35,14 @@ pub struct Connection {
     /// The API for the daemon process.
     pub daemon: DaemonClient<PolicyChannel>,
     channel: Transport,
-    read_only: bool,
+    policy: CallPolicy,
 }
 
 impl Connection {
     /// Creates the clients. With `read_only`, they reject mutating requests before sending them.
     pub fn new(channel: impl Into<Transport>, read_only: bool) -> Self {
         let channel = channel.into();
-        let policy = CallPolicy { read_only, node: None };
+        let policy = CallPolicy { read_only, ..CallPolicy::default() };
         Self {
             node: node_client(channel.clone(), policy.clone()),
             files: files_client(channel.clone(), policy.clone()),
@@ -52,15 +52,40 @@ impl Connection {
             builder: builder_client(channel.clone(), policy.clone()),
             // Dry runs never use this API, so it needs no read-only check.
             swarm: SwarmClient::new(channel.clone()),
-            daemon: daemon_client(channel.clone(), policy),
+            daemon: daemon_client(channel.clone(), policy.clone()),
             channel,
-            read_only,
+            policy,
         }
+    }
+
+    /// Returns clients on the same channel whose `control` manages the Compose projects of the connected node.
+    pub fn for_projects(&self) -> Self {
+        self.with_policy(CallPolicy { for_projects: true, ..self.policy.clone() })
+    }
+
+    /// Undoes [`for_projects`](Self::for_projects). Outside a swarm, one manager has both projects and stacks.
+    pub fn for_swarm(&self) -> Self {
+        self.with_policy(CallPolicy { for_projects: false, ..self.policy.clone() })
+    }
+
+    /// Returns whether these clients come from [`for_projects`](Self::for_projects).
+    pub fn is_for_projects(&self) -> bool {
+        self.policy.for_projects
+    }
+
+    fn with_policy(&self, policy: CallPolicy) -> Self {
+        Self { control: control_client(self.channel.clone(), policy.clone()), policy, ..self.clone() }
+    }
+
+    /// Returns whether the connected node is a member of a swarm.
+    pub async fn is_in_swarm(&self) -> Result<bool, tonic::Status> {
+        let swarm = self.swarm.clone().get_swarm(crate::swarm::GetSwarmRequest {}).await?;
+        Ok(!swarm.into_inner().cluster.is_empty())
     }
 
     /// Returns clients on the same channel whose node-level requests are forwarded to the node with this ID.
     pub fn for_node(&self, node: AsciiMetadataValue) -> Self {
-        let policy = CallPolicy { read_only: self.read_only, node: Some(node) };
+        let policy = CallPolicy { node: Some(node), ..self.policy.clone() };
         Self {
             node: node_client(self.channel.clone(), policy.clone()),
             files: files_client(self.channel.clone(), policy.clone()),

@@ -149,42 +149,6 @@ impl TryFrom<types::Service> for model::Service {
     }
 }
 
-impl From<model::LocalState> for types::LocalState {
-    fn from(projects: model::LocalState) -> Self {
-        let model::LocalState { networks, secrets, configs, services, tasks, firewall, releases } = projects;
-        Self {
-            networks: to_wire_list(networks),
-            secrets: to_wire_list(secrets),
-            configs: to_wire_list(configs),
-            services: to_wire_list(services),
-            tasks: to_wire_list(tasks),
-            firewall: to_wire_list(firewall.rules().iter().copied()),
-            releases: to_wire_list(releases),
-        }
-    }
-}
-
-impl TryFrom<types::LocalState> for model::LocalState {
-    type Error = Error;
-
-    fn try_from(projects: types::LocalState) -> Result<Self, Error> {
-        let types::LocalState { networks, secrets, configs, services, tasks, firewall, releases } = projects;
-        // Limit the rule count before converting: any node can send these rules, and sorting them takes quadratic time.
-        if firewall.len() > model::MAX_FIREWALL_RULES {
-            return Err(Error::invalid("projects.firewall", format!("{} rules", firewall.len())));
-        }
-        Ok(Self {
-            networks: from_wire_list(networks)?,
-            secrets: from_wire_list(secrets)?,
-            configs: from_wire_list(configs)?,
-            services: from_wire_list(services)?,
-            tasks: from_wire_list(tasks)?,
-            firewall: from_wire_list::<_, model::FirewallRule>(firewall)?.into_iter().collect(),
-            releases: from_wire_list(releases)?,
-        })
-    }
-}
-
 impl From<model::Revision> for types::Revision {
     fn from(model::Revision { spec, spec_version, outcome }: model::Revision) -> Self {
         Self { spec: Some(spec.into()), spec_version, outcome: outcome.number() }

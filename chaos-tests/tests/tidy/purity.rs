@@ -19,7 +19,6 @@ const PURE: &[&str] = &[
     "manager/src/assignment",
     "manager/src/deployer",
     "manager/src/dry_run",
-    "manager/src/import",
     "manager/src/worker_input",
     "agent/src/worker",
     "agent/src/task",

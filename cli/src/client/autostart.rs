@@ -47,6 +47,7 @@ pub async fn start() -> Result<()> {
         context: "default".into(),
         identity: None,
         dry_run: false,
+        for_projects: false,
     };
     let deadline = tokio::time::Instant::now() + START_TIMEOUT;
     loop {

@@ -33,6 +33,8 @@ pub struct DaemonTarget {
     pub identity: Option<Identity>,
     /// Whether to report what would be done instead of making changes.
     pub dry_run: bool,
+    /// Whether requests concern the node's Compose projects instead of the swarm.
+    pub for_projects: bool,
 }
 
 /// The maximum size of a certificate or key file, in bytes.
@@ -91,7 +93,18 @@ impl Client {
     /// Connects to a running daemon.
     pub async fn connect(host: &DaemonTarget) -> Result<Self> {
         let connection = Connection::new(channel(host).await?, host.dry_run);
-        Ok(Self { connection, address: host.address.clone(), target_node: None })
+        let client = Self { connection, address: host.address.clone(), target_node: None };
+        Ok(if host.for_projects { client.for_projects() } else { client })
+    }
+
+    /// Returns a client on the same connection that manages the node's Compose projects.
+    pub fn for_projects(&self) -> Self {
+        Self { connection: self.connection.for_projects(), ..self.clone() }
+    }
+
+    /// Returns a client for the node's Compose projects if they have their own manager, as they do in a swarm.
+    pub async fn project_manager(&self) -> Result<Option<Self>> {
+        Ok(self.is_in_swarm().await?.then(|| self.for_projects()))
     }
 
     /// Returns a client on the same connection whose node-level requests are forwarded to another cluster node.

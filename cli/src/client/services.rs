@@ -3,9 +3,25 @@
 use api::control::ListServicesRequest;
 use model::{Network, Service};
 
-use super::Client;
+use super::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format::natural_key;
+
+/// Connects to the manager of the node's projects if `name` is one of their services, containers or routed hosts, and
+/// otherwise to the swarm's managers.
+pub async fn connect_to_owner(host: &DaemonTarget, name: &str) -> Result<Client> {
+    let client = Client::connect(host).await?;
+    let Some(mut projects) = client.project_manager().await? else { return Ok(client) };
+
+    let slot = name.rsplit(['-', '_']).next().and_then(|number| number.parse().ok()).unwrap_or(1);
+    let is_named = |service: &Service| {
+        service.spec.name == name
+            || service.id.to_string() == name
+            || service.spec.container_name_of(slot) == name
+            || service.spec.routes.iter().any(|route| route.host == name)
+    };
+    Ok(if list_all(&mut projects, None).await?.iter().any(is_named) { projects } else { client })
+}
 
 /// Returns the services of `stack`, or all services if it is `None`, sorted by name.
 pub async fn list_all(client: &mut Client, stack: Option<String>) -> Result<Vec<Service>> {

@@ -24,7 +24,7 @@ pub struct Args {
 
 /// Prints an explanation of the state of the named service, task or node.
 pub async fn why(host: &DaemonTarget, args: Args) -> Result<()> {
-    let mut client = Client::connect(host).await?;
+    let mut client = services::connect_to_owner(host, &args.name).await?;
     let services = services::list_all(&mut client, None).await?;
     let mut state = fetch_state(&mut client, &services).await?;
     if let Ok(found) = services::find(&services, &args.name) {

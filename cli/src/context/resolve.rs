@@ -140,6 +140,7 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
             context: DEFAULT.into(),
             identity,
             dry_run: false,
+            for_projects: false,
         });
     }
     let store = Store::open(options.config.clone());
@@ -154,11 +155,19 @@ pub fn resolve(options: &ConnectionOptions) -> Result<DaemonTarget> {
             context: name,
             identity: None,
             dry_run: false,
+            for_projects: false,
         });
     }
     let context = store.get(&name)?;
     let identity = context.tls.map(Identity::from);
-    Ok(DaemonTarget { address: context.host, explicit: true, context: name, identity, dry_run: false })
+    Ok(DaemonTarget {
+        address: context.host,
+        explicit: true,
+        context: name,
+        identity,
+        dry_run: false,
+        for_projects: false,
+    })
 }
 
 #[cfg(test)]

@@ -236,3 +236,27 @@ fn write_tar(path: &std::path::Path, entries: &[(&str, &str)]) {
     out.resize(out.len() + 1024, 0);
     std::fs::write(path, out).unwrap();
 }
+
+#[test]
+fn every_command_rejects_an_absurd_replica_count_with_the_same_error() {
+    let mut cluster = crate::cluster::start(1);
+    crate::cluster::with_busybox(&cluster);
+    cluster.form(1, 0);
+    let manager = cluster.host(1);
+    manager.ok(&["service", "create", "-d", "--name", "idle", "--replicas", "0", "busybox"]);
+
+    let huge = "services: {web: {image: busybox, deploy: {replicas: 4294967295}}}";
+    for args in [
+        "service create -d --replicas 4294967295 busybox",
+        "service create -d --mode replicated-job --replicas 4294967295 busybox",
+        "service scale -d idle=4294967295",
+        "service update -d --replicas 4294967295 idle",
+        "stack deploy -d -c - huge",
+        "compose -p huge -f - up -d",
+    ] {
+        let output = manager.orca_with(&Vec::from_iter(args.split(' ')), huge);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success(), "{args}");
+        assert!(error.contains("4294967295 replicas are too many"), "{args}: {error}");
+    }
+}

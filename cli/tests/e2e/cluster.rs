@@ -70,7 +70,6 @@ fn workers_join_run_tasks_and_leave() {
     assert_eq!(cluster.host(2).ok(&["ps", "-q"]).lines().count(), 2);
     // A worker rejects cluster commands and points to a manager.
     assert!(cluster.host(2).fails(&["node", "ls"]).contains("not a manager"));
-    assert!(cluster.host(2).fails(&["compose", "-p", "shop", "down"]).contains("only managers store projects"));
     // A worker keeps its role and its containers across a daemon restart.
     let before = cluster.host(2).ok(&["ps", "-q"]);
     cluster.kill_daemon(2);
@@ -179,36 +178,14 @@ fn join_requires_valid_token() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let project = "services:\n  a: {image: busybox, command: sleep 600, stop_grace_period: 0s, network_mode: none}\n";
     std::fs::write(file.path(), project).unwrap();
-    second.ok(&["compose", "-p", "mine", "-f", file.path().to_str().unwrap(), "up", "-d"]);
-    assert!(join(next.trim()).contains("that is not part of the cluster: projects mine"));
+    second.ok(&["stack", "deploy", "-c", file.path().to_str().unwrap(), "mine"]);
+    assert!(join(next.trim()).contains("that is not part of the cluster: stacks and services mine"));
     second.ok(&["swarm", "join", "--discard", "--token", next.trim(), &address]);
     cluster.wait_for("the discarded containers are removed", || second.ok(&["ps", "-aq"]).is_empty());
     // Random bytes sent to the cluster port do no harm.
     let noise = format!("head -c 100000 /dev/urandom > /dev/tcp/{address}/2377");
     second.run(&["bash", "-c", &format!("{noise}; true")]);
     assert_eq!(node_ls(first).len(), 2);
-}
-
-#[test]
-fn project_is_not_replaced_by_one_with_the_same_name_on_another_node() {
-    let mut cluster = start(2);
-    with_busybox(&cluster);
-    cluster.form(2, 0);
-    let (first, second) = (cluster.host(1), cluster.host(2));
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("app/compose.yml");
-    std::fs::create_dir(dir.path().join("app")).unwrap();
-    std::fs::write(&file, "services:\n  a: {image: busybox, command: sleep 600, stop_grace_period: 0s}\n").unwrap();
-    let compose = |args: &[&'static str]| [&["compose", "-f", file.to_str().unwrap()], args].concat();
-    first.ok(&compose(&["up", "-d"]));
-    let running = first.ok(&["ps", "-q"]);
-    for args in [&["up", "-d"][..], &["up", "-d", "--dry-run"], &["down"]] {
-        let error = second.fails(&compose(args));
-        assert!(error.contains("project app runs on node host1"), "{error}");
-    }
-    assert_eq!(first.ok(&["ps", "-q"]), running);
-    second.ok(&compose(&["-p", "app", "down"]));
-    second.ok(&compose(&["up", "-d"]));
 }
 
 /// Asks host `via`, which must be running, for the host number of the leader.

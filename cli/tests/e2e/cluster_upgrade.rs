@@ -156,8 +156,6 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     let text = "services:\n  a:\n    image: busybox\n    command: sleep 600\n    stop_grace_period: 0s\n";
     std::fs::write(file.path(), text).unwrap();
     fourth.ok(&["compose", "-p", "mine", "-f", file.path().to_str().unwrap(), "up", "-d"]);
-    fourth.ok(&["firewall", "deny", "198.51.100.7"]);
-    assert!(fourth.orca_with(&["secret", "create", "key", "-"], "tiger").status.success());
     let container = fourth.ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]);
     assert_eq!(feature_level(cluster.host(2)), "0");
     let mut labels = Vec::new();
@@ -182,18 +180,12 @@ fn mixed_version_managers_stay_consistent_during_upgrade() {
     // The last upgrade raises the level. A new node joins without restarting its container.
     let first = cluster.host(1);
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
-    let join = ["swarm", "join", "--import", "--token", token.trim(), "10.77.0.1"];
+    let join = ["swarm", "join", "--token", token.trim(), "10.77.0.1"];
     cluster.wait_for("the feature level is raised", || feature_level(first) == api::feature_level::LEVEL.to_string());
-    let id = crate::security::import::requested_id(&cluster.host(4).fails(&join));
-    cluster.host(2).ok(&["swarm", "import", "approve", "--yes", &id]);
     cluster.host(4).ok(&join);
-    cluster.wait_for("the project is imported into the cluster", || first.ok(&["service", "ls"]).contains("mine"));
-    assert!(first.ok(&["secret", "ls"]).contains(" key "));
-    assert_eq!(first.ok(&["firewall", "ls", "--format", "{{.Source}} {{.Node}}"]), "198.51.100.7/32 host4\n");
     write_label(first, "last");
     assert_eq!(feature_level(first), api::feature_level::LEVEL.to_string());
     assert_eq!(cluster.host(4).ok(&["inspect", "-f", "{{.Id}} {{.State.Pid}}", "mine-a-1"]), container);
-    assert!(cluster.host(4).fails(&["swarm", "leave"]).contains("projects mine run on this node only"));
     // All managers have the same state, including every acknowledged write.
     assert_three_managers_agree(first);
     let written = first.ok(&["node", "inspect", "-f", "{{json .Spec.Labels}}", "host1"]);

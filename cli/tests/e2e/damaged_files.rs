@@ -9,13 +9,14 @@ use std::process::{Output, Stdio};
 use crate::support::Node;
 
 /// Files that hold no state: locks, markers, reserved space, and the copy of the binary.
-const STATELESS: [&str; 8] = [
+const STATELESS: [&str; 9] = [
     "daemon.lock",
     "init",
     "origin",
     "reserve",
     "image/lock",
     "image/index.created",
+    "projects/raft/log.created",
     "raft/log.created",
     "swarm/member",
 ];
@@ -24,8 +25,9 @@ const OPTIONAL: [&str; 2] = ["agent.db", "contents.key"];
 
 /// Returns the contents of the node's state files, so that a new file cannot go untested.
 fn state_files(node: &Node) -> BTreeMap<String, Vec<u8>> {
-    let entries =
-        ["", "image", "raft", "swarm"].into_iter().flat_map(|dir| fs::read_dir(node.data_dir().join(dir)).unwrap());
+    let entries = ["", "image", "projects/raft", "raft", "swarm"]
+        .into_iter()
+        .flat_map(|dir| fs::read_dir(node.data_dir().join(dir)).unwrap());
     let files = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file());
     let names = files.map(|path| path.strip_prefix(node.data_dir()).unwrap().display().to_string());
     let is_state =
@@ -125,7 +127,7 @@ fn daemon_names_a_damaged_file_and_recovers_when_it_is_restored() {
     node.file("unlock-key", "");
     assert_eq!(
         damage_each(&mut node, |_| true).join(" "),
-        "agent.db contents.key image/index.json node.json raft/key raft/log.redb raft/snapshot swarm/key.pem swarm/node.json"
+        "agent.db contents.key image/index.json node.json projects/raft/key projects/raft/log.redb projects/raft/snapshot raft/key raft/log.redb raft/snapshot swarm/key.pem swarm/node.json"
     );
     assert_intact(&node);
 

@@ -25,7 +25,8 @@ fn snapshot(node: &Node) -> String {
     let version = runtime.block_on(async {
         let address = api::client::Endpoint::parse(&node.address()).unwrap();
         let channel = api::client::connect(&address).await.unwrap();
-        let mut control = api::client::control_client(channel, api::client::CallPolicy { read_only: true, node: None });
+        let mut control =
+            api::client::control_client(channel, api::client::CallPolicy { read_only: true, ..Default::default() });
         control.get_cluster(api::control::GetClusterRequest::default()).await.unwrap().into_inner().version
     });
     let mut found = format!("version {version}\n");

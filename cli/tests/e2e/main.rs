@@ -66,6 +66,7 @@ mod networks;
 mod package;
 mod partition;
 mod pebble;
+mod projects_in_swarm;
 mod providers;
 mod proxy_process;
 mod prune;

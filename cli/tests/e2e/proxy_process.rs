@@ -292,11 +292,11 @@ fn remote_requests_are_drained_and_logs_of_all_nodes_are_merged() {
 }
 
 #[test]
-fn remote_requests_finish_before_up_replaces_their_task() {
+fn requests_finish_before_up_replaces_their_task_on_a_worker() {
     let mut cluster = Cluster::start(std::path::Path::new(env!("CARGO_BIN_EXE_orca")), 2);
     with_busybox(&cluster);
     cluster.form(1, 1);
-    let (manager, worker) = (cluster.host(1), cluster.host(2));
+    let worker = cluster.host(2);
     let script = "mkdir -p /www/cgi-bin; cd /www; printf hello > index.html; printf %s \"$$0\" > cgi-bin/slow; \
                   chmod +x cgi-bin/slow; exec httpd -f";
     let command = serde_json::json!(["sh", "-c", script, SLOW_CGI]);
@@ -304,7 +304,7 @@ fn remote_requests_finish_before_up_replaces_their_task() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), format!("name: shop\nservices:\n  web: {{{service}}}\n")).unwrap();
     let up = ["compose", "-f", file.path().to_str().unwrap(), "up", "-d", "--force-recreate"];
-    manager.ok(&up);
+    worker.ok(&up);
     let curl = |path: &str| {
         let mut command = worker.run_command(CURL[0]);
         command.args(&CURL[1..]).arg(format!("{HTTP}{path}")).stdout(Stdio::piped());
@@ -313,17 +313,17 @@ fn remote_requests_finish_before_up_replaces_their_task() {
     let serves = || curl("").output().unwrap().stdout == b"hello";
     cluster.wait_for("the worker serves the route", serves);
 
-    let container = manager.ok(&["container", "ls", "-q"]);
+    let container = worker.ok(&["container", "ls", "-q"]);
     let mut slow = Background(curl("cgi-bin/slow").spawn().unwrap());
     let mut response = slow.0.stdout.take().unwrap();
     response.read_exact(&mut [0; "first ".len()]).unwrap();
     std::thread::scope(|scope| {
-        scope.spawn(|| manager.ok(&up));
+        scope.spawn(|| worker.ok(&up));
         cluster.wait_for("the task gets no new requests", || !serves());
         // Without a drain, the task would stop in this time.
         std::thread::sleep(Duration::from_secs(1));
         // The container may stop before this command has finished.
-        manager.orca(&["exec", container.trim(), "touch", "/www/gate"]);
+        worker.orca(&["exec", container.trim(), "touch", "/www/gate"]);
         assert_eq!(std::io::read_to_string(response).unwrap(), "last");
     });
 }

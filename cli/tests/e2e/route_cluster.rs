@@ -117,7 +117,7 @@ fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
 }
 
 #[test]
-fn compose_containers_with_the_same_address_get_their_own_requests_while_healthy() {
+fn project_is_served_by_its_own_node_while_healthy() {
     let cluster = start(2);
     // The subnet has room for one container, so both containers get the same address.
     for (number, name, internal) in [(1, "one", false), (2, "two", true)] {
@@ -133,17 +133,50 @@ networks:
         std::fs::write(file.path(), text).unwrap();
         cluster.host(number).ok(&["compose", "-p", name, "-f", file.path().to_str().unwrap(), "up", "-d"]);
     }
-    wait_for_route(&cluster, "one");
-    wait_for_route(&cluster, "two");
+    wait_for_status(&cluster, 1, "one", "200");
+    wait_for_status(&cluster, 2, "two", "200");
+    wait_for_status(&cluster, 1, "two", "404");
+    wait_for_status(&cluster, 2, "one", "404");
 
     run(cluster.host(1), "exec one-web-1 touch", "/sick");
-    for host in &cluster.hosts {
-        cluster.wait_for("the unhealthy container gets no requests", || {
-            get(cluster.outside_command("curl"), &host.address(), "one").ends_with("503")
-        });
-    }
+    wait_for_status(&cluster, 1, "one", "503");
+
     run(cluster.host(1), "exec one-web-1 rm", "/sick");
-    wait_for_route(&cluster, "one");
+    wait_for_status(&cluster, 1, "one", "200");
+}
+
+fn wait_for_status(cluster: &Cluster, host: usize, name: &str, status: &str) {
+    cluster.wait_for(&format!("host{host} answers {status} for {name}"), || {
+        get(cluster.outside_command("curl"), &cluster.host(host).address(), name).ends_with(status)
+    });
+}
+
+#[test]
+fn swarm_route_wins_over_that_of_a_project() {
+    let cluster = start(2);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let path = file.path().to_str().unwrap();
+    std::fs::write(path, whoami_service("app")).unwrap();
+    run(cluster.host(2), "up -d -p mine -f", path);
+    wait_for_status(&cluster, 2, "app", "200");
+
+    // The stack has another page, and takes the host only when it can answer.
+    let empty =
+        whoami_service("app") + "\n    entrypoint: [sh, -c, 'exec httpd -f -h /tmp']\n    deploy: {replicas: 0}\n";
+    std::fs::write(path, empty).unwrap();
+    run(cluster.host(1), "stack deploy shop -c", path);
+    wait_for_status(&cluster, 1, "app", "503");
+    wait_for_status(&cluster, 2, "app", "200");
+
+    run(cluster.host(1), "service scale", "shop_web=1");
+    wait_for_status(&cluster, 2, "app", "404");
+
+    std::fs::write(path, whoami_service("app")).unwrap();
+    let error = cluster.host(2).fails(&["up", "-d", "-p", "mine", "-f", path]);
+    assert!(error.contains("belongs to service shop_web"), "{error}");
+
+    run(cluster.host(1), "stack rm", "shop");
+    wait_for_status(&cluster, 2, "app", "200");
 }
 
 #[test]
@@ -233,17 +266,21 @@ fn route_follows_a_local_container_after_a_boot_without_a_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("compose.yml");
 
+    // With a route of the swarm, the proxy has to start from the stored assignments.
+    std::fs::write(&file, whoami_service("other")).unwrap();
+    run(cluster.host(1), "stack deploy other -c", file.to_str().unwrap());
+
     // `once` does not return after the boot, so `web` gets its address.
     let rest = "\n    restart: always\n    depends_on: [once]\n  once: {image: busybox, command: sleep 1000}\n";
     std::fs::write(&file, whoami_service("app") + rest).unwrap();
-    run(cluster.host(1), "up -d -p app -f", file.to_str().unwrap());
-    wait_for_route(&cluster, "app");
+    run(cluster.host(2), "up -d -p app -f", file.to_str().unwrap());
+    wait_for_status(&cluster, 2, "app", "200");
 
-    cluster.cut_power(2);
-    cluster.stop_daemon(1);
     cluster.cut_power(1);
-    cluster.boot(1);
+    cluster.stop_daemon(2);
+    cluster.cut_power(2);
+    cluster.boot(2);
     cluster.wait_for("the route is served", || {
-        get(cluster.outside_command("curl"), &cluster.host(1).address(), "app").ends_with("200")
+        get(cluster.outside_command("curl"), &cluster.host(2).address(), "app").ends_with("200")
     });
 }

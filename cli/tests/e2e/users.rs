@@ -175,3 +175,15 @@ fn restore_warns_about_the_users_of_the_backup() {
     let text = run(node.orca_command(&restore)).unwrap();
     assert!(text.contains("revoked after the backup: ann (admin)"), "{text}");
 }
+
+#[test]
+fn deployer_cannot_change_a_project_with_the_name_of_its_stack() {
+    let node = Node::start_with(&LISTEN).with_busybox();
+    node.ok(&["swarm", "init", "--advertise-addr=127.0.0.1"]);
+    node.file("compose.yml", "name: shop\nservices: {db: {image: busybox, command: sleep 600, stop_signal: KILL}}");
+    node.ok(&["up", "-d"]);
+    let ci = create(&node, &["ci", "--role=deployer", "--stack=shop"]);
+
+    assert_fails(as_user(node.host_command(ORCA), &ci, &["down", "-p", "shop"]), "RemoveStack requires");
+    node.ok(&["exec", "shop-db-1", "true"]);
+}

@@ -3,16 +3,13 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use api::client::MESSAGE_MAX;
 use api::identity::NodeKey;
 use api::remote::ClientConfig;
 use api::swarm::membership_client::MembershipClient;
-use api::swarm::{
-    ImportRequest, IssueNodeCertificateRequest, IssueNodeCertificateResponse, JoinRaftRequest, LeaveClusterRequest,
-};
-use model::{Availability, JoinToken, LocalState, NodeRole, RaftMember, Timestamp};
+use api::swarm::{IssueNodeCertificateRequest, IssueNodeCertificateResponse, JoinRaftRequest, LeaveClusterRequest};
+use model::{Availability, JoinToken, NodeRole, RaftMember, Timestamp};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -24,9 +21,6 @@ use super::{ClusterNode, Components};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for one call to a manager. Long enough to outlast a leader election.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// How long to retry a request that a manager rejects because it has not yet replicated this node's admission.
-const MAX_REPLICATION_LAG: Duration = Duration::from_secs(5);
 
 /// Tries each manager address in order, and returns the result from the first manager that is available.
 async fn call_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>(
@@ -108,40 +102,6 @@ pub async fn join_with_token(
     apply_issue_reply(membership, reply)
 }
 
-/// Imports this node's standalone state into the cluster. If the import fails, the node leaves the cluster again.
-pub async fn import_local_state(
-    membership: &MembershipState,
-    key: &NodeKey,
-    projects: LocalState,
-) -> Result<(), Status> {
-    let tls = membership.identity(key).client().map_err(|error| Status::internal(error.to_string()))?;
-    let (tls, managers) = (Arc::new(tls), membership.manager_addresses());
-    let request = ImportRequest { projects: Some(projects.into()) };
-    let call = |client: MembershipClient<Channel>| {
-        let (request, mut client) = (request.clone(), client.max_encoding_message_size(MESSAGE_MAX));
-        async move { client.import(request).await }
-    };
-    let start = Instant::now();
-    let failure = loop {
-        match call_manager(&managers, &tls, &call).await {
-            Ok(_) => return Ok(()),
-            // A lagging manager may not know yet that this node was admitted.
-            Err(status) if status.code() == Code::PermissionDenied && start.elapsed() < MAX_REPLICATION_LAG => {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-            Err(status) => break status,
-        }
-    };
-    let leave = |mut client: MembershipClient<Channel>| async move {
-        client.leave_cluster(LeaveClusterRequest::default()).await
-    };
-    if let Err(error) = call_manager(&managers, &tls, leave).await {
-        tracing::warn!(reason = error.message(), "failed to notify the managers that the join was canceled");
-    }
-    let reason = failure.message();
-    Err(Status::new(failure.code(), format!("this node has not joined, and keeps its projects: {reason}")))
-}
-
 impl ClusterNode {
     fn client(&self) -> Result<Arc<ClientConfig>, Status> {
         let tls = self.tls.borrow().clone();
@@ -217,13 +177,11 @@ impl ClusterNode {
         call_manager(&membership.manager_addresses(), &tls, call).await
     }
 
-    /// Notifies the managers that this node is leaving. Unless `force` is set, the managers keep the node if it has
-    /// projects that run on no other node. Returns the names of those projects, or an empty string.
-    pub(super) async fn notify_leave(&self, membership: &MembershipState, force: bool) -> Result<String, Status> {
-        let call = |mut client: MembershipClient<Channel>| async move {
-            client.leave_cluster(LeaveClusterRequest { protect_projects: !force }).await
-        };
-        call_manager(&membership.manager_addresses(), &self.client()?, call).await.map(|reply| reply.projects)
+    /// Notifies the managers that this node is leaving.
+    pub(super) async fn notify_leave(&self, membership: &MembershipState) -> Result<(), Status> {
+        let call =
+            |mut client: MembershipClient<Channel>| async move { client.leave_cluster(LeaveClusterRequest {}).await };
+        call_manager(&membership.manager_addresses(), &self.client()?, call).await.map(drop)
     }
 
     /// Returns whether this node's manager is a Raft member whose address is up to date. If not, sends a request to

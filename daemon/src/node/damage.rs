@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use agent::paths::DATABASE;
 use image::store::{CATALOG_FILE, CATALOG_MARKER, DIR as IMAGE_DIR};
+use manager::projects::DIR as PROJECTS_DIR;
 use manager::raft::{KEY_FILE, LOG_FILE, LOG_MARKER, SNAPSHOT_FILE};
 use manager::store::RAFT_DIR;
 use rustix::io::Errno;
@@ -21,12 +22,15 @@ use crate::error::{Error, Result};
 fn required_files(data_dir: &Path) -> Vec<(PathBuf, Vec<PathBuf>)> {
     let [raft, swarm, image] =
         [RAFT_DIR, SWARM_DIR, IMAGE_DIR].map(|dir| move |name: &str| data_dir.join(dir).join(name));
+    let projects = |name: &str| data_dir.join(PROJECTS_DIR).join(RAFT_DIR).join(name);
     let is_encrypted = swarm(ENCRYPTED_KEY).exists() || swarm(AGENT_KEY).exists() && !swarm(KEY).exists();
     let database = data_dir.join(DATABASE);
     let mut files = vec![
         (data_dir.join(agent::identity::FILE), vec![database.clone(), raft(KEY_FILE), swarm(MEMBERSHIP)]),
         (raft(KEY_FILE), vec![raft(LOG_FILE), raft(SNAPSHOT_FILE)]),
         (raft(LOG_FILE), vec![raft(LOG_MARKER), raft(SNAPSHOT_FILE)]),
+        (projects(KEY_FILE), vec![projects(LOG_FILE), projects(SNAPSHOT_FILE)]),
+        (projects(LOG_FILE), vec![projects(LOG_MARKER), projects(SNAPSHOT_FILE)]),
         (swarm(MEMBERSHIP), vec![swarm(MARKER)]),
         (swarm(if is_encrypted { ENCRYPTED_KEY } else { KEY }), vec![swarm(MEMBERSHIP)]),
         (swarm(AGENT_KEY), vec![swarm(ENCRYPTED_KEY)]),
@@ -141,6 +145,7 @@ fn recovery(data_dir: &Path, path: &Path) -> String {
             aside(RAFT_DIR),
             aside(SWARM_DIR)
         ),
+        PROJECTS_DIR => format!("run {} to remove this node's projects and keep their volumes", aside(PROJECTS_DIR)),
         IMAGE_DIR => format!("run {}, and then pull, load or build the images again", aside(IMAGE_DIR)),
         RAFT_DIR | SWARM_DIR => format!(
             "run {} (on a manager, also {}), and then `orca swarm join` or `orca swarm restore`",

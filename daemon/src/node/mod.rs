@@ -9,6 +9,7 @@
 //! - `cfssl`: the client for an external CA
 //! - `acme`: the client for an ACME server
 //! - `role`: transitions between standalone node, worker and manager
+//! - `projects`: the manager of the node's Compose projects
 //! - `recover`: recovery from a backup or from one manager's state
 //! - `removal`: stops a node that was removed from its cluster
 //! - `service`: the gRPC service that the CLI calls
@@ -21,6 +22,7 @@ mod cfssl;
 pub mod damage;
 mod key;
 mod port;
+mod projects;
 mod reconcile;
 mod recover;
 mod removal;
@@ -34,6 +36,7 @@ use std::sync::Arc;
 
 use agent::images::PeerImageServer;
 use agent::managers::ManagerEndpoints;
+use agent::network::NetworkController;
 use agent::session::SessionStatus;
 use agent::volume_mover::VolumeMover;
 use api::identity::NodeKey;
@@ -90,6 +93,7 @@ pub struct NodeConfig {
     pub images: PeerImageServer,
     /// The server that provides moving volumes to their targets.
     pub volumes: Arc<VolumeMover>,
+    pub networks: Arc<NetworkController>,
     /// The addresses that the daemon was started with.
     pub addresses: AddressSpec,
     /// The highest feature level that this node's manager supports.
@@ -117,11 +121,14 @@ pub struct ClusterNode {
     /// The address at which other managers reach this node.
     advertised_address: watch::Sender<String>,
     gate: watch::Sender<Option<AuthProxyLayer>>,
+    /// The API of [`Components::projects`].
+    projects_gate: watch::Sender<Option<AuthProxyLayer>>,
     /// Whether the local manager is waiting for the unlock key.
     locked: watch::Sender<bool>,
     /// The server that provides images to other nodes.
     images: Arc<PeerImageServer>,
     volumes: Arc<VolumeMover>,
+    networks: Arc<NetworkController>,
     running: Mutex<Components>,
 }
 
@@ -130,6 +137,8 @@ pub struct ClusterNode {
 #[derive(Default)]
 struct Components {
     manager: Option<Arc<Manager>>,
+    /// The project manager. On a standalone node, `manager` has the projects.
+    projects: Option<Manager>,
     /// The autolock key that is needed to decrypt the manager's state, if autolock is enabled.
     unlock_key: Option<UnlockKey>,
     listener: Option<Listener>,
@@ -150,8 +159,17 @@ impl Drop for Listener {
 impl ClusterNode {
     /// Loads the node's membership, and starts a manager unless the node is a worker.
     pub async fn start(config: NodeConfig) -> Result<Arc<Self>> {
-        let NodeConfig { local_id, data_dir, socket, channels, images, volumes, addresses: flags, feature_level } =
-            config;
+        let NodeConfig {
+            local_id,
+            data_dir,
+            socket,
+            channels,
+            images,
+            volumes,
+            networks,
+            addresses: flags,
+            feature_level,
+        } = config;
         let Channels { managers, status } = channels;
         let files = StateFiles::new(&data_dir);
         let membership = files.load()?;
@@ -172,14 +190,16 @@ impl ClusterNode {
             tls: watch::channel(None).0,
             advertised_address: watch::channel(String::new()).0,
             gate: watch::channel(None).0,
+            projects_gate: watch::channel(None).0,
             locked: watch::channel(false).0,
             images: Arc::new(images),
             volumes,
+            networks,
             running: Mutex::default(),
         });
         let mut running = cluster.running.lock().await;
         match membership {
-            None => cluster.run_manager(&mut running, None).await?,
+            None => cluster.run_standalone_manager(&mut running).await?,
             Some(membership) => cluster.resume(&mut running, membership).await?,
         }
         drop(running);
@@ -189,6 +209,8 @@ impl ClusterNode {
     }
 
     async fn resume(&self, running: &mut Components, membership: MembershipState) -> Result<()> {
+        self.run_project_manager(running).await?;
+
         if self.files.is_clone() {
             let node = self.node_id();
             let reason = api::cloned::rejection(node).message().to_owned();
@@ -230,6 +252,7 @@ impl ClusterNode {
             tracing::warn!("a previous `orca swarm init` was interrupted before it took effect: run it again");
             self.delete_identity()?;
             self.clear_membership();
+            self.stop_project_manager(running).await;
             return Ok(());
         }
         // Leave opening the cluster port to the reconcile loop, so that startup does not block if another process still
@@ -313,6 +336,7 @@ impl ClusterNode {
 
     fn install_manager(&self, running: &mut Components, manager: Manager) {
         self.gate.send_replace(Some(manager.authorized_services()));
+        running.projects.iter().for_each(|projects| projects.set_swarm_manager(Some(&manager)));
         running.manager = Some(Arc::new(manager));
         self.locked.send_replace(false);
     }
@@ -320,6 +344,7 @@ impl ClusterNode {
     async fn stop_manager(&self, running: &mut Components) {
         running.listener = None;
         self.gate.send_replace(None);
+        running.projects.iter().for_each(|projects| projects.set_swarm_manager(None));
         if let Some(manager) = running.manager.take() {
             running.unlock_key = manager.unlock_key().borrow().clone();
             manager.shutdown().await;
@@ -361,12 +386,9 @@ impl ClusterNode {
     }
 
     /// Returns a task that keeps the cluster port and the daemon's `other` addresses closed to containers.
-    pub fn protect_ports(
-        &self,
-        networks: Arc<agent::network::NetworkController>,
-        other: Vec<SocketAddr>,
-    ) -> impl Future<Output = ()> + use<> {
+    pub fn protect_ports(&self, other: Vec<SocketAddr>) -> impl Future<Output = ()> + use<> {
         let mut membership = self.membership.subscribe();
+        let networks = self.networks.clone();
         membership.mark_changed();
         async move {
             while membership.changed().await.is_ok() {
@@ -379,11 +401,17 @@ impl ClusterNode {
     /// Returns the router for client connections, which serves `services` and the manager's API.
     pub fn client_router(&self, services: Routes, audit: crate::audit::Recorder) -> Router {
         Router::with_services(self.gate.subscribe(), self.locked.subscribe(), services, audit)
+            .with_projects(self.projects_gate.subscribe())
     }
 
     /// Returns the layer for the local agent's connections, which serves only the manager's API.
     pub fn manager_layer(&self) -> impl tower::Layer<Routes, Service = Router> + Clone + use<> {
         tower_layer(Router::manager_only(self.gate.subscribe(), self.locked.subscribe()))
+    }
+
+    /// Returns the layer for the local agent's connections to the project manager.
+    pub fn projects_layer(&self) -> impl tower::Layer<Routes, Service = Router> + Clone + use<> {
+        tower_layer(Router::manager_only(self.projects_gate.subscribe(), watch::channel(false).1))
     }
 
     /// Returns a watch of the local manager's API, which is `None` on a worker or a locked manager.
@@ -410,10 +438,11 @@ impl ClusterNode {
         self.status.borrow().error.is_none()
     }
 
-    /// Gracefully stops the manager, if one is running.
+    /// Gracefully stops the managers that are running.
     pub async fn shutdown(&self) {
         let mut running = self.running.lock().await;
         self.stop_manager(&mut running).await;
+        self.stop_project_manager(&mut running).await;
     }
 
     /// Returns this node's ID: the ID that the managers assigned, or else the local ID.

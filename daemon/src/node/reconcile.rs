@@ -33,6 +33,7 @@ pub async fn run(cluster: Arc<ClusterNode>) {
             Some(membership) => reconcile(&cluster, &membership, &mut backoff, started_at).await,
             None => true,
         };
+        cluster.copy_settings_to_projects(&*cluster.running.lock().await).await;
         let next = cluster.membership().map(|membership| renewal_time(&membership).since(agent::clock::wall()));
         // Ignore a renewal time in the past. It means that the node key is encrypted, so the node's certificate cannot
         // be renewed yet.

@@ -94,7 +94,7 @@ impl ClusterNode {
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
         let addresses = address_flags.resolve(&[], None)?;
         let advertised = addresses.advertised;
-        Self::check_discard(&running, header.discard, "")?;
+        Self::check_discard(&running, header.discard)?;
         let alive = if header.force { Vec::new() } else { live_managers(&backup.state).await? };
         if !alive.is_empty() {
             return Err(Status::failed_precondition(format!(
@@ -119,7 +119,7 @@ impl ClusterNode {
         (membership.issued_at, membership.expires_at) = (agent::clock::wall(), issued.expires_at);
         membership.managers = vec![advertised.to_string()];
         // This is the commit point: from here on, the restored state is used even if the daemon is killed.
-        self.files.save(&membership).map_err(internal)?;
+        self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
         self.stop_manager(&mut running).await;
         running.unlock_key = None;
         recovery::finish_restore(&self.data_dir, Some(cluster)).map_err(|error| to_status(&error))?;

@@ -10,7 +10,7 @@ use manager::raft::Leadership;
 use manager::state::InitSwarm;
 use manager::{Manager, control};
 use model::proxy::ProxyPorts;
-use model::{AddressPool, Availability, ClusterSpec, JoinToken, LocalState, NodeRole, RaftMember, UnlockKey};
+use model::{AddressPool, Availability, ClusterSpec, JoinToken, NodeRole, RaftMember, UnlockKey};
 use tonic::{Code, Status};
 
 use super::address::AddressSpec;
@@ -42,16 +42,16 @@ fn data_path_port(number: u32) -> Result<u16, Status> {
     })
 }
 
-/// Returns the projects and other objects in this node's manager. On a standalone node, they are stored nowhere else.
-fn local_state(running: &Components) -> LocalState {
-    running.manager.as_ref().map(|manager| manager.store().snapshot().projects()).unwrap_or_default()
+/// Lists the objects that are lost with this node's manager, if no other manager has them.
+fn local_state(running: &Components) -> String {
+    running.manager.as_ref().map(|manager| manager.store().snapshot().summary_without_projects()).unwrap_or_default()
 }
 
 /// Returns a summary, in parentheses, of the state that would be lost if this node left as the last manager. Returns an
 /// empty string if this node is not the last manager.
 fn last_manager_summary(running: &Components) -> String {
     let is_last = running.manager.as_ref().is_some_and(|manager| is_last_manager(manager));
-    let state = if is_last { local_state(running).summary() } else { String::new() };
+    let state = if is_last { local_state(running) } else { String::new() };
     if state.is_empty() { state } else { format!(" ({state})") }
 }
 
@@ -133,7 +133,7 @@ impl ClusterNode {
             data_path_port,
         };
         // All validation is done. From here on, only the state machine can reject the request.
-        self.files.save(&membership).map_err(internal)?;
+        self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
         let opened = match self.activate(&membership) {
             Ok(()) => manager.init_swarm(open).await.map_err(|error| control::to_status(&error)),
             Err(error) => Err(internal(error)),
@@ -141,6 +141,7 @@ impl ClusterNode {
         if let Err(error) = opened {
             self.delete_identity().map_err(internal)?;
             self.clear_membership();
+            self.stop_project_manager(&mut running).await;
             return Err(error);
         }
         self.listen(&mut running, listener, &membership, &key).map_err(internal)?;
@@ -148,13 +149,12 @@ impl ClusterNode {
         Ok(InitResponse { node, worker_token: token.to_string(), address, warning })
     }
 
-    /// Fails if the node has local state that would be lost, unless `discard` is set. `instead` is inserted into the
-    /// error message to suggest an alternative to `--discard`.
-    pub(super) fn check_discard(running: &Components, discard: bool, instead: &str) -> Result<(), Status> {
-        match local_state(running).summary() {
+    /// Fails if the node has local state that would be lost, unless `discard` is set.
+    pub(super) fn check_discard(running: &Components, discard: bool) -> Result<(), Status> {
+        match local_state(running) {
             own if own.is_empty() || discard => Ok(()),
             own => Err(Status::failed_precondition(format!(
-                "this node has local state that is not part of the cluster: {own}. Remove it first, or use {instead}--discard to remove it along with its containers (volumes are kept)"
+                "this node has local state that is not part of the cluster: {own}. Remove it first, or use --discard to remove it along with its containers (Compose projects and volumes are kept)"
             ))),
         }
     }
@@ -203,8 +203,7 @@ impl ClusterNode {
             AddressSpec::new(request.listen_address, request.advertise_address, request.data_path_address);
         let address_flags = address_flags.merge_daemon_flags(&self.flags)?;
         let addresses = address_flags.resolve(&managers, None)?;
-        let imported = if request.import { local_state(&running) } else { LocalState::default() };
-        Self::check_discard(&running, request.discard || request.import, "--import to move it into the cluster, or ")?;
+        Self::check_discard(&running, request.discard)?;
         let listener = bind(addresses.listen).await?;
         let key = self.key().map_err(internal)?;
         let cluster = running.manager.as_ref().map(|manager| manager.store().cluster());
@@ -215,10 +214,7 @@ impl ClusterNode {
         );
         let candidate = (membership, availability(request.availability)?);
         let membership = certificate::join_with_token(&token, &managers, &key, candidate).await?;
-        if !imported.summary().is_empty() {
-            certificate::import_local_state(&membership, &key, imported).await?;
-        }
-        self.files.save(&membership).map_err(internal)?;
+        self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
         self.remove_manager(&mut running).await.map_err(internal)?;
         self.status.send_replace(SessionStatus::default());
         self.activate(&membership).map_err(internal)?;
@@ -317,7 +313,7 @@ impl ClusterNode {
         ))
     }
 
-    /// Handles `swarm leave`. Returns a warning if the managers could not remove this node, or an empty string.
+    /// Handles `swarm leave`. Returns the warnings for the user, or an empty string.
     pub(super) async fn leave(&self, request: LeaveRequest) -> Result<String, Status> {
         let mut running = self.running.lock().await;
         let membership =
@@ -328,20 +324,22 @@ impl ClusterNode {
                 last_manager_summary(&running)
             )));
         }
+
+        let lost_networks = self.networks_lost_to_projects(&running);
+        if let Some(lost) = lost_networks.as_ref().filter(|_| !request.force) {
+            return Err(Status::failed_precondition(format!("{lost}. Remove them with `orca down`, or use --force")));
+        }
+        self.copy_settings_to_projects(&running).await;
+
         let notified = match running.manager.as_ref().filter(|_| request.force) {
             // The membership belongs to the original, which must stay in the cluster.
-            _ if self.is_clone() => Ok(String::new()),
-            Some(manager) if is_last_manager(manager) => Ok(String::new()),
+            _ if self.is_clone() => Ok(()),
+            Some(manager) if is_last_manager(manager) => Ok(()),
             Some(manager) if !finds_leader(manager).await => Err(Status::unavailable("the cluster has no leader")),
-            _ => self.notify_leave(&membership, request.force).await,
+            _ => self.notify_leave(&membership).await,
         };
         let lost = match notified {
-            Ok(projects) if projects.is_empty() => String::new(),
-            Ok(projects) => {
-                return Err(Status::failed_precondition(format!(
-                    "the containers of {projects} run on this node only, and would be removed (volumes are kept). Remove them first with `orca down -p PROJECT` on a manager, or use --force"
-                )));
-            }
+            Ok(()) => String::new(),
             // A node that was already removed does not need to notify the managers.
             Err(error) if error.code() == Code::PermissionDenied => String::new(),
             Err(error) if !request.force => {
@@ -357,7 +355,7 @@ impl ClusterNode {
             tracing::warn!(reason = lost, "leaving although the managers have not removed this node");
         }
         self.become_standalone(&mut running).await?;
-        Ok(lost)
+        Ok(format!("{lost}\n{}", lost_networks.unwrap_or_default()).trim().to_owned())
     }
 
     async fn become_standalone(&self, running: &mut Components) -> Result<(), Status> {
@@ -368,7 +366,7 @@ impl ClusterNode {
         self.status.send_replace(SessionStatus::default());
         // Clear the membership before the manager starts, so that the manager and the agent both use the local node ID.
         self.clear_membership();
-        self.run_manager(running, None).await.map_err(internal)
+        self.run_standalone_manager(running).await.map_err(internal)
     }
 
     /// Saves and activates a membership with the same role, for example after an address change.

@@ -58,8 +58,6 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.control.v1.Control/AbandonVolume", ADMIN),
     ("/orca.control.v1.Control/MoveVolume", ADMIN),
     ("/orca.control.v1.Control/CancelVolumeMove", ADMIN),
-    ("/orca.control.v1.Control/ListImports", ADMIN),
-    ("/orca.control.v1.Control/SetImportApproval", ADMIN),
     ("/orca.control.v1.Control/CreateUser", ADMIN),
     ("/orca.control.v1.Control/ListUsers", ADMIN),
     ("/orca.control.v1.Control/RevokeUser", ADMIN),
@@ -167,7 +165,6 @@ pub const TABLE: &[(&str, Rule)] = &[
     // Calls between nodes. The manager also applies its own rules.
     ("/orca.swarm.v1.Membership/IssueNodeCertificate", ADMIN),
     ("/orca.swarm.v1.Membership/JoinRaft", ADMIN),
-    ("/orca.swarm.v1.Membership/Import", ADMIN),
     ("/orca.swarm.v1.Membership/LeaveCluster", ADMIN),
     // Raft. The manager rejects these calls from every client.
     ("/orca.swarm.v1.Raft/Append", ADMIN),

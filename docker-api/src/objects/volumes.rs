@@ -38,7 +38,7 @@ pub async fn prune(client: &mut Connection, mut request: PruneVolumesRequest) ->
     let volumes = client.node.list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
     let newest = volumes.iter().map(|volume| volume.created_at).max().unwrap_or(0);
     // If no manager responds, the services are unknown, so all volumes left by services are kept.
-    if let Ok(services) = client.control.services(ListServicesRequest::default()).await {
+    if let Ok(services) = client.for_projects().control.services(ListServicesRequest::default()).await {
         request.slots = services.into_iter().filter(|service| !service.removing).map(volume_slots).collect();
         request.newest = Some(newest);
     }

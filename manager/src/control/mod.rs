@@ -8,7 +8,6 @@ mod blocking;
 mod certificates;
 mod cluster_diff;
 mod cluster_watch;
-mod imports;
 mod jobs;
 mod lists;
 mod locate;
@@ -60,7 +59,6 @@ use api::control::{
     GetCertificateRequest, GetCertificateResponse, GetLocalCaRequest, GetLocalCaResponse, RenewCertificateRequest,
     RenewCertificateResponse, UpdateAcmeRequest, UpdateAcmeResponse,
 };
-use api::control::{ListImportsRequest, ListImportsResponse, SetImportApprovalRequest, SetImportApprovalResponse};
 use api::control::{PauseScheduleRequest, PauseScheduleResponse, RunJobRequest, RunJobResponse};
 use api::control::{UpdateConfigRequest, UpdateConfigResponse, UpdateSecretRequest, UpdateSecretResponse};
 use model::{ServiceId, TaskId};
@@ -71,7 +69,6 @@ use crate::ca::external::OptionalSigner;
 use crate::deployer::Scope;
 use crate::dispatcher::AckTracker;
 use crate::error::Error;
-use crate::import::PendingImports;
 use crate::leader::NodeMonitor;
 use crate::middleware::{Actor, RequestBytes, RequestId};
 use crate::state::certificates::CertificateChange;
@@ -83,6 +80,9 @@ pub(crate) use nodes::check_demotion;
 pub use nodes::{token, validate_cluster_spec};
 use stack_diff::WatchTarget;
 use write_budget::WriteBudget;
+
+/// For a project manager, the store of the swarm manager on the same node, if there is one.
+pub(crate) type SwarmStore = Arc<parking_lot::Mutex<Option<Arc<Store>>>>;
 
 /// The gRPC service that implements the control API.
 #[derive(Clone)]
@@ -103,7 +103,7 @@ pub struct ControlApi {
     settings_lock: Arc<Mutex<()>>,
     plan_slots: Arc<Semaphore>,
     signers: OptionalSigner,
-    imports: Arc<PendingImports>,
+    swarm: SwarmStore,
 }
 
 impl ControlApi {
@@ -114,7 +114,7 @@ impl ControlApi {
         nodes: Arc<NodeMonitor>,
         acks: Arc<AckTracker>,
         signers: OptionalSigner,
-        imports: Arc<PendingImports>,
+        swarm: SwarmStore,
     ) -> Self {
         let (request_meta, scope, admission_lock, settings_lock) = Default::default();
         let (request_bytes, admin_writes, deployer_writes) = Default::default();
@@ -132,7 +132,7 @@ impl ControlApi {
             settings_lock,
             plan_slots,
             signers,
-            imports,
+            swarm,
         }
     }
 
@@ -322,21 +322,6 @@ impl Control for ControlApi {
     async fn get_local_ca(&self, _: Request<GetLocalCaRequest>) -> Result<Response<GetLocalCaResponse>, Status> {
         let ca = crate::certificates::local_ca(&self.store).await.map_err(|error| to_status(&error))?;
         Ok(Response::new(GetLocalCaResponse { certificate: ca.chain.clone() }))
-    }
-
-    async fn list_imports(
-        &self,
-        request: Request<ListImportsRequest>,
-    ) -> Result<Response<ListImportsResponse>, Status> {
-        imports::list(self, &request.into_inner().id).map(Response::new)
-    }
-
-    async fn set_import_approval(
-        &self,
-        request: Request<SetImportApprovalRequest>,
-    ) -> Result<Response<SetImportApprovalResponse>, Status> {
-        imports::set_approval(&self.for_request(&request), request.into_inner()).await?;
-        Ok(Response::new(SetImportApprovalResponse {}))
     }
 
     async fn apply_stack(&self, request: Request<ApplyStackRequest>) -> Result<Response<ApplyStackResponse>, Status> {

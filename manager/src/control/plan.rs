@@ -48,7 +48,7 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
     };
     let (stack, mut command) = match change {
         Change::ApplyStack(request) => {
-            let apply = stacks::parse_apply_request(request)?;
+            let apply = stacks::parse_apply_request(api, request)?;
             (apply.stack.name.clone(), Command::ApplyStack(Box::new(apply)))
         }
         Change::RemoveStack(request) => {

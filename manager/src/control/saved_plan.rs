@@ -74,7 +74,7 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
     let saved = decrypt(&api.store, encrypted)?;
     let request =
         saved.request.clone().ok_or_else(|| Status::invalid_argument("invalid saved plan: the plan has no stack"))?;
-    let declared = stacks::parse_apply_request(request)?;
+    let declared = stacks::parse_apply_request(api, request)?;
     let stack = declared.stack.name.clone();
     let names = declared.stack.services.iter().map(|service| service.name.clone()).collect();
     if api.is_already_applied() {

@@ -19,11 +19,21 @@ fn recreate(number: i32) -> Result<Recreate, Status> {
 }
 
 /// Converts the request to a state machine command.
-pub fn parse_apply_request(request: ApplyStackRequest) -> Result<ApplyStack, Status> {
+pub fn parse_apply_request(api: &ControlApi, request: ApplyStackRequest) -> Result<ApplyStack, Status> {
     let stack = request
         .stack
         .ok_or_else(|| Status::invalid_argument("invalid ApplyStack request: the request has no stack"))?;
-    let stack = model::Stack::try_from(stack).map_err(Status::from)?;
+    let mut stack = model::Stack::try_from(stack).map_err(Status::from)?;
+
+    let state = api.store.snapshot();
+    let is_swarm = state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
+    if is_swarm && stack.services.iter().any(model::ServiceSpec::belongs_to_node) {
+        return Err(Status::failed_precondition("a swarm does not store Compose projects: run `orca up` on the node"));
+    }
+    if let Some(swarm) = &*api.swarm.lock() {
+        state.copy_external_files(&swarm.snapshot(), &mut stack);
+    }
+
     stack.services.iter().try_for_each(super::jobs::validate_schedule)?;
     let stale_tasks: Result<Vec<model::TaskId>, _> = request.stale_tasks.iter().map(|id| id.parse()).collect();
     Ok(ApplyStack {
@@ -43,7 +53,7 @@ pub fn parse_apply_request(request: ApplyStackRequest) -> Result<ApplyStack, Sta
 }
 
 pub async fn apply(api: &ControlApi, request: ApplyStackRequest) -> Result<ApplyStackResponse, Status> {
-    let apply = parse_apply_request(request)?;
+    let apply = parse_apply_request(api, request)?;
     let applied = api.propose(Command::ApplyStack(Box::new(apply.clone()))).await?;
     let changes = changed_services(&applied.before, &applied.after, &apply);
     Ok(ApplyStackResponse {

@@ -2,9 +2,9 @@
 
 use model::{
     AddressPool, Availability, ClusterId, ClusterSpec, ConfigId, ConfigSpec, Endpoint, FirewallAction, FirewallMatch,
-    IpSubnet, LocalState, NetworkId, NetworkSpec, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, RaftMember,
-    RootCa, RootRotation, SecretData, SecretId, SecretSpec, ServiceId, ServiceSpec, Stack, Task, TaskId, TaskState,
-    TaskStatus, Timestamp, UpdateStatus,
+    IpSubnet, NetworkId, NetworkSpec, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, RaftMember, RootCa,
+    RootRotation, SecretData, SecretId, SecretSpec, ServiceId, ServiceSpec, Stack, Task, TaskId, TaskState, TaskStatus,
+    Timestamp, UpdateStatus,
 };
 
 use super::{IdSource, UserCa};
@@ -249,15 +249,6 @@ pub enum Command {
     RevokeAllUsers,
     /// Changes the certificates of routes or the ACME settings.
     ChangeCertificates(super::certificates::CertificateChange),
-    /// Approves an import for one use, or revokes the approval.
-    SetImportApproval {
-        /// The import ID, as computed by [`import_id`](super::codec::import_id).
-        id: String,
-        /// `false` revokes the approval.
-        approved: bool,
-    },
-    /// Imports a joining node's projects and pins them to that node. Consumes the approval for this exact content.
-    ImportProjects { node: NodeId, projects: Box<LocalState> },
     /// Sets a node's agent key, a second public key that grants only the worker role.
     SetAgentKey { node: NodeId, key: Vec<u8> },
     /// Raises the cluster's feature level once all managers support it.

@@ -4,7 +4,6 @@
 //! [`apply`] is the only way to change the state. [`codec`] encodes commands and states as protobuf.
 
 mod apply;
-mod approval;
 mod audit;
 pub mod certificates;
 pub mod codec;
@@ -14,6 +13,7 @@ mod ids;
 mod index;
 pub mod invariants;
 mod nodes;
+mod projects;
 mod restore;
 mod ring;
 mod routes;
@@ -27,13 +27,12 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 use model::{
-    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, DependencyCondition, LocalState, MoveId,
-    Network, NetworkId, Node, NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, SlotVolume,
-    Task, TaskId, VolumeMove,
+    AddressClaim, Cluster, ClusterVolume, Config, ConfigId, ContainerId, DependencyCondition, MoveId, Network,
+    NetworkId, Node, NodeId, Release, Secret, SecretId, Service, ServiceId, ServiceSpec, SlotKey, SlotVolume, Task,
+    TaskId, VolumeMove,
 };
 
 pub use apply::{ApplyError, BRIDGE, StackChanges, apply, changed_services, next_state, restore};
-pub use approval::ImportApproval;
 pub use audit::AuditLog;
 pub use command::{
     ApplyStack, Command, Entry, ForceNewCluster, InitSwarm, IntentAction, NodeVolumes, Recreate, ScheduleStep,
@@ -71,8 +70,6 @@ pub struct State {
     pub releases: OrdMap<String, Vector<Arc<Release>>>,
     /// IDs of recently applied requests, used to deduplicate retries.
     pub requests: AppliedRequests,
-    /// Approvals of `swarm join --import`, by import id.
-    pub import_approvals: OrdMap<String, ImportApproval>,
     /// The images that the last backup needs, each with the name of one service that used it.
     pub backup_images: OrdMap<String, String>,
     pub restore: Restore,
@@ -330,19 +327,6 @@ impl State {
     pub fn services_of_stack(&self, stack: &str) -> impl Iterator<Item = &Service> {
         let ids = self.index.services_by_stack.get(stack);
         ids.into_iter().flat_map(OrdMap::values).filter_map(|id| self.services.get(id))
-    }
-
-    /// Exports all user-created objects and their tasks, for import into another cluster.
-    pub fn projects(&self) -> LocalState {
-        LocalState {
-            networks: self.networks.values().filter(|network| network.spec.name != BRIDGE).cloned().collect(),
-            secrets: self.secrets.values().map(|secret| Secret::clone(secret)).collect(),
-            configs: self.configs.values().map(|config| Config::clone(config)).collect(),
-            services: self.services.values().cloned().collect(),
-            tasks: self.tasks.in_order().cloned().collect(),
-            firewall: self.cluster.as_ref().map(|cluster| cluster.firewall.clone()).unwrap_or_default(),
-            releases: self.releases.values().flatten().map(|release| Release::clone(release)).collect(),
-        }
     }
 
     /// Looks up a service by its stack and its key (the service's name in the Compose file).

@@ -12,7 +12,6 @@ mod deployed;
 mod drained_before_stop;
 mod durability;
 mod hosts;
-mod imports;
 mod jobs;
 mod monotonic;
 mod moves;
@@ -64,7 +63,6 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::new(placement::Placement),
         Box::new(monotonic::Monotonic),
         Box::new(moves::Moves::default()),
-        Box::new(imports::Imports::default()),
         Box::new(jobs::Jobs::default()),
         Box::new(no_spurious_restart::NoSpuriousRestart),
         Box::new(drained_before_stop::DrainedBeforeStop),

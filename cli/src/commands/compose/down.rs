@@ -72,9 +72,6 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
     let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
-    if file.is_some_and(|file| file.project.named_by_directory) {
-        compose::local_node::check_owns_project(&session, &target.name, &view).await?;
-    }
     let (services, one_offs) = containers_to_remove(&target, &view, &containers, args.remove_orphans);
     let foreign = ForeignReplicas::select(&containers, |key| {
         let is_orphan = file.is_some_and(|file| file.project.any_service(key).is_none());

@@ -150,7 +150,7 @@ impl ProjectArgs {
 
     /// Returns `host` with this command's `--dry-run` flag applied.
     pub fn host(&self, host: &DaemonTarget) -> DaemonTarget {
-        DaemonTarget { dry_run: host.dry_run || self.dry_run, ..host.clone() }
+        DaemonTarget { dry_run: host.dry_run || self.dry_run, for_projects: true, ..host.clone() }
     }
 
     /// Returns a copy that prepares the project for the daemon at `host`.

@@ -24,7 +24,7 @@ pub struct ApplyArgs {
 /// Applies a saved plan and waits for the services to converge.
 pub async fn apply(host: &DaemonTarget, args: ApplyArgs) -> Result<()> {
     let saved = file::read(&args.file)?;
-    let mut client = Client::connect(host).await?;
+    let mut client = Client::connect(&DaemonTarget { for_projects: saved.is_project, ..host.clone() }).await?;
     images::check_unchanged(&client, &saved.image_ids).await?;
     let nodes = client.control.cluster_with_all_nodes().await?.nodes;
     let session = reporter::session(&client);

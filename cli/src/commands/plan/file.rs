@@ -29,6 +29,8 @@ pub struct SavedPlan {
     pub image_ids: ResolvedImages,
     /// The local networks to create. The managers do not know them.
     pub networks: Vec<NetworkSpec>,
+    /// Whether the plan is for a Compose project, not a stack.
+    pub is_project: bool,
 }
 
 /// Writes a plan file.
@@ -38,10 +40,12 @@ pub fn write(
     images: &[MissingImage],
     image_ids: &ResolvedImages,
     networks: &[NetworkSpec],
+    is_project: bool,
 ) -> Result<()> {
     let document = json!({
         "orcaPlan": FORMAT,
         "plan": render::json(plan, images, &[]),
+        "isProject": is_project,
         "imageIds": image_ids,
         "localNetworks": networks,
         "sealed": STANDARD.encode(&plan.reply.saved),
@@ -75,6 +79,7 @@ pub fn read(path: &Path) -> Result<SavedPlan> {
             encrypted,
             image_ids: image_ids.unwrap_or_default(),
             networks: networks.unwrap_or_default(),
+            is_project: document["isProject"] == true,
         }),
         _ => Err(invalid("the plan file is corrupt")),
     }
@@ -92,8 +97,12 @@ mod tests {
         let reply = PlanResponse { saved: vec![1, 2, 255], ..PlanResponse::default() };
         let image_ids = ResolvedImages::from([("node".to_owned(), [("web".to_owned(), "sha256:1".to_owned())].into())]);
         let networks = vec![NetworkSpec { name: "shop_default".into(), ..NetworkSpec::default() }];
-        write(&path, &Plan { name: "shop".into(), reply, nodes: Vec::new() }, &[], &image_ids, &networks).unwrap();
-        assert_eq!(read(&path).unwrap(), SavedPlan { encrypted: vec![1, 2, 255], image_ids, networks });
+        write(&path, &Plan { name: "shop".into(), reply, nodes: Vec::new() }, &[], &image_ids, &networks, true)
+            .unwrap();
+        assert_eq!(
+            read(&path).unwrap(),
+            SavedPlan { encrypted: vec![1, 2, 255], image_ids, networks, is_project: true }
+        );
         for (text, reason) in [
             ("", "not a plan file"),
             ("{}", "not a plan file"),

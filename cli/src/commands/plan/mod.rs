@@ -52,7 +52,7 @@ pub struct PlanArgs {
 pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     assume_yes(args.yes);
     args.project.configure()?;
-    let host = args.project.host(host);
+    let host = DaemonTarget { for_projects: args.stack.is_none(), ..args.project.host(host) };
     let mut client = Client::connect_or_start(&host).await?;
     let saves = args.output.is_some();
     let (PreparedRequest { request, before: pre_steps, networks, .. }, project) = match &args.stack {
@@ -84,7 +84,7 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
         } else {
             images::ResolvedImages::new()
         };
-        file::write(path, &planned, &images, &image_ids, &networks)?;
+        file::write(path, &planned, &images, &image_ids, &networks, host.for_projects)?;
     }
     format::write(&match args.format.as_str() {
         "json" => format!("{}\n", render::json(&planned, &images, &pre_steps)),

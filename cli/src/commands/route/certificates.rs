@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::control::{GetCertificateRequest, GetLocalCaRequest, RenewCertificateRequest};
 use model::{CertificateStatus, Timestamp};
 
-use crate::client::{Client, DaemonTarget};
+use crate::client::{Client, DaemonTarget, services};
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -22,16 +22,29 @@ pub struct RenewArgs {
     name: String,
 }
 
-/// Prints the root certificate of the local CA in PEM format.
+/// Prints the root certificate of the local CA in PEM format. The routed projects of a swarm member may have their own.
 pub async fn print_ca(daemon: &DaemonTarget) -> Result<()> {
     let mut client = Client::connect(daemon).await?;
-    format::write(&client.control.get_local_ca(GetLocalCaRequest {}).await?.into_inner().certificate)
+    let mut roots = Vec::new();
+    if let Some(mut projects) = client.project_manager().await?
+        && services::list_all(&mut projects, None).await?.iter().any(model::Service::is_routed)
+    {
+        roots.push(projects.control.get_local_ca(GetLocalCaRequest {}).await?.into_inner().certificate);
+    }
+
+    match client.control.get_local_ca(GetLocalCaRequest {}).await {
+        // A worker does not know the swarm's CA.
+        Err(status) if status.code() == tonic::Code::FailedPrecondition && !roots.is_empty() => {}
+        reply => roots.insert(0, reply?.into_inner().certificate),
+    }
+    roots.dedup();
+    format::write(&roots.concat())
 }
 
 /// Requests a new certificate, and waits for the result of the first attempt.
 pub async fn renew(daemon: &DaemonTarget, args: RenewArgs) -> Result<()> {
-    let mut client = Client::connect(daemon).await?;
     let host = args.name.trim_end_matches('.').to_ascii_lowercase();
+    let mut client = services::connect_to_owner(daemon, &host).await?;
     client.control.renew_certificate(RenewCertificateRequest { host: host.clone() }).await?;
     if args.detach {
         return format::write(&format!("{host}\n"));

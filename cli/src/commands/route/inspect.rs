@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::{format, reporter};
+use crate::output::format;
 
 /// Arguments of `orca route inspect`.
 #[derive(Debug, clap::Args)]
@@ -22,7 +22,7 @@ pub struct InspectArgs {
 /// Prints a JSON array with one object per route.
 pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     let client = Client::connect(host).await?;
-    let table = RouteTable::fetch(&reporter::session(&client), Vec::new()).await?;
+    let table = super::table::fetch(&client).await?;
     format::print_all(args.format.as_deref(), &args.routes, async |given| {
         let name = RouteSpec::named(given).name();
         let route = table.routes.iter().find(|route| route.spec.name() == name || route.url == name);

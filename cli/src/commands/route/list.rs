@@ -1,6 +1,6 @@
 //! `orca route ls`.
 
-use compose::routes::{RouteStatus, RouteTable};
+use compose::routes::RouteStatus;
 use docker_api::filters::Filters;
 use model::{CertificateStatus, Timestamp};
 use serde_json::json;
@@ -10,7 +10,7 @@ use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
-use crate::output::{human, options, reporter};
+use crate::output::{human, options};
 
 /// Arguments of `orca route ls`.
 #[derive(Debug, clap::Args)]
@@ -36,7 +36,7 @@ const LISTING: Listing<'_> = Listing {
 pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let filters = Filters::parse(&args.filter, &["host", "service", "stack"])?;
     let client = Client::connect(host).await?;
-    let mut table = RouteTable::fetch(&reporter::session(&client), Vec::new()).await?;
+    let mut table = super::table::fetch(&client).await?;
     table.routes.retain(|route| {
         filters.matches("host", &route.spec.host)
             && filters.any("service", |name| name == route.service)

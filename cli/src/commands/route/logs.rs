@@ -98,7 +98,13 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
 
 /// Returns the name of each node and a client for it.
 async fn nodes(mut client: Client) -> Result<Vec<(String, Client)>> {
-    let local = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
+    let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
+    // A worker knows only itself, through the manager of its projects.
+    if swarm.role() == api::types::NodeRole::Worker {
+        client = client.for_projects();
+    }
+
+    let local = swarm.node;
     let mut found = Vec::new();
     let nodes = client.control.cluster_with_all_nodes().await?.nodes;
     let is_alone = nodes.len() == 1;

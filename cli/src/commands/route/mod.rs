@@ -4,6 +4,7 @@ mod certificates;
 mod inspect;
 mod list;
 mod logs;
+mod table;
 
 use clap::Subcommand;
 

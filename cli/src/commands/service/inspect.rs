@@ -26,7 +26,8 @@ pub struct Args {
 /// Prints detailed information on services.
 pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
     format::validate_template(args.format.as_deref())?;
-    let mut client = Client::connect(host).await?;
+    let mut client =
+        crate::client::services::connect_to_owner(host, args.services.first().map_or("", String::as_str)).await?;
     let services = list_named(&mut client, &args.services).await?;
     let (mut found, mut failed) = (Vec::new(), Vec::new());
     for name in &args.services {

@@ -54,7 +54,7 @@ struct PrefixFlags {
 /// the service is removed.
 pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
-    let mut client = Client::connect(host).await?;
+    let mut client = crate::client::services::connect_to_owner(host, &args.service).await?;
     let (service, task) = resolve_target(&mut client, &args.service).await?;
     let mut watch = StateWatch::services(&reporter::session(&client), vec![service.to_string()]).await?;
     let mut deadline = std::pin::pin!(wait_until(request.until));

@@ -56,7 +56,8 @@ const LISTING: Listing<'_> = Listing {
 
 /// Lists the tasks of the given services.
 pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
-    let mut client = Client::connect(host).await?;
+    let mut client =
+        crate::client::services::connect_to_owner(host, args.services.first().map_or("", String::as_str)).await?;
     let services = list_named(&mut client, &args.services).await?;
     let (mut wanted, mut failed) = (Vec::new(), Vec::new());
     for name in &args.services {

@@ -31,7 +31,7 @@ pub struct Args {
 
 /// Runs a job now. Interrupting the command does not stop the run.
 pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
-    let mut client = Client::connect(host).await?;
+    let mut client = services::connect_to_owner(host, &args.service).await?;
     let job = services::fetch(&mut client, &args.service).await?;
     let started = client.control.run_job(RunJobRequest { service: job.id.to_string() }).await?.into_inner();
     let number = started.run.unwrap_or(started.spec_version);

@@ -3,9 +3,12 @@
 use std::path::Path;
 
 use api::control::UpdateAcmeRequest;
+use api::swarm::GetSwarmRequest;
+use api::types::NodeRole;
 
 use crate::client::{Client, read_pem};
 use crate::error::{Error, Result};
+use crate::output::options;
 
 /// The settings with which the certificates of routes are ordered.
 #[derive(Debug, clap::Args)]
@@ -22,13 +25,22 @@ pub struct AcmeFlags {
 }
 
 impl AcmeFlags {
-    /// Sends the settings that were given, if any.
+    /// Sends the settings that were given, if any, to the swarm and to the node's projects.
     pub async fn apply(self, client: &mut Client) -> Result<()> {
         let ca = self.acme_ca_file.map(read_certificates).transpose()?;
         let request = UpdateAcmeRequest { directory: self.acme_directory, email: self.acme_email, ca };
-        if request != UpdateAcmeRequest::default() {
-            client.control.update_acme(request).await?;
+        if request == UpdateAcmeRequest::default() {
+            return Ok(());
         }
+
+        let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
+        if !swarm.cluster.is_empty() {
+            match swarm.role() {
+                NodeRole::Manager => _ = client.control.update_acme(request.clone()).await?,
+                NodeRole::Worker => options::warn("this node is a worker, so the settings apply only to its projects"),
+            }
+        }
+        client.for_projects().control.update_acme(request).await?;
         Ok(())
     }
 }

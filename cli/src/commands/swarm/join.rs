@@ -24,13 +24,9 @@ pub struct JoinArgs {
     /// Availability of the node: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active")]
     availability: Availability,
-    /// Remove this node's local projects, secrets, configs and firewall rules (volumes are kept)
-    #[arg(long, conflicts_with = "import")]
-    discard: bool,
-    /// Import this node's local projects, secrets, configs and firewall rules into the swarm once a manager approves;
-    /// containers keep running on this node
+    /// Remove this node's stacks, services, secrets, configs and firewall rules (Compose projects and volumes are kept)
     #[arg(long)]
-    import: bool,
+    discard: bool,
     /// Address of a manager; multiple addresses are tried in order
     #[arg(required = true, value_name = "HOST[:PORT]")]
     managers: Vec<String>,
@@ -70,7 +66,6 @@ pub async fn join(host: &DaemonTarget, args: JoinArgs) -> Result<()> {
         advertise_address: args.addresses.advertise,
         availability: api::types::Availability::from(args.availability).into(),
         discard: args.discard,
-        import: args.import,
         data_path_address: args.addresses.data_path,
     };
     let mut client = Client::connect_or_start(host).await?;

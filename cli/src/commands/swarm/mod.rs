@@ -1,10 +1,9 @@
-//! `orca swarm ca|import|init|join|join-token|leave|update|unlock|unlock-key|backup|restore|verify`.
+//! `orca swarm ca|init|join|join-token|leave|update|unlock|unlock-key|backup|restore|verify`.
 
 mod acme;
 mod backup;
 mod ca;
 mod external_ca;
-mod import;
 mod init;
 mod join;
 mod join_token;
@@ -26,9 +25,6 @@ use crate::error::Result;
 pub enum Command {
     /// Display and rotate the root CA
     Ca(ca::Args),
-    /// Review and approve what nodes want to import with `swarm join --import`
-    #[command(subcommand)]
-    Import(import::Command),
     /// Initialize a swarm with this node as its first manager
     Init(init::Args),
     /// Join a swarm as a worker or manager
@@ -55,7 +51,6 @@ pub enum Command {
 pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
     match command {
         Command::Ca(args) => ca::run(host, args).await,
-        Command::Import(command) => import::run(host, command).await,
         Command::Init(args) => init::init(host, args).await,
         Command::Join(args) => join::join(host, args).await,
         Command::JoinToken(args) => join_token::token(host, args).await,

@@ -26,7 +26,7 @@ pub struct RestoreArgs {
     key_file: Option<PathBuf>,
     #[command(flatten)]
     addresses: AddressFlags,
-    /// Remove this node's local projects, secrets, configs and firewall rules (volumes are kept)
+    /// Remove this node's stacks, services, secrets, configs and firewall rules (Compose projects and volumes are kept)
     #[arg(long)]
     discard: bool,
     /// Activate a node that is drained or paused in the backup (repeatable)

@@ -72,6 +72,9 @@ async fn all_events(client: &mut Client, since: Timestamp) -> Result<Vec<NodeEve
             local
         }
     };
+    if let Some(mut projects) = client.project_manager().await? {
+        events.extend(audit_events(&mut projects, since).await?.into_iter().map(|event| ("(local)".into(), event)));
+    }
     events.sort_by_key(|(_, event)| event.at);
     Ok(events)
 }

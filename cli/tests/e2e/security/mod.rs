@@ -6,7 +6,6 @@ mod deep_trees;
 mod hostile_images;
 mod image_content;
 mod image_names;
-pub mod import;
 mod listeners;
 mod local_users;
 mod remote_compose;

@@ -26,7 +26,7 @@ fn by_project<'a>(containers: &[&'a Container]) -> BTreeMap<&'a str, Vec<&'a Con
 /// Removes the containers and waits until they are deleted. Running containers are killed. With `volumes`, also removes
 /// their anonymous volumes.
 pub async fn remove(client: &mut Connection, containers: &[&Container], volumes: bool) -> Result<()> {
-    let session = Session::silent(client.clone());
+    let session = Session::silent(client.for_projects());
     let anonymous = if volumes { down::anonymous_volumes(&session, containers).await? } else { Vec::new() };
     let running: Vec<_> = containers.iter().filter(|container| is_up(container)).collect();
     for container in running {
@@ -43,7 +43,7 @@ pub async fn remove(client: &mut Connection, containers: &[&Container], volumes:
 /// Removes those of the `stopped` containers that belong to a Compose service, except those that a running `up` is
 /// about to start or replace. Returns the removed containers.
 pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) -> Result<Vec<&'a Container>> {
-    let (session, mut removed) = (Session::silent(client.clone()), Vec::new());
+    let (session, mut removed) = (Session::silent(client.for_projects()), Vec::new());
     for (project, mut replicas) in by_project(stopped) {
         let view = ProjectState::current(&session, project).await?;
         let is_idle = |task: &Task| {

@@ -49,14 +49,14 @@ pub async fn resume_schedule(client: &mut Connection, container: &Container) -> 
     };
 
     let request = ListServicesRequest { names: vec![task.service.clone()], ..Default::default() };
-    // The node can restart a running container without the managers.
-    let services = client.control.services(request).await.unwrap_or_default();
+    let mut control = client.for_projects().control;
+    let services = control.services(request).await.unwrap_or_default();
     let Some(job) = services.iter().find(|it| it.id.to_string() == task.service && it.is_scheduled()) else {
         return Ok(false);
     };
 
     if job.runs.paused {
-        client.control.pause_schedule(PauseScheduleRequest { service: task.service.clone(), paused: false }).await?;
+        control.pause_schedule(PauseScheduleRequest { service: task.service.clone(), paused: false }).await?;
     }
     Ok(true)
 }
@@ -69,12 +69,12 @@ pub async fn stop(client: &mut Connection, container: &Container, options: &Stop
     // The node keeps the container stopped even if the managers cannot record that, as on a full disk. An intent
     // cannot carry a signal or a timeout, so with either it is recorded after the stop.
     if let Some(task) = task.take_if(|_| *options == StopOptions::default()) {
-        let _ = set_intent(client, task, IntentAction::Stop).await;
+        let _ = set_intent(client, container, task, IntentAction::Stop).await;
     }
     let (timeout, signal) = (options.timeout_nanos(), options.signal.clone());
     client.node.stop_container(StopContainerRequest { container: container.id.clone(), timeout, signal }).await?;
     if let Some(task) = task {
-        let _ = set_intent(client, task, IntentAction::Stop).await;
+        let _ = set_intent(client, container, task, IntentAction::Stop).await;
     }
     Ok(())
 }
@@ -106,8 +106,9 @@ fn task_of(container: &Container) -> Option<String> {
 }
 
 /// Asks the managers to start, stop or restart a task. Does not wait for the container.
-async fn set_intent(client: &mut Connection, task: String, action: IntentAction) -> Result<()> {
-    client.control.control_tasks(ControlTasksRequest { tasks: vec![task], action: action.into() }).await?;
+async fn set_intent(client: &Connection, container: &Container, task: String, action: IntentAction) -> Result<()> {
+    let mut owner = if project_of_replica(container).is_some() { client.for_projects() } else { client.for_swarm() };
+    owner.control.control_tasks(ControlTasksRequest { tasks: vec![task], action: action.into() }).await?;
     Ok(())
 }
 
@@ -125,7 +126,7 @@ async fn set_intent_and_wait(
     let started_at = |container: &Container| container.status.as_ref().map_or(0, |status| status.started_at);
     let finished_at = |container: &Container| container.status.as_ref().map_or(0, |status| status.finished_at);
     let before = started_at(container);
-    set_intent(client, task, action).await?;
+    set_intent(client, container, task, action).await?;
     let deadline = tokio::time::Instant::now() + START_TIMEOUT;
     loop {
         let now = inspect(client, &container.id).await?;

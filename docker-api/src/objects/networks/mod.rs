@@ -117,7 +117,11 @@ pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -
     let mut names = client.networks.prune_networks(local).await?.into_inner().names;
     let standalone =
         overlay::list_or_warn(client, warn).await.into_iter().filter(|network| network.stack.as_deref() == Some(""));
-    let matches_filter = |network: &LocalNetwork| request.matches(Timestamp(network.created_at), &network.labels);
+    // A project on any node may need its overlay network for the next run of a job, so only `down` removes it.
+    let matches_filter = |network: &LocalNetwork| {
+        request.matches(Timestamp(network.created_at), &network.labels)
+            && !network.labels.contains_key(model::compose_label::PROJECT)
+    };
     for LocalNetwork { id, name, .. } in standalone.filter_map(|network| network.network).filter(matches_filter) {
         match client.control.remove_network(RemoveNetworkRequest { network: id, wait: false }).await {
             Ok(_) => names.push(name),
@@ -133,7 +137,9 @@ pub async fn prune(client: &mut Connection, request: PruneRequest, warn: Warn) -
 /// Returns filters that keep the networks of projects with an active schedule, which look unused between runs.
 /// Returns none if this node cannot list the services.
 async fn exclude_scheduled_projects(client: &mut Connection) -> Vec<LabelFilter> {
-    let Ok(services) = client.control.services(ListServicesRequest::default()).await else { return Vec::new() };
+    let Ok(services) = client.for_projects().control.services(ListServicesRequest::default()).await else {
+        return Vec::new();
+    };
     let exclude = |service: model::Service| {
         let job = Some(service).filter(model::Service::has_active_schedule)?;
         let project = job.spec.owning_stack()?.to_owned();

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    Availability, Cluster, ClusterSpec, Firewall, FirewallAction, FirewallMatch, FirewallRule, MAX_FIREWALL_RULES,
-    Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, RaftMember, RootCa, RootRotation, SecretData,
-    Timestamp,
+    Availability, Cluster, ClusterSpec, Firewall, FirewallAction, FirewallMatch, MAX_FIREWALL_RULES, Node,
+    NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, RaftMember, RootCa, RootRotation, SecretData, Timestamp,
 };
 
 use super::{ApplyError, Draft, check_version};
@@ -14,9 +13,6 @@ use crate::state::{Event, ForceNewCluster, InitSwarm};
 /// Amount added to the state version when forcing a new cluster. It exceeds the number of changes that the old cluster
 /// can have made since the backup, or since the surviving manager lost contact.
 const RECOVERY_VERSION_JUMP: u64 = 1 << 32;
-/// Maximum total number of firewall rules after an import. The lower limit keeps a joining node from using up the
-/// cluster's entire rule quota.
-const IMPORT_RULES_MAX: usize = MAX_FIREWALL_RULES / 2;
 /// Maximum assumed clock skew between two managers. Certificates use the same bound.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2 * 24 * 3600);
 
@@ -111,7 +107,21 @@ impl Draft<'_> {
             known.unwrap_or_else(|| Node::new(node, self.new_meta(), NodeDescription::default(), NodeState::Unknown));
         let spec = NodeSpec { role: NodeRole::Manager, availability, ..known.spec.clone() };
         self.put_node(Node { spec, key, manager: Some(manager), address, ..known });
+        self.forget_projects();
         self.check_proxy_ports()
+    }
+
+    /// Deletes the Compose projects without stopping their tasks, which the node's project manager has taken over.
+    fn forget_projects(&mut self) {
+        let before = self.state.clone();
+        for service in before.services.values().filter(|service| service.spec.belongs_to_node()) {
+            for task in before.tasks_of(service.id) {
+                self.state.drop_task(task.id);
+                self.events.insert(Event::Task(task.id));
+            }
+            self.state.drop_service(service.id);
+            self.events.insert(Event::Service(service.id));
+        }
     }
 
     pub(super) fn update_cluster(&mut self, spec: ClusterSpec) -> Result<(), ApplyError> {
@@ -134,31 +144,6 @@ impl Draft<'_> {
         }
         let mut firewall = cluster.firewall.clone();
         firewall.set(clients, access);
-        self.put_firewall(cluster, firewall)
-    }
-
-    /// Imports the firewall rules of a formerly standalone node, restricted to that node's ports.
-    pub(super) fn import_firewall(&mut self, id: NodeId, own: &Firewall) -> Result<(), ApplyError> {
-        let cluster = self.cluster()?;
-        let at_node = |rule: &FirewallRule| {
-            let clients = FirewallMatch { node: Some(id), ..rule.clients };
-            FirewallRule { clients, ..*rule }
-        };
-        // If two rules become identical, the one with precedence is inserted last and wins.
-        let own: Firewall = own.rules().iter().rev().map(at_node).collect();
-        let mut firewall = cluster.firewall.clone();
-        for rule in own.rules() {
-            if firewall.rules().iter().any(|known| known.clients == rule.clients && known.access != rule.access) {
-                return Err(ApplyError::AlreadyExists {
-                    kind: "conflicting firewall rule for node",
-                    name: id.to_string(),
-                });
-            }
-            firewall.set(rule.clients, Some(rule.access));
-        }
-        if firewall != cluster.firewall && firewall.rules().len() > IMPORT_RULES_MAX {
-            return Err(ApplyError::TooManyRules { limit: IMPORT_RULES_MAX });
-        }
         self.put_firewall(cluster, firewall)
     }
 
@@ -350,11 +335,8 @@ impl Draft<'_> {
         let is_manager = |node: &&Node| node.spec.role == NodeRole::Manager || node.manager.is_some();
         let others: Vec<Node> =
             self.state.nodes.values().filter(|node| node.id != id).filter(is_manager).cloned().collect();
-        // A manager that had joined has lost its ID with its state, but keeps its labels and projects.
+        // A manager that had joined has lost its ID with its state, but keeps its labels.
         let replaced = others.iter().find(|other| other.address == address && !self.state.nodes.contains_key(&id));
-        if let Some(old) = replaced {
-            self.transfer_projects(old.id, id);
-        }
 
         for other in &others {
             let spec = NodeSpec { role: NodeRole::Worker, ..other.spec.clone() };

@@ -78,15 +78,6 @@ pub enum ApplyError {
         /// A description of the problem and how to fix it.
         reason: String,
     },
-    /// An import has no valid approval for its content.
-    #[error(
-        "the import needs a manager's approval. On a manager, run `orca swarm import approve {id}`, then run this \
-         join command again"
-    )]
-    ImportNotApproved {
-        /// The import ID.
-        id: String,
-    },
     /// A service requests more replicas than the per-service limit.
     #[error("service {service}: {replicas} replicas are too many: a service can have at most {limit}")]
     TooManyReplicas {

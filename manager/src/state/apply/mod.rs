@@ -7,7 +7,6 @@ mod cluster;
 mod conflicts;
 mod error;
 mod handover;
-mod import;
 mod ipam;
 mod moves;
 mod networks;
@@ -198,11 +197,6 @@ impl Draft<'_> {
             Command::FinishRotation => self.finish_rotation(),
             Command::SetLevel { level } => self.set_level(*level),
             Command::SetAgentKey { node, key } => self.set_agent_key(*node, key),
-            Command::SetImportApproval { id, approved } => self.set_import_approval(id, *approved),
-            Command::ImportProjects { node, projects } => {
-                let specs = projects.services.iter().map(|service| &service.spec);
-                self.within_cluster_limit(specs, |draft| draft.import_projects(*node, projects))
-            }
             Command::CreateUser { user, ca } => self.create_user(user, ca),
             Command::RevokeUser { name } => self.revoke_user(name),
             Command::RevokeAllUsers => self.revoke_all_users(),

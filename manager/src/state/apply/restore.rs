@@ -6,7 +6,7 @@ use api::held_task::{HeldTask, TASKS_MAX, spec_digest, written_by};
 use model::{Node, NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use super::{ApplyError, Draft, apply, schedules};
-use crate::state::{BRIDGE, Command, Entry, Event, ForceNewCluster, IdSource, Restore, State};
+use crate::state::{BRIDGE, Command, Entry, Event, ForceNewCluster, Restore, State};
 
 /// Returns the state that a cluster starts with when `backup` is restored at `now`, with `seed` as its only manager.
 /// Each node must then send [`Command::RebuildTasks`] before it receives assignments.
@@ -59,19 +59,6 @@ impl Draft<'_> {
         if self.state.backup_images != images {
             self.state.backup_images = images;
             self.events.insert(Event::Cluster);
-        }
-    }
-
-    /// Gives the Compose projects of the node `from`, with their tasks, to the node `to`.
-    pub(super) fn transfer_projects(&mut self, from: NodeId, to: NodeId) {
-        let before = self.state.clone();
-        for mut service in before.services.values().filter(|it| it.spec.placement.node == Some(from)).cloned() {
-            for task in before.tasks_of(service.id).filter(|task| task.node == Some(from)) {
-                self.state.drop_task(task.id);
-                self.put_task(Task { node: Some(to), pinned_node: task.pinned_node.and(Some(to)), ..task.clone() });
-            }
-            service.spec.placement.node = Some(to);
-            self.put_service(service);
         }
     }
 
@@ -209,34 +196,9 @@ impl Draft<'_> {
             self.note(service, &format!("the result of its task on {host} is unknown, and counts as a failure"));
         } else {
             self.note_if_unmounted(task, held);
-            if task.is_compose_container() && task.status.state == TaskState::Running {
-                self.recreate_container(task, dependencies_return(backup, service));
-            } else {
-                self.vacate_slot(service, task.id);
-            }
+            self.vacate_slot(service, task.id);
             self.note(service, &format!("a task of the backup no longer runs on {host}"));
         }
-    }
-
-    /// Replaces the task of a project's running container. The orchestrator would treat an empty slot as a part of the
-    /// last `up`, which may have failed, or left it to the client to start containers.
-    fn recreate_container(&mut self, task: &Task, awaits_dependencies: bool) {
-        let mut ids = IdSource::new(task.id.bits() ^ u128::from(self.version));
-        let id = ids.next_unused(|bits| self.state.tasks.contains_key(&TaskId::from_random(bits)));
-
-        self.events.insert(Event::Task(task.id));
-        self.state.drop_task(task.id);
-        self.put_task(Task {
-            id: TaskId::from_random(id),
-            meta: self.new_meta(),
-            node: None,
-            desired: if awaits_dependencies { TaskState::Ready } else { TaskState::Running },
-            intent: Default::default(),
-            predecessor: None,
-            volumes: Default::default(),
-            status: TaskStatus { state: TaskState::Pending, at: self.now, ..TaskStatus::default() },
-            ..task.clone()
-        });
     }
 
     /// Records whether the task's node still has one of its volumes, but no longer mounts it for the slot.
@@ -305,17 +267,6 @@ impl Draft<'_> {
     fn note(&mut self, service: &Service, finding: &str) {
         self.state.restore.note(format!("service {}: {finding}", service.spec.name));
     }
-}
-
-/// Returns whether the service's dependencies all serve or have completed in `backup`, and so will again.
-fn dependencies_return(backup: &State, service: &Service) -> bool {
-    backup.dependencies_of(service).all(|other| {
-        let returns = |task: &Task| match is_one_off(backup, other) {
-            true => task.status.state == TaskState::Complete,
-            false => task.status.is_serving() && !task.intent.stopped,
-        };
-        backup.tasks_of(other.id).filter(|task| task.is_live()).all(returns)
-    })
 }
 
 /// Returns whether `held` has the slot of `task`. A service that the backup lacks may be the same one, renamed.

@@ -79,14 +79,13 @@ impl Draft<'_> {
         };
         // `up --no-start` does not start a new schedule, and does not stop an existing one.
         let create_only = std::mem::take(&mut service.create_only);
-        let is_imported = before.is_none() && !service.runs.handled.is_empty();
-        if !was_scheduled && !is_imported {
+        if !was_scheduled {
             service.runs.paused = create_only;
         }
         // Occurrences from before the schedule was created, changed or resumed are not due.
         let times =
             |it: &Service| it.spec.schedule.as_ref().filter(|_| it.has_active_schedule()).map(ToString::to_string);
-        if !is_imported && service.has_active_schedule() && before.and_then(times) != times(service) {
+        if service.has_active_schedule() && before.and_then(times) != times(service) {
             mark_handled(&mut service.runs, self.now, false);
         }
         if !was_scheduled && before.is_some_and(|it| it.spec.mode.is_job()) {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{Service, Stack};
 
 use super::{ApplyError, Draft};
+use crate::state::projects::is_external_copy;
 
 /// Checks that every declared object belongs to the stack and is declared only once.
 pub(super) fn check_members(stack: &Stack) -> Result<(), ApplyError> {
@@ -15,10 +16,10 @@ pub(super) fn check_members(stack: &Stack) -> Result<(), ApplyError> {
     for network in &stack.networks {
         owned("network", &network.name, network.stack.as_deref())?;
     }
-    for secret in &stack.secrets {
+    for secret in stack.secrets.iter().filter(|it| !is_external_copy(stack, it.stack.as_deref())) {
         owned("secret", &secret.name, secret.stack.as_deref())?;
     }
-    for config in &stack.configs {
+    for config in stack.configs.iter().filter(|it| !is_external_copy(stack, it.stack.as_deref())) {
         owned("config", &config.name, config.stack.as_deref())?;
     }
     for service in &stack.services {

@@ -295,12 +295,6 @@ impl Command {
             Wire::FinishRotation(_) => Self::FinishRotation,
             Wire::SetLevel(level) => Self::SetLevel { level },
             Wire::SetAgentKey(wire::SetAgentKey { node, key }) => Self::SetAgentKey { node: parse(node)?, key },
-            Wire::SetImportApproval(wire::SetImportApproval { id, approved }) => {
-                Self::SetImportApproval { id, approved }
-            }
-            Wire::ImportProjects(wire::ImportProjects { node, projects }) => {
-                Self::ImportProjects { node: parse(node)?, projects: Box::new(required(projects, "projects")?) }
-            }
             Wire::SetUnlockKey(key) => Self::SetUnlockKey { key: SecretData::new(key) },
             Wire::ForceNewCluster(wire::ForceNewCluster { node, key, manager, address }) => {
                 let manager = required(manager, "manager")?;
@@ -391,7 +385,6 @@ impl TryFrom<wire::State> for State {
             audit_log,
             releases,
             requests,
-            import_approvals,
             backup_images,
             restore,
             volumes,
@@ -454,11 +447,6 @@ impl TryFrom<wire::State> for State {
                 superseded: parse_all::<model::TaskId>(superseded)?.into_iter().collect(),
                 differences: differences.into_iter().collect(),
             };
-        }
-        for wire::ImportApproval { id, expires_at, unused, imported_by } in import_approvals {
-            let imported_by = if imported_by.is_empty() { None } else { Some(parse(imported_by)?) };
-            let expires_at = model::Timestamp(expires_at);
-            state.import_approvals.insert(id, crate::state::ImportApproval { expires_at, unused, imported_by });
         }
         requests.into_iter().for_each(|number| state.requests.add(number));
         Ok(state)

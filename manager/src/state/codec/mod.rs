@@ -3,7 +3,6 @@
 
 mod certificates;
 mod from_wire;
-mod import_id;
 #[cfg(test)]
 mod tests;
 mod to_wire;
@@ -16,7 +15,6 @@ use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 use super::{Command, Entry, State};
-pub use import_id::import_id;
 
 /// The format version that this Orca release writes.
 pub const FORMAT: u32 = 1;

@@ -212,13 +212,6 @@ impl Command {
             Command::FinishRotation => Wire::FinishRotation(true),
             Command::SetLevel { level } => Wire::SetLevel(level),
             Command::SetAgentKey { node, key } => Wire::SetAgentKey(wire::SetAgentKey { node: node.to_string(), key }),
-            Command::SetImportApproval { id, approved } => {
-                Wire::SetImportApproval(wire::SetImportApproval { id, approved })
-            }
-            Command::ImportProjects { node, projects } => {
-                let projects = Some((*projects).into());
-                Wire::ImportProjects(wire::ImportProjects { node: node.to_string(), projects })
-            }
             Command::SetUnlockKey { key } => Wire::SetUnlockKey(key.reveal().to_vec()),
         };
         wire::Command { command: Some(command) }
@@ -324,7 +317,6 @@ impl From<State> for wire::State {
             audit_log,
             releases,
             requests,
-            import_approvals,
             backup_images,
             restore,
             volumes,
@@ -333,12 +325,6 @@ impl From<State> for wire::State {
             certificates,
             index: _,
         } = state;
-        let approval = |(id, approval): (String, crate::state::ImportApproval)| wire::ImportApproval {
-            id,
-            expires_at: approval.expires_at.0,
-            unused: approval.unused,
-            imported_by: approval.imported_by.map(|node| node.to_string()).unwrap_or_default(),
-        };
         let mut specs = RevisionSpecs::default();
         let releases = releases.into_iter().flat_map(|(_, releases)| releases);
         Self {
@@ -360,7 +346,6 @@ impl From<State> for wire::State {
             user_ca: users.ca.as_deref().cloned().map(Into::into),
             certificates: Some(certificates.into()),
             requests: requests.ids().collect(),
-            import_approvals: import_approvals.into_iter().map(approval).collect(),
             backup_images: backup_images.into_iter().collect(),
             restore: (restore != Default::default()).then(|| wire::Restore {
                 at: restore.at.0,

@@ -184,27 +184,6 @@ fn singleton_of_a_lost_manager_waits_for_its_lease_in_a_forced_cluster() {
     assert_eq!(world.live("web")[0].node, Some(node(2)));
 }
 
-#[test]
-fn manager_with_a_new_id_keeps_its_projects() {
-    let mut spec = crate::test_fixture::service("web");
-    spec.placement.node = Some(node(1));
-    let mut world = running(spec);
-    world.state.nodes.modify(node(1), |old| {
-        old.spec.role = model::NodeRole::Manager;
-        old.address = "10.0.0.1".into();
-    });
-
-    let manager = RaftMember { raft: 2, address: "10.0.0.1:2377".into() };
-    let seed = ForceNewCluster { node: node(2), key: vec![2], manager, address: "10.0.0.1".into() };
-    world.state = crate::state::restore(&world.state, seed, world.now).unwrap();
-    world.elect(0);
-    world.apply([Command::RegisterNode { node: node(2), description: crate::test_fixture::description() }]);
-    report(&mut world, 2, Vec::new());
-
-    assert_eq!(world.task("web").node, Some(node(2)));
-    assert!(world.task("web").status.is_serving());
-}
-
 /// Returns a cluster with a Compose container that a user has stopped.
 fn stopped(condition: RestartCondition) -> TestCluster {
     let mut spec = crate::test_fixture::service("web");
@@ -242,30 +221,5 @@ fn only_restart_always_undoes_a_stop_after_a_boot() {
 
         world.apply([Command::RegisterNode { node: node(1), description }]);
         assert_eq!(world.task("web").intent.stopped, is_stopped, "{condition:?} {boots}");
-    }
-}
-
-#[test]
-fn project_container_that_ran_returns_although_its_dependency_is_stopped() {
-    let [db, mut web] = ["db", "web"].map(|key| {
-        let mut spec = crate::test_fixture::service(key);
-        spec.placement.node = Some(node(1));
-        spec
-    });
-    web.depends_on.insert("db".into(), crate::test_fixture::dependency(model::DependencyCondition::ServiceStarted));
-
-    for (state, expected) in [(TaskState::Running, TaskState::Ready), (TaskState::Failed, TaskState::Running)] {
-        let mut world = TestCluster::joined();
-        world.up(stack([db.clone(), web.clone()])).unwrap();
-        world.converge();
-        world.report(&world.task("db"), state, |_| ());
-
-        let backup = world.state.clone();
-        restore(&mut world, &backup);
-        world.apply([Command::RebuildTasks { node: node(1), tasks: Vec::new() }]);
-        assert_eq!(world.task("web").desired, expected);
-
-        report(&mut world, 9, Vec::new());
-        assert!(world.task("web").status.is_serving());
     }
 }

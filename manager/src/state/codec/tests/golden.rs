@@ -36,7 +36,6 @@ fn entries_match_golden_file() {
         samples::level_commands(),
         samples::release_commands(),
         samples::firewall_commands(),
-        samples::import_commands(),
         samples::rebalance_commands(),
         samples::network_commands(),
     ];

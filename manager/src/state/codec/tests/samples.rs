@@ -493,11 +493,7 @@ pub fn service_state() -> State {
 
 /// Returns the commands for feature levels and agent keys.
 pub fn level_commands() -> Vec<Command> {
-    vec![
-        Command::SetLevel { level: 1 },
-        Command::ImportProjects { node: NODE, projects: Box::new(state().projects()) },
-        Command::SetAgentKey { node: NODE, key: vec![7, 8] },
-    ]
+    vec![Command::SetLevel { level: 1 }, Command::SetAgentKey { node: NODE, key: vec![7, 8] }]
 }
 
 /// Returns a state with a feature level and an agent key.
@@ -566,12 +562,6 @@ pub fn firewall_state() -> State {
     });
     state.cluster_mut().firewall = rules.collect();
     state
-}
-
-/// Returns an import command with firewall rules and a release.
-pub fn import_commands() -> Vec<Command> {
-    let state = State { cluster: firewall_state().cluster, ..audit_log_state() };
-    vec![Command::ImportProjects { node: NODE, projects: Box::new(state.projects()) }]
 }
 
 /// Returns the commands for standalone networks, and a node report of standalone containers.

@@ -1,0 +1,53 @@
+//! Combines the assignments of the swarm with those of the node's Compose projects (ADR 85).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::{Assignments, Backend, EndpointMode, NodeId, ServiceEndpoint};
+
+/// Returns whether the endpoint is that of a project's service.
+pub fn is_of_project(endpoint: &ServiceEndpoint) -> bool {
+    endpoint.mode == EndpointMode::Container
+}
+
+fn has_projects(assigned: &Assignments) -> bool {
+    assigned.endpoints.values().any(is_of_project) || assigned.tasks.values().any(|task| task.is_compose_container())
+}
+
+fn served_hosts(endpoint: &ServiceEndpoint) -> impl Iterator<Item = &String> {
+    let has_backend = endpoint.backends.iter().any(Backend::accepts_requests);
+    endpoint.routes.iter().filter(move |route| has_backend || route.redirect.is_some()).map(|route| &route.host)
+}
+
+/// Returns `swarm` with exactly the projects that `local` has. `node` is this node's ID in the swarm, which the project
+/// manager does not know. A project loses a host while a service of the swarm answers for it.
+pub fn with_projects(swarm: &Arc<Assignments>, local: &Arc<Assignments>, node: NodeId) -> Arc<Assignments> {
+    if Arc::ptr_eq(swarm, local) || !has_projects(swarm) && !has_projects(local) {
+        return swarm.clone();
+    }
+
+    let mut all = Assignments::clone(swarm);
+    all.tasks.retain(|_, task| !task.is_compose_container());
+    all.endpoints.retain(|_, endpoint| !is_of_project(endpoint));
+
+    for task in local.tasks.values().filter(|task| task.is_compose_container()) {
+        let secrets = task.spec.container.secrets.iter().filter_map(|file| file.id);
+        all.secrets.extend(secrets.filter_map(|id| Some((id, local.secrets.get(&id)?.clone()))));
+
+        let configs = task.spec.container.configs.iter().filter_map(|file| file.id);
+        all.configs.extend(configs.filter_map(|id| Some((id, local.configs.get(&id)?.clone()))));
+
+        all.tasks.insert(task.id, task.clone());
+    }
+
+    let taken = BTreeSet::from_iter(all.endpoints.values().flat_map(served_hosts).cloned());
+    for mut endpoint in local.endpoints.values().filter(|endpoint| is_of_project(endpoint)).cloned() {
+        endpoint.backends.iter_mut().for_each(|backend| backend.node = node);
+        endpoint.routes.retain(|route| !taken.contains(&route.host));
+
+        let hosts = endpoint.routes.iter().filter_map(|route| local.hosts.get_key_value(&route.host));
+        all.hosts.extend(hosts.map(|(host, credentials)| (host.clone(), credentials.clone())));
+        all.endpoints.insert(endpoint.service, endpoint);
+    }
+    Arc::new(all)
+}

@@ -1,0 +1,36 @@
+//! The routes that the connected node serves.
+
+use compose::routes::RouteTable;
+
+use crate::client::Client;
+use crate::error::Result;
+use crate::output::{options, reporter};
+
+/// Returns the routes of the swarm and of the node's projects. Without the swarm's managers, returns only the latter.
+pub async fn fetch(client: &Client) -> Result<RouteTable> {
+    let swarm = RouteTable::fetch(&reporter::session(client), Vec::new()).await;
+    let Some(projects) = client.project_manager().await? else { return Ok(swarm?) };
+    let mut own = RouteTable::fetch(&reporter::session(&projects), Vec::new()).await?;
+
+    let mut table = match swarm {
+        Err(error) if !own.routes.is_empty() => {
+            options::warn(&format!("showing only the routes of this node's projects: {error}"));
+            return Ok(own);
+        }
+        swarm => swarm?,
+    };
+
+    let served = || table.routes.iter().filter(|route| route.ready_backends() > 0 || route.spec.redirect.is_some());
+    for route in own.routes.extract_if(.., |route| served().any(|it| it.spec.host == route.spec.host)) {
+        options::warn(&format!(
+            "route {} of project {} is not served: the swarm uses its host",
+            route.url, route.stack
+        ));
+    }
+    table.routes.extend(own.routes);
+    table.routes.sort_by(|a, b| (&a.spec.host, &a.spec.path).cmp(&(&b.spec.host, &b.spec.path)));
+
+    own.failures.retain(|failure| !table.failures.contains(failure));
+    table.failures.extend(own.failures);
+    Ok(table)
+}

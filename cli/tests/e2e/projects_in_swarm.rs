@@ -1,0 +1,225 @@
+//! Tests that a Compose project belongs to its node, whatever happens to the swarm (ADR 85).
+
+use crate::cluster::{start, with_busybox};
+use crate::hosts::Host;
+
+const SERVICE: &str = "image: busybox, command: sleep 600, stop_grace_period: 0s, restart: always";
+
+fn run(host: &Host, command: &str) -> String {
+    host.ok(&Vec::from_iter(command.split(' ')))
+}
+
+/// Runs a command that reads `input`, and returns its standard error if it fails.
+fn pipe(host: &Host, command: &str, input: &str) -> Result<(), String> {
+    let output = host.orca_with(&Vec::from_iter(command.split(' ')), input);
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+/// Starts a version of the project `app`, which has a config and an anonymous volume.
+fn up(host: &Host, version: u32) {
+    let file = format!(
+        "services: {{db: {{{SERVICE}, volumes: [/data], configs: [version]}}}}\n\
+         configs: {{version: {{content: '{version}'}}}}"
+    );
+    pipe(host, "up -d -p app -f -", &file).unwrap();
+    assert_eq!(run(host, "exec app-db-1 cat /version"), version.to_string());
+}
+
+fn process(host: &Host) -> String {
+    run(host, "inspect -f {{.Id}}/{{.State.Pid}} app-db-1")
+}
+
+#[test]
+fn projects_keep_running_through_init_join_and_leave() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    for host in &cluster.hosts {
+        up(host, 1);
+        run(host, &format!("exec app-db-1 touch /data/{}", host.name()));
+    }
+    let before = Vec::from_iter(cluster.hosts.iter().map(process));
+
+    cluster.form(1, 1);
+    assert_eq!(run(cluster.host(1), "service ls -q"), "");
+    cluster.kill_daemon(2);
+    cluster.start_daemon(2);
+    assert!(run(cluster.host(2), "why app-db").contains("app-db"));
+
+    for (host, before) in cluster.hosts.iter().zip(before).rev() {
+        up(host, 1);
+        assert_eq!(process(host), before);
+
+        up(host, 2);
+        let member = process(host);
+        run(host, "swarm leave --force");
+        up(host, 2);
+        assert_eq!(process(host), member);
+
+        up(host, 3);
+        assert_eq!(run(host, "exec app-db-1 ls /data").trim(), host.name());
+    }
+}
+
+#[test]
+fn project_needs_no_quorum() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(2, 0);
+    up(cluster.host(1), 1);
+    run(cluster.host(1), "exec app-db-1 touch /data/row");
+
+    cluster.cut_power(2);
+    cluster.stop_daemon(1);
+    cluster.cut_power(1);
+    cluster.boot(1);
+    let host = cluster.host(1);
+    cluster.wait_for("the container has its config", || {
+        host.orca(&["exec", "app-db-1", "cat", "/version"]).stdout == b"1"
+    });
+
+    run(host, "stop app-db-1");
+    run(host, "start app-db-1");
+    up(host, 2);
+    assert_eq!(run(host, "exec app-db-1 ls /data"), "row\n");
+
+    run(host, "down -p app");
+    assert_eq!(run(host, "ps -aq"), "");
+}
+
+#[test]
+fn restore_leaves_projects_alone() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    cluster.form(1, 0);
+    let host = cluster.host(1);
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().display();
+
+    up(host, 1);
+    std::fs::write(format!("{dir}/key"), run(host, &format!("swarm backup -q {dir}/backup"))).unwrap();
+    up(host, 2);
+    let before = process(host);
+
+    // The project's ports stay closed outside the swarm.
+    run(host, "firewall deny 198.51.100.7");
+    cluster.wait_for("the rule applies", || host.run(&["nft", "list", "ruleset"]).contains("198.51.100.7"));
+    run(host, "swarm leave --force");
+    assert!(run(host, "firewall ls").contains("198.51.100.7"));
+
+    let address = host.address();
+    run(host, &format!("swarm restore --discard --key-file {dir}/key --advertise-addr {address} {dir}/backup"));
+    up(host, 2);
+    assert_eq!(process(host), before);
+}
+
+#[test]
+fn project_uses_only_what_the_swarm_shares_with_its_node() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    let manager = cluster.host(1);
+    let worker = cluster.host(2);
+
+    let file = format!("services: {{db: {{{SERVICE}, secrets: [key]}}}}\nsecrets: {{key: {{external: true}}}}");
+    for value in ["old", "new"] {
+        pipe(manager, "secret create key -", value).unwrap();
+        pipe(manager, "up -d -p app -f -", &file).unwrap();
+        assert_eq!(run(manager, "exec app-db-1 cat /run/secrets/key"), value);
+        assert!(pipe(worker, "up -d -p app -f -", &file).unwrap_err().contains("no such secret: key"));
+        run(manager, "secret rm key");
+    }
+
+    let on =
+        |key: &str, network: &str| format!("services: {{{key}: {{{SERVICE}}}}}\nnetworks: {{default: {{{network}}}}}");
+    run(manager, "network create -d overlay closed");
+    let error = pipe(worker, "up -d -p far -f -", &on("b", "name: closed, external: true")).unwrap_err();
+    assert!(error.contains("--attachable"), "{error}");
+
+    pipe(manager, "up -d -p near -f -", &on("a", "name: open, driver: overlay")).unwrap();
+    cluster.wait_for("the worker has the network", || run(worker, "network ls").contains("open"));
+    pipe(worker, "up -d -p far -f -", &on("b", "name: open, external: true")).unwrap();
+    let pings = |host: &Host, from, to| host.orca(&["exec", from, "ping", "-c1", "-W1", to]).status.success();
+    let are_connected = || pings(worker, "far-b-1", "a") && pings(manager, "near-a-1", "b");
+    cluster.wait_for("the projects reach each other", are_connected);
+
+    // As a new node, the worker has other addresses.
+    assert!(worker.fails(&["swarm", "leave"]).contains("lose their overlay networks"));
+    run(worker, "swarm leave --force");
+    let token = run(manager, "swarm join-token -q worker");
+    run(worker, &format!("swarm join --token {} {}", token.trim(), manager.address()));
+    cluster.wait_for("the projects reach each other again", are_connected);
+
+    run(worker, "down -p far");
+    run(manager, "compose -p near stop");
+    cluster.wait_for("an unused network is pruned", || run(manager, "network prune -f").contains("closed"));
+    assert!(run(manager, "network ls").contains("open"));
+
+    run(manager, "down -p near");
+    assert!(!run(manager, "network ls").contains("open"));
+}
+
+#[test]
+fn stack_waits_for_the_volume_of_a_project_with_its_name() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    cluster.form(1, 0);
+    let host = cluster.host(1);
+    let file =
+        format!("services: {{db: {{{SERVICE}, network_mode: none, volumes: ['data:/data']}}}}\nvolumes: {{data: }}");
+
+    pipe(host, "up -d -p app -f -", &file).unwrap();
+    pipe(host, "stack deploy -d -c - app", &file).unwrap();
+    cluster.wait_for("the task waits", || run(host, "why app_db").contains("writing to volume app_data"));
+    assert!(pipe(host, "up -d --force-recreate -p app -f -", &file).unwrap_err().contains("stack app also writes"));
+    assert_eq!(run(host, "ps --format {{.Names}}"), "app-db-1\n");
+
+    run(host, "down -p app");
+    cluster.wait_for("the task runs", || run(host, "ps --format {{.Names}}").starts_with("app_db.1"));
+}
+
+#[test]
+fn projects_outlast_the_loss_of_the_membership() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    up(cluster.host(2), 1);
+    let before = process(cluster.host(2));
+
+    // A daemon that is killed during `swarm leave` leaves the same files.
+    cluster.kill_daemon(2);
+    std::fs::remove_dir_all(cluster.host(2).data_dir().join("swarm")).unwrap();
+    cluster.start_daemon(2);
+
+    up(cluster.host(2), 1);
+    assert_eq!(process(cluster.host(2)), before);
+}
+
+#[test]
+fn swarm_does_not_take_the_ports_of_a_project_during_a_boot() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+
+    let web = |page: &str, rest: &str| {
+        let command = format!("sh -c 'cd /tmp; printf {page} >index.html; exec httpd -f'");
+        format!("services: {{web: {{image: busybox, command: \"{command}\", stop_signal: KILL, {rest}}}}}")
+    };
+    pipe(cluster.host(2), "up -d -p app -f -", &web("project", "restart: always, ports: ['80:80', '8080:80']"))
+        .unwrap();
+
+    let placed = "deploy: {placement: {constraints: [node.role==manager]}}";
+    let stack = web("stack", &format!("ports: ['8080:80'], x-orca-routes: ['shop.localhost:80'], {placed}"));
+    pipe(cluster.host(1), "stack deploy -d -c - shop", &stack).unwrap();
+    cluster.wait_for("the conflict is reported", || {
+        String::from_utf8_lossy(&cluster.host(1).orca(&["route", "ls"]).stderr).contains("app-web-1 publishes it")
+    });
+
+    cluster.stop_daemon(2);
+    cluster.cut_power(2);
+    cluster.boot(2);
+    for port in [80, 8080] {
+        let mut curl = cluster.host(1).run_command("curl");
+        curl.args(["-sm2", "--noproxy", "*", &format!("http://{}:{port}/", cluster.host(2).address())]);
+        cluster.wait_for("the project answers", || curl.output().unwrap().stdout == b"project");
+    }
+}

@@ -1,0 +1,102 @@
+//! The project manager: a manager of one node, which keeps the node's Compose projects while it is in a swarm (ADR 85).
+
+use std::time::Duration;
+
+use manager::raft::PeerConfig;
+use manager::{Manager, ManagerConfig, projects};
+use model::AttachmentSpec;
+use tokio::sync::watch;
+
+use super::state_file::MembershipState;
+use super::{ClusterNode, Components, acme};
+use crate::error::{Result, failed};
+
+/// How long the project manager may take to record the swarm's settings. A hung disk must not block role changes.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl ClusterNode {
+    /// Hands a standalone node's projects over to the project manager, and saves the node's first `membership`.
+    pub(super) async fn enter_swarm(&self, running: &mut Components, membership: &MembershipState) -> Result<()> {
+        if let Some(standalone) = &running.manager {
+            projects::copy(&self.data_dir, standalone.store()).await.map_err(failed("keep its projects"))?;
+        }
+        self.run_project_manager(running).await?;
+
+        let saved = self.files.save(membership);
+        if saved.is_err() {
+            self.stop_project_manager(running).await;
+        }
+        saved
+    }
+
+    /// Starts the manager of a node that is in no swarm, with the projects that the node had in its last one.
+    pub(super) async fn run_standalone_manager(&self, running: &mut Components) -> Result<()> {
+        self.stop_project_manager(running).await;
+        projects::make_primary(&self.data_dir).map_err(failed("keep its projects"))?;
+        self.run_manager(running, None).await?;
+
+        // What is left comes from an interrupted join, unless the node has only lost its membership file.
+        let cluster = running.manager.as_ref().and_then(|manager| manager.store().snapshot().cluster.clone());
+        if cluster.is_some_and(|cluster| cluster.identity.is_none()) {
+            projects::discard(&self.data_dir).map_err(failed("remove an outdated copy of its projects"))?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn run_project_manager(&self, running: &mut Components) -> Result<()> {
+        let config = ManagerConfig {
+            data_dir: projects::create_dir(&self.data_dir).map_err(failed("read its projects"))?,
+            node: self.local_id,
+            peers: PeerConfig::new(watch::channel(None).1, watch::channel(String::new()).1, self.feature_level),
+            joins: None,
+            unlock: None,
+            signers: None,
+            acme: Some(acme::connect),
+        };
+        let manager = Manager::start(config).await.map_err(failed("read its projects"))?;
+
+        manager.set_swarm_manager(running.manager.as_deref());
+        self.projects_gate.send_replace(Some(manager.authorized_services()));
+        running.projects = Some(manager);
+        Ok(())
+    }
+
+    pub(super) async fn stop_project_manager(&self, running: &mut Components) {
+        self.projects_gate.send_replace(None);
+        if let Some(manager) = running.projects.take() {
+            manager.set_swarm_manager(None);
+            manager.shutdown().await;
+        }
+    }
+
+    /// Describes what the node's projects lose if it leaves the swarm, or returns `None` if they lose nothing.
+    pub(super) fn networks_lost_to_projects(&self, running: &Components) -> Option<String> {
+        let assigned = self.networks.assignments();
+        let is_overlay = |on: &AttachmentSpec| {
+            self.networks
+                .get_by_name(&on.network, true)
+                .is_some_and(|network| assigned.networks.contains_key(&network.id))
+        };
+
+        let state = running.projects.as_ref()?.store().snapshot();
+        let users = state.services.values().filter(|service| service.attachments().any(is_overlay));
+        let names = Vec::from_iter(users.map(|service| service.spec.name.as_str())).join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "these services of Compose projects lose their overlay networks until the node joins again or `orca up` \
+                 creates local ones: {names}"
+            )
+        })
+    }
+
+    /// Copies the proxy's ports and the firewall rules that apply on this node to the project manager.
+    pub(super) async fn copy_settings_to_projects(&self, running: &Components) {
+        let Some(projects) = &running.projects else { return };
+
+        let assigned = self.networks.assignments();
+        let copied = projects.inherit_settings(assigned.proxy_ports, &assigned.firewall);
+        if let Ok(Err(error)) = tokio::time::timeout(SETTINGS_TIMEOUT, copied).await {
+            tracing::warn!(%error, "failed to record the swarm's settings for this node's projects");
+        }
+    }
+}
