@@ -379,7 +379,7 @@ fn dns_resolves_only_names_on_the_clients_networks() {
 }
 
 #[test]
-fn compose_service_resolves_to_local_containers_and_to_those_of_other_nodes() {
+fn compose_service_resolves_only_to_its_local_containers() {
     let service = endpoint(EndpointMode::Container, vec![]);
     let mut replica = sandbox("shop-web-1", &[(1, 70)]);
     (replica.service, replica.hostname) = (Some(service.service), Some("node1".into()));
@@ -395,8 +395,9 @@ fn compose_service_resolves_to_local_containers_and_to_those_of_other_nodes() {
         dns_tables(&Inputs { assigned: &assigned, ..*inputs })
     });
     let ask = |name| lookup(&tables, ContainerId::from_random([9; 32]), name, QueryType::A, 0);
-    // The managers still list tasks 65 and 67 on this node, but their containers are gone.
-    assert_eq!(ask("www"), LookupResult::Addresses(vec![address(1, 66).into(), address(1, 70).into()]));
+    // The managers still list tasks 65 and 67 on this node, but their containers are gone. A project has no
+    // containers on other nodes, so node 2 must not get its traffic by using the same name.
+    assert_eq!(ask("www"), LookupResult::Addresses(vec![address(1, 70).into()]));
     assert_eq!(ask("node1"), LookupResult::Addresses(vec![address(1, 70).into()]));
 }
 
