@@ -63,6 +63,12 @@ impl App {
         Connection::clone(&self.connection)
     }
 
+    /// Returns clients for the manager that has the service with this name.
+    pub fn client_for_service(&self, name: &str) -> Connection {
+        let is_project = self.cluster.snapshot().find_service(name).is_some_and(|it| it.spec.belongs_to_node());
+        if is_project { self.connection.for_projects() } else { self.client() }
+    }
+
     /// Returns clients whose node-level requests go to the node with this ID. An empty ID means the connected node.
     pub fn client_for(&self, node: &str) -> Result<Connection> {
         if node.is_empty() || self.cluster.snapshot().local_node.is_some_and(|local| local.to_string() == node) {

@@ -14,6 +14,7 @@ mod stack;
 mod tests;
 mod volume;
 
+use api::client::Connection;
 use axum::extract::State;
 use axum::http::StatusCode;
 use model::NodeId;
@@ -47,6 +48,21 @@ pub enum Action {
     CancelMove { volume: String, node: NodeId },
 }
 
+impl Action {
+    /// Returns clients for the manager that has the action's object.
+    fn client(&self, app: &App) -> Connection {
+        match self {
+            Self::Scale { service, .. }
+            | Self::Restart { service }
+            | Self::Rollback { service }
+            | Self::Promote { service }
+            | Self::Abort { service }
+            | Self::Run { service } => app.client_for_service(service),
+            _ => app.client(),
+        }
+    }
+}
+
 /// An action, and the revision from its preview.
 #[derive(Debug, Deserialize)]
 pub struct Confirmation {
@@ -60,17 +76,19 @@ pub struct Accepted {}
 
 /// Describes what an action would change.
 pub async fn preview(State(app): State<App>, Json(action): Json<Action>) -> Result<Json<Preview>> {
+    let client = action.client(&app);
     let mut retries = 0;
     let (proposal, plan) = loop {
         let proposal = propose(&app, &action).await?;
-        let plan = proposal.operation.plan(app.client()).await;
+        let plan = proposal.operation.plan(client.clone()).await;
         match plan {
             Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => retries += 1,
             plan => break (proposal, plan?),
         }
     };
     let snapshot = app.cluster.snapshot();
-    let node_name = |id: &str| snapshot.find_node(id).map_or_else(|| id.to_owned(), |node| node.name());
+    let only_node = snapshot.local_node.filter(|_| client.is_for_projects()).and_then(|id| snapshot.node(id));
+    let node_name = |id: &str| snapshot.find_node(id).or(only_node).map_or_else(|| id.to_owned(), |node| node.name());
     Preview::new(proposal, plan, &app.context.flags, &node_name).map(Json)
 }
 
@@ -87,7 +105,7 @@ pub async fn confirm(State(app): State<App>, Json(confirmation): Json<Confirmati
             return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, message));
         }
         let may_retry = proposal.operation.is_versioned() && retries < MAX_RETRIES;
-        match proposal.operation.execute(app.client()).await {
+        match proposal.operation.execute(confirmation.request.client(&app)).await {
             Ok(()) => return Ok(Json(Accepted {})),
             Err(compose::Error::Request(status)) if status.code() == tonic::Code::Aborted && may_retry => retries += 1,
             Err(error) => return Err(error.into()),

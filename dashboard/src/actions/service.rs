@@ -1,5 +1,6 @@
 //! Actions on a swarm service, or on a service of a Compose project.
 
+use api::client::Connection;
 use api::control::{ListServicesRequest, RunJobRequest, UpdateServiceRequest};
 use compose::{ProjectState, ServiceGraph, Session};
 use model::{OverlapPolicy, RunState, Service, ServiceSpec};
@@ -53,8 +54,8 @@ fn not_found(name: &str) -> ApiError {
 }
 
 /// Reads the services of a stack, or all services, from the managers. The snapshot may lag behind them.
-pub async fn list(app: &App, stack: Option<String>) -> Result<Vec<Service>> {
-    let mut services = app.client().control.services(ListServicesRequest { stack, ..Default::default() }).await?;
+pub async fn list(mut client: Connection, stack: Option<String>) -> Result<Vec<Service>> {
+    let mut services = client.control.services(ListServicesRequest { stack, ..Default::default() }).await?;
     services.retain(|service| !service.removing);
     services.sort_by_key(|service| service.id);
     Ok(services)
@@ -62,7 +63,8 @@ pub async fn list(app: &App, stack: Option<String>) -> Result<Vec<Service>> {
 
 pub async fn fetch(app: &App, name: &str) -> Result<Service> {
     let stack = app.cluster.snapshot().find_service(name).and_then(stack_of);
-    list(app, stack).await?.into_iter().find(|service| service.spec.name == name).ok_or_else(|| not_found(name))
+    let services = list(app.client_for_service(name), stack).await?;
+    services.into_iter().find(|service| service.spec.name == name).ok_or_else(|| not_found(name))
 }
 
 /// Returns a revision that changes with the service's specs, but not with the progress of a rollout.
@@ -114,7 +116,7 @@ pub async fn restart(app: &App, service: &Service) -> Result<Proposal> {
     let Some(project) = stack_of(service).filter(|_| !service.spec.uses_rolling_updates()) else {
         return Ok(force_update(service));
     };
-    let state = ProjectState::current(&Session::silent(app.client()), &project).await?;
+    let state = ProjectState::current(&Session::silent(app.client().for_projects()), &project).await?;
     let key = service.spec.key();
     let graph = ServiceGraph::deployed(&state).restart_edges().with_dependents(&[key.to_owned()]);
     let restarted: Vec<_> = graph.keys(&[]).iter().filter_map(|key| state.service(key)).map(revision_of).collect();

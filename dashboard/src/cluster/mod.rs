@@ -1,5 +1,6 @@
-//! A cached copy of the cluster state. One watch keeps it current, however many pages are open.
+//! A cached copy of the cluster state. One watch for each manager keeps it current, however many pages are open.
 
+mod projects;
 mod snapshot;
 mod status;
 #[cfg(test)]
@@ -23,7 +24,7 @@ impl Cluster {
     /// Starts watching the cluster, and reconnects after any failure.
     pub fn spawn(connection: Connection) -> Self {
         let (sender, snapshots) = watch::channel(Arc::default());
-        tokio::spawn(watcher::run(connection, sender));
+        tokio::spawn(projects::run(connection, sender));
         Self { snapshots }
     }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::control::{ClusterUpdate, WatchClusterRequest};
-use api::node::GetNodeRequest;
 use api::swarm::{GetSwarmRequest, GetSwarmResponse};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -33,7 +32,13 @@ struct Watcher {
 }
 
 /// Publishes snapshots until all receivers are dropped.
-pub async fn run(connection: Connection, snapshots: watch::Sender<Arc<Snapshot>>) {
+pub fn spawn(connection: Connection) -> watch::Receiver<Arc<Snapshot>> {
+    let (sender, snapshots) = watch::channel(Arc::default());
+    tokio::spawn(run(connection, sender));
+    snapshots
+}
+
+async fn run(connection: Connection, snapshots: watch::Sender<Arc<Snapshot>>) {
     let watcher = Watcher { connection, snapshots };
     tokio::select! {
         () = watcher.snapshots.closed() => {}
@@ -88,15 +93,8 @@ impl Watcher {
     }
 
     async fn refresh_local_node(&self) -> Result<GetSwarmResponse, Status> {
-        let mut client = self.connection.clone();
-        let swarm = if client.is_for_projects() {
-            // The manager of the projects sees a standalone node.
-            let node = within(SILENCE_TIMEOUT, client.node.get_node(GetNodeRequest {})).await?.into_inner();
-            GetSwarmResponse { node: node.local_id, ..GetSwarmResponse::default() }
-        } else {
-            within(SILENCE_TIMEOUT, client.swarm.get_swarm(GetSwarmRequest {})).await?.into_inner()
-        };
-
+        let mut client = self.connection.swarm.clone();
+        let swarm = within(SILENCE_TIMEOUT, client.get_swarm(GetSwarmRequest {})).await?.into_inner();
         self.publish(|snapshot| {
             (snapshot.local_node, snapshot.is_swarm) = (swarm.node.parse().ok(), !swarm.cluster.is_empty());
             snapshot.local_error.clone_from(&swarm.error);

@@ -31,9 +31,6 @@ pub struct DashboardArgs {
     /// Print the sign-in link without opening a browser
     #[arg(long)]
     no_open: bool,
-    /// In a swarm, show the node's Compose projects instead of the cluster
-    #[arg(long)]
-    projects: bool,
     /// Serve HTTPS with this certificate file, including any intermediate certificates
     #[arg(long, value_name = "FILE", requires = "tlskey")]
     tlscert: Option<PathBuf>,
@@ -58,7 +55,7 @@ pub async fn run(host: &DaemonTarget, args: DashboardArgs) -> Result<()> {
     let tls = args.tlscert.zip(args.tlskey).map(|(cert, key)| server_tls::load(&cert, &key)).transpose()?;
     let listener = Listener::bind(args.listen, tls.map(|(config, certificate)| Tls { config, certificate })).await?;
     let assets = Assets::open(args.assets)?;
-    let client = Client::connect_or_start(&DaemonTarget { for_projects: args.projects, ..host.clone() }).await?;
+    let client = Client::connect_or_start(host).await?;
     let dashboard = Dashboard::new(listener, assets, Connection::clone(&client), describe(host)).await?;
 
     let handle = |kind| signal(kind).map_err(|source| Error::Terminal { action: "install a signal handler", source });

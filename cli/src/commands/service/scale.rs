@@ -6,7 +6,7 @@ use super::combine_errors;
 use super::progress::{self, Operation};
 use super::update::update_with_retry;
 use super::wait::{WaitError, WaitFlags};
-use crate::client::{Client, DaemonTarget};
+use crate::client::{DaemonTarget, services};
 use crate::error::{Error, Result};
 use crate::output::format;
 
@@ -32,7 +32,7 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
         };
         scales.push(parsed.filter(|(name, _)| !name.is_empty()).ok_or_else(invalid)?);
     }
-    let mut client = Client::connect(host).await?;
+    let mut client = services::connect_to_owner(host, scales.first().map_or("", |(name, _)| name)).await?;
     let (mut failed, mut changed, mut version) = (Vec::new(), Vec::new(), 0);
     for (name, count) in scales {
         let scaled = update_with_retry(&mut client, name, |service| {
