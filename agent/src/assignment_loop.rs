@@ -137,7 +137,7 @@ impl AssignmentLoop {
 
         networks.set_assignments(update.node, routed.clone());
         if before.networks != routed.networks {
-            containers.reattach_stranded();
+            containers.on_networks_changed(&before).await;
         }
         if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
             containers.on_claims_updated();

@@ -10,6 +10,7 @@ mod data_locations;
 mod drain;
 mod driver;
 pub(crate) mod failed_disk;
+mod fallback_networks;
 mod files;
 mod followers;
 mod hooks;

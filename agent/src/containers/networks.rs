@@ -89,10 +89,15 @@ impl ContainerManager {
         if !containers.is_empty() {
             return Err(Error::NetworkInUse { name: view.network.name.clone(), containers });
         }
+        self.delete_network(view);
+        Ok(())
+    }
+
+    /// Removes a local network, even if it is in use.
+    pub(super) fn delete_network(&self, view: &NetworkView) {
         self.shared.executor.networks().remove_local(view.network.id);
         self.shared.db.delete_network(view.network.id);
         self.shared.emit_network_event("destroy", view, None);
-        Ok(())
     }
 
     /// Connects a container to a network. If the container is running, the change takes effect immediately.
@@ -162,7 +167,7 @@ impl ContainerManager {
 
     /// Gives new addresses, in the background, to the running containers whose overlay network has been replaced, or
     /// has other address blocks for this node. That happens to those that outlast `swarm leave` or a restore.
-    pub(crate) fn reattach_stranded(&self) {
+    pub(super) fn reattach_stranded(&self) {
         let is_stranded = |entry: &&Entry| {
             matches!(entry.machine.state(), ContainerState::Running { .. })
                 && self.shared.executor.networks().is_stranded(&entry.record)

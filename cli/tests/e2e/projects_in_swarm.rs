@@ -223,3 +223,37 @@ fn swarm_does_not_take_the_ports_of_a_project_during_a_boot() {
         cluster.wait_for("the project answers", || curl.output().unwrap().stdout == b"project");
     }
 }
+
+#[test]
+fn project_stays_reachable_while_its_overlay_network_is_gone() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    run(cluster.host(1), "network create -d overlay --attachable open");
+    cluster.wait_for("the worker has the network", || run(cluster.host(2), "network ls").contains("open"));
+    let file = "services: {web: {image: busybox, command: httpd -f -h /etc, restart: always, ports: ['8080:80']}}\n\
+                networks: {default: {name: open, external: true}}";
+    pipe(cluster.host(2), "up -d -p app -f -", file).unwrap();
+
+    let published = format!("{}:8080", cluster.host(2).address());
+    let fetches = |host: &Host, network: &str, address: &str| {
+        let command =
+            format!("run --rm --init --network={network} busybox timeout 3 wget -qO- http://{address}/hostname");
+        host.orca(&Vec::from_iter(command.split(' '))).status.success()
+    };
+
+    run(cluster.host(2), "swarm leave --force");
+    cluster.wait_for("the network is local", || {
+        cluster.host(2).orca(&["network", "inspect", "-f", "{{.Scope}}", "open"]).stdout == b"local\n"
+    });
+    cluster.wait_for("the port works after leaving", || fetches(cluster.host(1), "host", &published));
+
+    cluster.cut_power(2);
+    cluster.boot(2);
+    cluster.wait_for("the port works after a boot", || fetches(cluster.host(1), "host", &published));
+
+    let token = run(cluster.host(1), "swarm join-token -q worker");
+    run(cluster.host(2), &format!("swarm join --token {} {}", token.trim(), cluster.host(1).address()));
+    cluster.wait_for("the project is on the overlay again", || fetches(cluster.host(1), "open", "web"));
+    cluster.wait_for("the port works after joining", || fetches(cluster.host(1), "host", &published));
+}

@@ -83,8 +83,8 @@ impl ClusterNode {
         let names = Vec::from_iter(users.map(|service| service.spec.name.as_str())).join(", ");
         (!names.is_empty()).then(|| {
             format!(
-                "these services of Compose projects lose their overlay networks until the node joins again or `orca up` \
-                 creates local ones: {names}"
+                "these services of Compose projects lose their overlay networks, and reach only this node's \
+                 containers until it joins again: {names}"
             )
         })
     }
