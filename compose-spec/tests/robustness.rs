@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use compose_spec::{Errors, FileError, Files, LoadOptions, LoadResult, TranslateOptions, load, translate};
 use proptest::prelude::*;
@@ -150,6 +150,11 @@ fn long_extends_include_and_dependency_chains_do_not_overflow_the_stack() {
     assert!(read(&project(&[("compose.yaml", dependencies.as_bytes())])).is_ok());
 }
 
+/// Returns the CPU time of this process, which other tests on the machine do not add to.
+fn cpu_time() -> Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap()
+}
+
 #[test]
 fn a_thousand_services_load_in_linear_time() {
     let app = |count: usize| {
@@ -167,13 +172,13 @@ fn a_thousand_services_load_in_linear_time() {
     let time = |count: usize| {
         let files = project(&[("compose.yaml", app(count).as_bytes())]);
         let run = || {
-            let start = Instant::now();
+            let start = cpu_time();
             let project = read(&files).unwrap().project;
             assert_eq!(
                 translate(&project, &TranslateOptions::default(), &files).unwrap().stack.services.len(),
                 count + 1
             );
-            start.elapsed()
+            cpu_time() - start
         };
         (0..3).map(|_| run()).min().unwrap()
     };
