@@ -291,6 +291,10 @@ impl ContainerManagerInner {
                 self.emit_resource_events(&record, "connect", "mount");
                 self.report_started(&record, generation, pid, started_at);
                 drop(volumes);
+                // A network may have been replaced during the start.
+                if self.executor.networks().is_stranded(&record) {
+                    ContainerManager { shared: self.clone() }.reattach_stranded();
+                }
                 self.restart_sharers();
                 self.supervise(id, generation, child).await;
             }
