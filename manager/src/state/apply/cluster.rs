@@ -319,6 +319,8 @@ impl Draft<'_> {
         }
         let spec = NodeSpec { role: NodeRole::Worker, ..node.spec.clone() };
         self.put_node(Node { key: Vec::new(), agent_key: Vec::new(), state: NodeState::Down, spec, ..node });
+        // If the machine joins again, its containers claim the same addresses as a new node.
+        self.update_claims(id, &[]);
         Ok(())
     }
 
