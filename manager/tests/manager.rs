@@ -354,7 +354,8 @@ async fn invalid_requests_return_specific_status_codes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_agent_does_not_block_writes_and_gets_latest_state() {
-    const CHANGES: u32 = 40;
+    // One change can cause several diffs, and the stream buffers about 50 of them.
+    const CHANGES: u32 = 99;
     let server = TestManager::new().await;
     let mut agent = FakeAgent::join(&server.channel).await;
     for change in 1..=CHANGES {
@@ -387,6 +388,8 @@ async fn slow_agent_does_not_block_writes_and_gets_latest_state() {
         }
     }
     assert!(agent.sequence < u64::from(CHANGES), "{} assignment diffs for {CHANGES} changes", agent.sequence);
+    // The server cannot finish a stream whose last messages nobody reads.
+    drop(agent);
     server.close().await;
 }
 
