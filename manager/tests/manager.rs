@@ -388,7 +388,7 @@ async fn slow_agent_does_not_block_writes_and_gets_latest_state() {
         }
     }
     assert!(agent.sequence < u64::from(CHANGES), "{} assignment diffs for {CHANGES} changes", agent.sequence);
-    // The server cannot finish a stream whose last messages nobody reads.
+    // The server cannot close a stream that still has unread messages.
     drop(agent);
     server.close().await;
 }
