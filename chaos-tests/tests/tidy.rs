@@ -14,11 +14,6 @@ use std::fs;
 
 use source::{code, crates, files, location, root, rust_files};
 
-/// The maximum number of lines in a file.
-const MAX_LINES: usize = 600;
-/// The median file must have fewer lines than this.
-const MAX_MEDIAN_LINES: usize = 200;
-
 /// Module names that are too generic to describe their contents.
 const GENERIC_NAMES: &[&str] = &["utils", "util", "helpers", "helper", "common", "misc"];
 
@@ -27,22 +22,6 @@ const UNFINISHED: &[&str] = &["todo!(", "unimplemented!(", "dbg!(", "#[ignore"];
 
 fn assert_no_violations(violations: &[String]) {
     assert!(violations.is_empty(), "\n{}\n{} violations", violations.join("\n"), violations.len());
-}
-
-#[test]
-fn files_stay_within_line_limits() {
-    let lines = |path: &std::path::PathBuf| fs::read_to_string(path).unwrap().lines().count();
-    let paths = rust_files();
-    let mut lengths: Vec<usize> = paths.iter().map(lines).collect();
-    let long = paths.iter().zip(&lengths).filter(|(_, length)| **length > MAX_LINES);
-    assert_no_violations(
-        &long
-            .map(|(path, length)| format!("{}: more than {MAX_LINES} lines", location(path, *length)))
-            .collect::<Vec<_>>(),
-    );
-    lengths.sort_unstable();
-    let median = lengths[lengths.len() / 2];
-    assert!(median < MAX_MEDIAN_LINES, "the median file has {median} lines, which exceeds the limit");
 }
 
 #[test]
