@@ -66,6 +66,8 @@ fn join_as_departed(scenario: &mut Scenario) {
 fn use_old_session(scenario: &mut Scenario) {
     for node in scenario.abandoned.clone() {
         scenario.send_description(node, description(node));
+        // This one was validated before the node left.
+        scenario.world.commit(Author::Nodes, vec![Command::RegisterNode { node, description: description(node) }]);
     }
 }
 

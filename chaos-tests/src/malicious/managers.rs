@@ -35,6 +35,9 @@ impl Scenario {
         if self.has_mutant(Mutant::SharesMeshKeys) {
             self.world.manager.state.nodes.modify(node, |it| it.description.mesh = description.mesh);
         }
+        if self.has_mutant(Mutant::KeepsOldSessions) {
+            self.world.manager.state.nodes.modify(node, |it| it.state = model::NodeState::Ready);
+        }
         let claims = description.claims.clone();
         self.write(Account::Descriptions(node), node, Command::RegisterNode { node, description });
         if self.has_mutant(Mutant::ClaimantGrantsOwnClaim) && !claims.is_empty() {

@@ -140,6 +140,10 @@ pub fn init_swarm(world: &mut World) {
         availability: Availability::Active,
         data_path_port: model::MESH_PORT,
     };
+    // A worker without a key has left.
+    for node in world.nodes.iter().skip(1) {
+        world.manager.state.nodes.modify(node.id, |it| it.key = node.id.to_string().into_bytes());
+    }
     world.commit(Author::User, vec![Command::InitSwarm(Box::new(open))]);
 }
 

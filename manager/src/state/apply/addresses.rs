@@ -63,14 +63,15 @@ impl Draft<'_> {
                 && claims.len() < NETWORK_CLAIMS_MAX
                 && own.insert(report.address)
             {
-                let status =
-                    match (self.address_holder(network, report.address, node), network.block_owner(report.address)) {
-                        (Some(holder), _) => ReservationStatus::Taken(holder),
-                        // The node that owns the address block allocates from it locally, so only that node knows
-                        // whether the address is free.
-                        (None, Some(lessee)) if lessee != node => ReservationStatus::Open,
-                        (None, _) => ReservationStatus::Granted,
-                    };
+                let is_member = |id: &NodeId| self.state.nodes.get(id).is_some_and(|it| !self.state.has_left(it));
+                let lessee = network.block_owner(report.address).filter(is_member);
+                let status = match (self.address_holder(network, report.address, node), lessee) {
+                    (Some(holder), _) => ReservationStatus::Taken(holder),
+                    // The node that owns the address block allocates from it locally, so only that node knows
+                    // whether the address is free.
+                    (None, Some(lessee)) if lessee != node => ReservationStatus::Open,
+                    (None, _) => ReservationStatus::Granted,
+                };
                 claims.push(AddressClaim { since: self.version, status, ..report.clone() });
             }
         }

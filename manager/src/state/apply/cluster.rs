@@ -52,6 +52,11 @@ impl Draft<'_> {
     /// Marks a node as ready and stores its description. In a swarm the node must have been admitted first. A
     /// standalone node is created on registration.
     pub(super) fn register_node(&mut self, id: NodeId, description: &NodeDescription) -> Result<(), ApplyError> {
+        // The description was in flight when the node left.
+        if self.state.nodes.get(&id).is_some_and(|node| self.state.has_left(node)) {
+            return Ok(());
+        }
+
         self.check_mesh_key(id, description)?;
         let is_swarm = self.state.cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
         let is_new = self.state.nodes.get(&id).is_none_or(|node| node.state != NodeState::Ready);
@@ -76,7 +81,7 @@ impl Draft<'_> {
 
     pub(super) fn set_node_state(&mut self, id: NodeId, state: NodeState) -> Result<(), ApplyError> {
         let node = self.node(id)?;
-        if node.state != state {
+        if node.state != state && !self.state.has_left(&node) {
             self.put_node(Node { state, ..node });
             if state == NodeState::Ready {
                 self.trigger_auto_rebalance();

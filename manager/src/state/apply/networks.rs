@@ -2,7 +2,6 @@
 
 use model::{DriverOptions, Network, NetworkId, NetworkMode, NetworkSpec, Node, Service};
 
-use super::objects::has_left;
 use super::stack::ChangedObjects;
 use super::{ApplyError, BRIDGE, Draft};
 use crate::state::{IdSource, Recreate};
@@ -76,7 +75,7 @@ impl Draft<'_> {
             on.filter_map(|attached| Some(format!("container {} on node {name}", attached.names.first()?)))
                 .collect::<Vec<_>>()
         };
-        let nodes = self.state.nodes.values().filter(|node| !has_left(node));
+        let nodes = self.state.nodes.values().filter(|node| !self.state.has_left(node));
         self.state.services.values().filter_map(service).chain(nodes.flat_map(containers)).collect()
     }
 }

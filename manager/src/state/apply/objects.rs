@@ -1,8 +1,8 @@
 //! Commands for cluster bootstrap, network allocation, service endpoints and object removal.
 
 use model::{
-    AddressPool, Cluster, ClusterId, Endpoint, IpSubnet, Network, NetworkId, NetworkSpec, Node, NodeId, NodeState,
-    Service, ServiceId, ServiceSpec,
+    AddressPool, Cluster, ClusterId, Endpoint, IpSubnet, Network, NetworkId, NetworkSpec, Node, NodeId, Service,
+    ServiceId, ServiceSpec,
 };
 
 use super::{ApplyError, Draft, check_version};
@@ -20,11 +20,6 @@ const PREFIX_MAX_V6: u8 = 120;
 
 /// Name of the default network for standalone containers. Each node has a separate instance.
 pub const BRIDGE: &str = "bridge";
-
-/// Returns whether the node has left the cluster.
-pub(super) fn has_left(node: &Node) -> bool {
-    node.key.is_empty() && node.state == NodeState::Down
-}
 
 impl Draft<'_> {
     pub(super) fn bootstrap(&mut self, id: ClusterId, bridge: NetworkId) -> Result<(), ApplyError> {
@@ -133,7 +128,7 @@ impl Draft<'_> {
         network: &NetworkSpec,
         filter: impl Fn(&Node) -> bool,
     ) -> Result<(), ApplyError> {
-        for node in self.state.nodes.values().filter(|node| !has_left(node)) {
+        for node in self.state.nodes.values().filter(|node| !self.state.has_left(node)) {
             let found = node.description.overlap(&network.subnets);
             if let Some((subnet, other, holder)) = found.filter(|_| filter(node)) {
                 let (network, node, holder) = (network.name.clone(), node.name(), holder.to_owned());

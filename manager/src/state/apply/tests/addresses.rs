@@ -147,3 +147,14 @@ fn static_ip_claims_are_limited_and_sent_only_to_affected_nodes() {
     let sent = &assignments(&world.state, node(3)).networks[&network];
     assert_eq!((sent.claims.len(), sent.fixed.len()), (48, 2048));
 }
+
+#[test]
+fn node_that_has_left_holds_no_address() {
+    let mut world = cluster();
+    assert_eq!(claim_address(&mut world, 2, at(200), 1), Some(Granted));
+    world.apply([Command::NodeLeft { node: node(2) }]);
+
+    assert_eq!(claim_address(&mut world, 2, at(200), 1), None, "this description was in flight");
+    assert_eq!(claim_address(&mut world, 3, at(200), 1), Some(Granted));
+    assert_eq!(claim_address(&mut world, 3, at(75), 1), Some(Granted), "this address is in the node's block");
+}

@@ -17,6 +17,9 @@ pub(super) fn cluster_of(nodes: u128) -> TestCluster {
     let (ca, signer) = ("ca".into(), String::new());
     let identity = RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
     world.state.cluster_mut().identity = Some(identity);
+    for number in 1..=nodes {
+        world.state.nodes.modify(node(number), |it| it.key = number.to_be_bytes().to_vec());
+    }
     world
 }
 
