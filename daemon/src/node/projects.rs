@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use manager::raft::PeerConfig;
+use manager::store::PausedRequests;
 use manager::{Manager, ManagerConfig, projects};
 use model::AttachmentSpec;
 use tokio::sync::watch;
@@ -16,8 +17,16 @@ const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ClusterNode {
     /// Hands a standalone node's projects over to the project manager, and saves the node's first `membership`.
-    pub(super) async fn enter_swarm(&self, running: &mut Components, membership: &MembershipState) -> Result<()> {
+    ///
+    /// The caller holds the result while the standalone manager still has the projects, or a change could be lost.
+    pub(super) async fn enter_swarm(
+        &self,
+        running: &mut Components,
+        membership: &MembershipState,
+    ) -> Result<Option<PausedRequests>> {
+        let mut paused = None;
         if let Some(standalone) = &running.manager {
+            paused = Some(standalone.store().pause_requests().await);
             projects::copy(&self.data_dir, standalone.store()).await.map_err(failed("keep its projects"))?;
         }
         self.run_project_manager(running).await?;
@@ -26,7 +35,7 @@ impl ClusterNode {
         if saved.is_err() {
             self.stop_project_manager(running).await;
         }
-        saved
+        saved.map(|()| paused)
     }
 
     /// Starts the manager of a node that is in no swarm, with the projects that the node had in its last one.

@@ -119,7 +119,7 @@ impl ClusterNode {
         (membership.issued_at, membership.expires_at) = (agent::clock::wall(), issued.expires_at);
         membership.managers = vec![advertised.to_string()];
         // This is the commit point: from here on, the restored state is used even if the daemon is killed.
-        self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
+        let _paused = self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
         self.stop_manager(&mut running).await;
         running.unlock_key = None;
         recovery::finish_restore(&self.data_dir, Some(cluster)).map_err(|error| to_status(&error))?;

@@ -133,7 +133,7 @@ impl ClusterNode {
             data_path_port,
         };
         // All validation is done. From here on, only the state machine can reject the request.
-        self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
+        let _paused = self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
         let opened = match self.activate(&membership) {
             Ok(()) => manager.init_swarm(open).await.map_err(|error| control::to_status(&error)),
             Err(error) => Err(internal(error)),
@@ -214,7 +214,7 @@ impl ClusterNode {
         );
         let candidate = (membership, availability(request.availability)?);
         let membership = certificate::join_with_token(&token, &managers, &key, candidate).await?;
-        self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
+        let _paused = self.enter_swarm(&mut running, &membership).await.map_err(internal)?;
         self.remove_manager(&mut running).await.map_err(internal)?;
         self.status.send_replace(SessionStatus::default());
         self.activate(&membership).map_err(internal)?;

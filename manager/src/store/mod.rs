@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use model::{ClusterId, NodeId, Timestamp, UnlockKey};
 use ring::rand::{SecureRandom, SystemRandom};
-use tokio::sync::watch;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, watch};
 
 use crate::error::Error;
 use crate::raft::{Applied, Leadership, PeerConfig, Raft, RaftConfig, Reply};
@@ -43,6 +43,15 @@ pub struct Store {
     /// Publishes the state version after changes.
     version_tx: watch::Sender<u64>,
     proposals: ProposalMetrics,
+    /// Held for reading by each proposal of a user.
+    requests: Arc<RwLock<()>>,
+}
+
+/// Makes a [`Store`] refuse the changes that users request, until it is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct PausedRequests {
+    _lock: OwnedRwLockWriteGuard<()>,
 }
 
 impl Store {
@@ -64,7 +73,15 @@ impl Store {
         let versions = shared.watch();
         let version_tx = watch::Sender::new(*versions.borrow());
         tokio::spawn(replica::forward_versions(versions, version_tx.clone()));
-        Ok(Self { node, level, raft, shared, version_tx, proposals: ProposalMetrics::default() })
+        Ok(Self {
+            node,
+            level,
+            raft,
+            shared,
+            version_tx,
+            proposals: ProposalMetrics::default(),
+            requests: Arc::default(),
+        })
     }
 
     /// Returns the feature level that this manager supports.
@@ -132,7 +149,7 @@ impl Store {
     /// [`Error::DiskFull`] or [`Error::TooLarge`]. [`Error::OutcomeUnknown`] means that the change may or may not be
     /// committed.
     pub async fn propose(&self, commands: Vec<Command>) -> Result<Applied, Error> {
-        self.propose_for(&RequestMeta::default(), commands).await
+        self.commit(&RequestMeta::default(), commands).await
     }
 
     /// Proposes `commands` on behalf of a user's request. A request that was already applied succeeds with no events.
@@ -140,6 +157,16 @@ impl Store {
     /// # Errors
     /// Same as [`propose`](Self::propose).
     pub async fn propose_for(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
+        let _in_progress = self.requests.try_read().map_err(|_| Error::NotLeader)?;
+        self.commit(meta, commands).await
+    }
+
+    /// Waits for the users' proposals that are in progress, and refuses new ones like a manager that is not the leader.
+    pub async fn pause_requests(&self) -> PausedRequests {
+        PausedRequests { _lock: self.requests.clone().write_owned().await }
+    }
+
+    async fn commit(&self, meta: &RequestMeta, commands: Vec<Command>) -> Result<Applied, Error> {
         let begin = std::time::Instant::now();
         let level = self.level_for(&commands);
         // Node reports may be sent without the fields that older managers do not support. Other commands with such

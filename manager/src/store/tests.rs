@@ -130,3 +130,18 @@ async fn acknowledged_writes_survive_sigkill() {
     }
     assert!(acknowledged.len() > 100, "the child made only {} changes", acknowledged.len());
 }
+
+#[tokio::test]
+async fn pause_refuses_only_the_requests_of_users() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).await;
+    let user = RequestMeta::default();
+    let change = || vec![Command::RegisterNode { node: store.node(), description: Default::default() }];
+
+    let paused = store.pause_requests().await;
+    store.propose(change()).await.unwrap();
+    assert!(matches!(store.propose_for(&user, change()).await, Err(Error::NotLeader)));
+
+    drop(paused);
+    store.propose_for(&user, change()).await.unwrap();
+}
