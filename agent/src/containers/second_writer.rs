@@ -24,7 +24,8 @@ impl ContainerManagerInner {
         let state = self.state.lock();
         let Some(own) = state.entries.get(&id).map(|entry| &entry.record) else { return Ok(()) };
         for name in exclusive_volumes(own).filter(|name| !is_shared(name) && !allows_sharing(own)) {
-            let active = state.entries.values().filter(|entry| entry.machine.is_active()).map(|entry| &entry.record);
+            let active =
+                state.entries.values().filter(|entry| entry.machine.holds_resources()).map(|entry| &entry.record);
             let mut writers = active.filter(|other| exclusive_volumes(other).any(|volume| volume == name));
             if let Some(other) = writers.find(|other| is_duplicate(own, other) && !allows_sharing(other)) {
                 let reason = format!(

@@ -109,7 +109,7 @@ impl Entry {
     pub fn has_addresses(&self) -> bool {
         match self.machine.state() {
             ContainerState::Starting => self.addressed_generation == self.machine.generation(),
-            _ => self.machine.is_active(),
+            _ => self.machine.holds_resources(),
         }
     }
 

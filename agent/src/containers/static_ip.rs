@@ -118,38 +118,31 @@ impl ContainerManagerInner {
         let mut connecting = ClaimGuard { shared: self, record: None };
         let record = connecting.record.insert(Arc::new(record));
         self.state.lock().claims.connecting.push(Arc::downgrade(record));
-        self.await_grants(record, false).await?;
+        self.await_grants(record).await?;
         Ok(connecting)
     }
 
     /// Waits until the static addresses of a starting container are granted.
     pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<()> {
-        let (record, wait_indefinitely) = {
+        let record = {
             let state = self.state.lock();
             let entry = state.entries.get(&id).filter(|entry| !self.addresses_to_claim(&entry.record).is_empty());
             let Some(entry) = entry else { return Ok(()) };
-            // After a reboot, a container may restart long before the managers are up. Keep waiting, because nothing
-            // would start it again.
-            let auto_restarts = entry.record.spec.restart.condition != model::RestartCondition::No;
-            (entry.record.clone(), auto_restarts && entry.machine.generation() > 1)
+            entry.record.clone()
         };
-        self.await_grants(&record, wait_indefinitely).await
+        self.await_grants(&record).await
     }
 
-    async fn await_grants(&self, record: &ContainerRecord, wait_indefinitely: bool) -> Result<()> {
+    async fn await_grants(&self, record: &ContainerRecord) -> Result<()> {
         let networks = self.executor.networks();
-        let (mut changes, mut deadline) = (self.changes.subscribe(), Instant::now() + GRANT_TIMEOUT);
-        let is_wanted = || self.state.lock().entries.get(&record.id).is_some_and(|entry| entry.machine.should_run());
+        let mut changes = self.changes.subscribe();
+        let deadline = Instant::now() + GRANT_TIMEOUT;
         self.notify_claims_changed();
         while let Some((claim, status)) = self.first_ungranted_claim(record) {
             // Managers never decide on claims for a network that is not attachable, so fail early.
             networks.resolve(&record.network, true)?;
             let is_taken = matches!(status, Some(ReservationStatus::Taken(_)));
             if !is_taken && timeout_at(deadline, changes.changed()).await.is_ok() {
-                continue;
-            }
-            if !is_taken && wait_indefinitely && is_wanted() {
-                deadline = Instant::now() + Duration::from_secs(1);
                 continue;
             }
             // Drop the claim, so that a retry gets a new ticket and a fresh decision.

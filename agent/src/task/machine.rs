@@ -15,6 +15,9 @@ const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay before a failed removal is retried, unless a user retries it sooner.
 const REMOVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Shortest delay before a failed start is retried.
+const MIN_START_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// The state of a run that has been sent its stop signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stopping {
@@ -354,6 +357,17 @@ impl StateMachine {
         if self.desired_state == DesiredState::AwaitLease {
             return;
         }
+
+        // Nobody is there to repeat a start that the restart policy made. The managers replace a swarm task instead.
+        let is_unattended = self.attempts > 0 && self.should_run() && self.policy.stops_on_user_signal();
+        let restarts = self.counted_restarts(now.wall);
+        if is_unattended && !self.user_signaled && self.policy.should_restart(true, restarts) {
+            self.count_restart(now.wall);
+            let delay = self.policy.delay(self.attempts).max(MIN_START_RETRY_DELAY);
+            self.state = ContainerState::Waiting { until: now.monotonic + delay };
+            return;
+        }
+
         self.advance(if self.desired_state == DesiredState::Shutdown {
             TaskState::Shutdown
         } else {
@@ -406,9 +420,10 @@ impl StateMachine {
         let stays_stopped =
             self.stopped_unhealthy || post_start_failed || user_signaled && self.policy.stops_on_user_signal();
         if !stays_stopped && self.policy.should_restart(failed, restarts) {
-            self.attempts += 1;
-            self.restart_count = if was_missed { 0 } else { self.restart_count.saturating_add(1) };
-            self.restarted_at.extend(self.policy.window().map(|_| exit.finished_at));
+            self.count_restart(exit.finished_at);
+            if was_missed {
+                self.restart_count = 0;
+            }
             self.state = ContainerState::Waiting { until: now.monotonic + self.policy.delay(self.attempts) };
         } else {
             let code = exit.code;

@@ -20,6 +20,13 @@ impl StateMachine {
         }
     }
 
+    /// Records that the restart policy restarts a run that ended at `ended_at`.
+    pub(super) fn count_restart(&mut self, ended_at: Timestamp) {
+        self.attempts += 1;
+        self.restart_count = self.restart_count.saturating_add(1);
+        self.restarted_at.extend(self.policy.window().map(|_| ended_at));
+    }
+
     /// Returns the number of restarts that count toward the maximum for a run that exited at `ended_at`.
     pub(super) fn counted_restarts(&mut self, ended_at: Timestamp) -> u64 {
         let Some(window) = self.policy.window() else { return self.restart_count.into() };

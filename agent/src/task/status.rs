@@ -85,9 +85,18 @@ impl StateMachine {
         self.user_signaled
     }
 
-    /// Returns whether the container is running or about to run, and so holds its addresses, ports and volumes.
+    /// Returns whether the container is running or about to run.
     pub fn is_active(&self) -> bool {
         matches!(self.state, ContainerState::Starting | ContainerState::Running { .. } | ContainerState::Waiting { .. })
+    }
+
+    /// Returns whether the container holds its addresses, ports and volumes. It keeps them between two runs, but not
+    /// after a failed start, because that may mean that another container has them.
+    pub fn holds_resources(&self) -> bool {
+        match self.state {
+            ContainerState::Waiting { .. } => self.error.is_none(),
+            _ => self.is_active(),
+        }
     }
 
     /// Returns whether the container runs, or could start without a change of its desired state.

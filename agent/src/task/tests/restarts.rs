@@ -173,3 +173,46 @@ fn task_that_hangs_in_its_start_can_be_shut_down_and_is_not_restarted() {
     assert!(harness.machine.is_shut_down());
     assert_eq!(harness.step(Event::StartFailed { generation: 1, code: 128, error: String::new() }), []);
 }
+
+fn fail_start(harness: &mut Harness) {
+    let generation = harness.machine.generation();
+    assert_eq!(harness.step(Event::StartFailed { generation, code: 128, error: "no such device".into() }), []);
+}
+
+/// Returns a container that has crashed, and whose restart has failed.
+fn failed_restart(policy: Policy) -> Harness {
+    let mut harness = Harness::running(policy);
+    harness.exited(1);
+    assert!(harness.machine.holds_resources());
+    assert_eq!(harness.after(SECOND), [Action::Start { generation: 2 }]);
+    fail_start(&mut harness);
+    harness
+}
+
+#[test]
+fn failed_restart_is_retried_within_the_policy() {
+    let mut policy = policy(RestartCondition::OnFailure);
+    policy.restart.max_attempts = Some(2);
+    let mut harness = failed_restart(policy);
+    assert_eq!(harness.machine.phase(), ContainerPhase::Restarting);
+    assert_eq!(harness.machine.error(), Some("no such device"));
+    assert!(!harness.machine.holds_resources());
+
+    assert_eq!(harness.after(SECOND), [Action::Start { generation: 3 }]);
+    fail_start(&mut harness);
+    assert_eq!(harness.machine.task_state(), TaskState::Failed);
+}
+
+#[test]
+fn failed_restart_is_not_retried_after_a_stop() {
+    let mut harness = failed_restart(policy(RestartCondition::Always));
+    harness.step(Event::Stop(StopOptions::default()));
+    assert_eq!(harness.after(100 * SECOND), []);
+}
+
+#[test]
+fn failed_restart_ends_a_swarm_task() {
+    let mut policy = policy(RestartCondition::Always);
+    policy.restart.ends_unhealthy = true;
+    assert_eq!(failed_restart(policy).machine.task_state(), TaskState::Failed);
+}
