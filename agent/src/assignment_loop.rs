@@ -54,9 +54,11 @@ impl AssignmentLoop {
                 let is_stored = update.primary.is_stored && update.projects.is_stored;
                 let has_changed = !is_stored && !applied.as_ref().is_some_and(is_applied);
                 if has_changed {
+                    let before = self.node.networks.assignments();
+                    self.node.containers.replace_lost_networks(&update.assignments).await;
                     self.save(&update);
                     self.node.proxy.reserve_ports(&update.assignments);
-                    routed = self.apply_network(&update, &unreachable).await;
+                    routed = self.apply_network(&before, &update, &unreachable).await;
                     applied = Some((update.assignments.clone(), unreachable));
                 }
 
@@ -113,19 +115,23 @@ impl AssignmentLoop {
     }
 
     /// Passes the assignments to the network controller, and returns them with only the backends that get traffic.
-    async fn apply_network(&self, update: &ManagerUpdates, unreachable: &BTreeSet<NodeId>) -> Arc<Assignments> {
+    async fn apply_network(
+        &self,
+        before: &Arc<Assignments>,
+        update: &ManagerUpdates,
+        unreachable: &BTreeSet<NodeId>,
+    ) -> Arc<Assignments> {
         let Node { containers, networks, events, .. } = &*self.node;
         let assigned = &update.assignments;
-        let before = networks.assignments();
-        emit_network_events(events, &before, assigned);
+        emit_network_events(events, before, assigned);
 
         // After a reboot, the controller has dropped the stored backends of other nodes, which must not come back.
         let routed = if update.primary.is_stored {
-            with_projects(&before, assigned, update.node)
+            with_projects(before, assigned, update.node)
         } else {
             avoid_unreachable(assigned, unreachable)
         };
-        if update.node == networks.node() && network_inputs(&before) == network_inputs(&routed) {
+        if update.node == networks.node() && network_inputs(before) == network_inputs(&routed) {
             return routed;
         }
 
@@ -137,7 +143,7 @@ impl AssignmentLoop {
 
         networks.set_assignments(update.node, routed.clone());
         if before.networks != routed.networks {
-            containers.on_networks_changed(&before).await;
+            containers.on_networks_changed();
         }
         if before.networks.values().chain(assigned.networks.values()).any(|on| !on.claims.is_empty()) {
             containers.on_claims_updated();

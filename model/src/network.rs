@@ -172,6 +172,16 @@ pub struct LocalNetwork {
     pub ipam_options: BTreeMap<String, String>,
 }
 
+impl LocalNetwork {
+    /// Marks a network that replaces a lost overlay network until the swarm has one of its name again (ADR 85).
+    pub const FALLBACK_LABEL: &str = "io.orca.network.fallback";
+
+    /// Returns whether the network has [`FALLBACK_LABEL`](Self::FALLBACK_LABEL).
+    pub fn is_fallback(&self) -> bool {
+        self.labels.contains_key(Self::FALLBACK_LABEL)
+    }
+}
+
 /// A subnet and its address allocation settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressRange {

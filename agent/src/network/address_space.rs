@@ -54,7 +54,7 @@ pub(super) fn host_address_in(subnet: IpSubnet, host: &[(IpSubnet, String)]) -> 
 }
 
 /// Labels `subnets` as those of the network `name`.
-pub(super) fn used_by(name: &str, subnets: impl Iterator<Item = IpSubnet>) -> Vec<UsedSubnet> {
+pub(crate) fn used_by(name: &str, subnets: impl Iterator<Item = IpSubnet>) -> Vec<UsedSubnet> {
     subnets.map(|subnet| UsedSubnet { owner: format!("network {name}"), subnet }).collect()
 }
 

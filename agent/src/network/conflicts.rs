@@ -162,7 +162,9 @@ impl NetworkController {
         }
         let own: Vec<ResolvedNetwork> = {
             let state = self.state.lock();
-            std::iter::once(self.bridge.clone()).chain(state.local.values().map(ResolvedNetwork::from)).collect()
+            // The managers must be free to create the network that a fallback replaces.
+            let local = state.local.values().filter(|network| !network.is_fallback());
+            std::iter::once(self.bridge.clone()).chain(local.map(ResolvedNetwork::from)).collect()
         };
         let own = own.iter().filter(|network| network.link.link.parent().is_none()).flat_map(labeled_subnets);
         Ok(outermost(own.chain(host.into_iter().map(|(subnet, device)| (subnet, format!("interface {device}"))))))

@@ -53,6 +53,7 @@ use crate::record::ContainerRecord;
 use crate::{Error, Reexec, Result};
 
 pub use address_space::default_network;
+pub(crate) use address_space::used_by;
 pub use attachments::HeldAddresses;
 pub use doctor::{Diagnosis, Finding};
 pub use drift::DriftReporter;

@@ -257,3 +257,64 @@ fn project_stays_reachable_while_its_overlay_network_is_gone() {
     cluster.wait_for("the project is on the overlay again", || fetches(cluster.host(1), "open", "web"));
     cluster.wait_for("the port works after joining", || fetches(cluster.host(1), "host", &published));
 }
+
+#[test]
+fn project_with_a_static_address_follows_its_overlay_network() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    let manager = cluster.host(1);
+    let worker = cluster.host(2);
+
+    let create =
+        |host, subnet: &str| run(host, &format!("network create -d overlay --attachable --subnet={subnet} open"));
+    let is_reachable_from = |host: &Host| {
+        host.orca(&["run", "--rm", "--network=open", "busybox", "ping", "-c1", "-W1", "10.20.200.200"]).status.success()
+    };
+    let scope = || worker.orca(&["network", "inspect", "-f", "{{.Scope}}", "open"]).stdout;
+    let token = run(manager, "swarm join-token -q worker");
+
+    create(manager, "10.20.0.0/16");
+    cluster.wait_for("the worker has the network", || scope() == b"swarm\n");
+    let file = format!(
+        "services: {{db: {{{SERVICE}, networks: {{open: {{ipv4_address: 10.20.200.200}}}}}}}}\n\
+         networks: {{open: {{external: true}}}}"
+    );
+    pipe(worker, "up -d -p app -f -", &file).unwrap();
+    let before = process(worker);
+
+    run(worker, "swarm leave --force");
+    run(worker, &format!("swarm join --token {} {}", token.trim(), manager.address()));
+    cluster.wait_for("the new node has the address", || is_reachable_from(manager));
+
+    run(worker, "swarm leave --force");
+    run(worker, &format!("swarm init --advertise-addr {}", worker.address()));
+    cluster.wait_for("the network is local", || scope() == b"local\n");
+    let unsuitable = create(worker, "10.21.0.0/16");
+    cluster.wait_for("the local network works", || is_reachable_from(worker));
+    run(worker, &format!("network rm {}", unsuitable.trim()));
+
+    create(worker, "10.20.0.0/16");
+    cluster.wait_for("the overlay is back", || scope() == b"swarm\n" && is_reachable_from(worker));
+    assert_eq!(process(worker), before);
+}
+
+#[test]
+fn project_starts_when_a_path_that_was_missing_at_boot_appears() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    let dir = tempfile::tempdir().unwrap();
+    let mount = format!("{{type: bind, source: {}, target: /data}}", dir.path().display());
+    pipe(cluster.host(1), "up -d -p app -f -", &format!("services: {{db: {{{SERVICE}, volumes: [{mount}]}}}}"))
+        .unwrap();
+
+    cluster.stop_daemon(1);
+    cluster.cut_power(1);
+    std::fs::remove_dir(&dir).unwrap();
+    cluster.boot(1);
+    let host = cluster.host(1);
+    cluster.wait_for("the cause is named", || run(host, "why app-db").contains(dir.path().to_str().unwrap()));
+
+    std::fs::create_dir(&dir).unwrap();
+    cluster.wait_for("the container runs", || host.orca(&["exec", "app-db-1", "true"]).status.success());
+}

@@ -142,7 +142,7 @@ pub async fn create(client: &mut Connection, request: CreateRequest) -> Result<S
     let spec = request.parse()?.into_swarm_spec().map_err(|error| Status::invalid_argument(error.to_string()))?;
     let own = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
     let mut own = own.into_iter().filter(|network| network.stack.is_none()).filter_map(|network| network.network);
-    if own.any(|network| network.name == name) {
+    if own.any(|network| network.name == name && !network.labels.contains_key(model::LocalNetwork::FALLBACK_LABEL)) {
         return Err(Status::already_exists(format!("network with name {name} already exists on this node")));
     }
     let request = CreateNetworkRequest { spec: Some(spec.into()) };
