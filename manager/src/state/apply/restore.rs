@@ -87,7 +87,7 @@ impl Draft<'_> {
             !backup.tasks_of(service.id).any(runs)
         };
         if is_idle && !service.removing {
-            self.note(service, "was not running in the backup; deploy it again if it should run");
+            self.note(service, "was not running in the backup; if it should run and does not start, deploy it again");
         }
 
         for task in backup.tasks_of(service.id).filter(|task| task.is_live() && !task.status.state.is_terminal()) {
