@@ -71,6 +71,9 @@ impl AssignmentLoop {
 
                 if copied.is_none() || !update.primary.is_stored {
                     self.node.containers.reconcile(&update.assignments);
+                    if !update.primary.is_stored {
+                        self.node.containers.confirm_tasks();
+                    }
                     if let Some(origin) = copied.take() {
                         self.db.checkpoint().await;
                         origin.confirm();

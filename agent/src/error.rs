@@ -62,6 +62,8 @@ pub enum Error {
     BeingReset,
     #[error("the task of container {name} has ended: start its service or project again instead")]
     TaskEnded { name: String },
+    #[error("the task was stopped before its container had started again")]
+    StoppedBeforeStart,
     #[error("no command specified: neither the image nor the request has one")]
     NoCommand,
     #[error("{message}")]
@@ -235,6 +237,7 @@ impl Error {
             | Self::BeingRemoved { .. }
             | Self::BeingReset
             | Self::TaskEnded { .. }
+            | Self::StoppedBeforeStart
             | Self::NoLog { .. }
             | Self::ShimClient(shim_client::ShimClientError::NotRunning { .. })
             | Self::NetworkExists(_)

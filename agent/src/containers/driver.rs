@@ -254,6 +254,7 @@ impl ContainerManagerInner {
         self.await_port_release(id, generation).await;
         self.end_drain(id);
         let ready = async {
+            self.await_confirmation(id).await?;
             self.check_proxy_ports(id).await?;
             self.check_second_writer(id)?;
             self.check_volumes(id, Volumes::identify).await?;

@@ -5,16 +5,18 @@ use std::time::Duration;
 use model::ContainerId;
 
 use super::state::Entry;
-use super::{ContainerManagerInner, State};
-use crate::bundle;
+use super::{ContainerManager, ContainerManagerInner, State};
 use crate::record::ContainerRecord;
 use crate::task::ContainerState;
+use crate::{Error, Result, bundle};
 
 /// How long a container waits for the owners of its namespaces, without which it cannot start. After a reboot, an
 /// owner competes with every other container on the node.
 const OWNER_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a container waits for those that it links to or takes volumes from. Links can form a cycle.
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a task with a volume waits for a manager. The limit keeps databases available without a quorum.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How far a container of the previous daemon has got since this daemon started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +29,32 @@ pub enum Boot {
     Done,
 }
 
+impl ContainerManager {
+    /// Records that the containers follow a manager's assignments, and no longer the stored ones.
+    pub(crate) fn confirm_tasks(&self) {
+        if !std::mem::replace(&mut self.shared.state.lock().is_confirmed, true) {
+            self.shared.changes.send_modify(|count| *count += 1);
+        }
+    }
+}
+
 impl ContainerManagerInner {
+    /// Lets the managers stop a task before it writes to its volumes again. While the node was off, its service may
+    /// have moved to another copy, and would never see those writes.
+    pub(super) async fn await_confirmation(&self, id: ContainerId) -> Result<()> {
+        let is_returning_writer = |entry: &Entry| {
+            let writes = entry.record.spec.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
+            writes && entry.record.is_balanced() && entry.boot != Boot::Done
+        };
+        if !self.state.lock().entries.get(&id).is_some_and(is_returning_writer) {
+            return Ok(());
+        }
+
+        let should_run = |state: &State| state.entries.get(&id).is_some_and(|entry| entry.machine.should_run());
+        self.wait_while(CONFIRMATION_TIMEOUT, |state| !state.is_confirmed && should_run(state)).await;
+        if should_run(&self.state.lock()) { Ok(()) } else { Err(Error::StoppedBeforeStart) }
+    }
+
     /// Delays the start of a container until the containers that it needs are no longer about to start.
     pub(super) async fn await_start_order(&self, id: ContainerId) {
         self.wait_while(OWNER_TIMEOUT, |state| state.awaits_owner(id)).await;

@@ -24,6 +24,8 @@ pub struct State {
     /// The last statuses of tasks whose container was removed or never created.
     pub reports: BTreeMap<TaskId, TaskStatus>,
     pub claims: Claims,
+    /// Whether the swarm's tasks have been compared with what a manager assigns since this daemon started.
+    pub is_confirmed: bool,
 }
 
 /// The in-memory state of one container.

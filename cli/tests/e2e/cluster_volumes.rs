@@ -87,3 +87,32 @@ fn node_protects_and_restores_the_volume_of_a_stopped_service() {
     host.ok(&["service", "scale", "db=1"]);
     wait_for_starts(&cluster, "db.1", 2);
 }
+
+#[test]
+fn node_that_boots_before_its_manager_leaves_a_given_up_copy_alone() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    cluster.host(2).ok(&["volume", "create", "data"]);
+    create_database(cluster.host(1), "data", &["--restart-delay", "1ms"]);
+    wait_for_starts(&cluster, "db.1", 1);
+    let web = "service create -q --name web --mode global --restart-delay 2s --update-monitor 1ms busybox sleep 600";
+    cluster.host(1).ok(&Vec::from_iter(web.split(' ')));
+
+    cluster.stop_daemon(2);
+    cluster.cut_power(2);
+    cluster.wait_for("the node is down", || cluster.host(1).ok(&["node", "ls"]).contains("Down"));
+    let output = cluster.host(1).orca(&["volume", "rm", "--cluster", "--accept-data-loss", "data"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("keep clients away"), "{output:?}");
+
+    cluster.stop_daemon(1);
+    cluster.boot(2);
+    cluster.wait_for("the task without a volume runs", || {
+        cluster.host(2).ok(&["ps", "-f", "status=running"]).contains("web.")
+    });
+    cluster.start_daemon(1);
+    cluster.wait_for("the old task has ended", || !cluster.host(2).ok(&["ps"]).contains("db.1"));
+
+    let log = cluster.host(2).data_dir().join("volumes/data/_data/log");
+    assert_eq!(std::fs::read_to_string(log).unwrap(), "started\n");
+}

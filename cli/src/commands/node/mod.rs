@@ -134,3 +134,13 @@ fn capitalize(word: &str) -> String {
 fn combine_errors(failed: Vec<String>) -> Result<()> {
     if failed.is_empty() { Ok(()) } else { Err(Error::Multiple(failed.join("\n"))) }
 }
+
+/// Warns that a node which is down does not know that its volumes were given up.
+pub fn warn_of_stale_writers(node: &model::Node) {
+    if node.state == model::NodeState::Down {
+        crate::output::options::warn(&format!(
+            "node {} is down, and its tasks may still write to the old data: keep clients away from it until it has reached a manager",
+            node.name()
+        ));
+    }
+}

@@ -148,10 +148,13 @@ pub async fn list(client: &mut Client, filters: &Filters, format: Format, quiet:
 
 /// Makes the cluster forget a copy of a volume. Its files stay on the node.
 pub async fn abandon(client: &mut Client, name: &str, node: Option<&str>, accept_data_loss: bool) -> Result<()> {
-    let copy = find_copy(&ClusterVolumes::fetch(client).await?, name, node)?.clone();
+    let volumes = ClusterVolumes::fetch(client).await?;
+    let copy = find_copy(&volumes, name, node)?.clone();
     if !accept_data_loss {
         return Err(Error::DataLossNotAccepted { volume: copy.name, node: copy.hostname });
     }
     client.control.abandon_volume(AbandonVolumeRequest { name: copy.name, node: copy.node.to_string() }).await?;
+
+    volumes.nodes.get(&copy.node).into_iter().for_each(node::warn_of_stale_writers);
     Ok(())
 }
