@@ -117,13 +117,13 @@ impl ContainerManager {
     pub(crate) async fn watch_missing_volumes(self) {
         loop {
             tokio::time::sleep(MISSING_POLL_INTERVAL).await;
-            for name in self.shared.executor.volumes().missing() {
-                let executor = self.shared.executor.clone();
-                let found =
-                    crate::offload::blocking("reading a volume", move || Ok(executor.volumes().reload_id(&name)));
-                if matches!(found.await, Ok(Some(_))) {
-                    self.on_volumes_changed();
-                }
+            let executor = self.shared.executor.clone();
+            let found = crate::offload::blocking("reading volumes", move || {
+                let volumes = executor.volumes();
+                Ok(volumes.awaited().iter().filter_map(|name| volumes.reload_id(name)).count())
+            });
+            if matches!(found.await, Ok(1..)) {
+                self.on_volumes_changed();
             }
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! The ID is a file next to the volume's `_data` directory, so it does not depend on the agent's database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -82,6 +82,13 @@ impl Volumes {
             None => self.ids.lock().remove(name),
         };
         id
+    }
+
+    /// Returns the volumes whose data may come back. A node that has left or joined again has no bindings for them.
+    pub fn awaited(&self) -> BTreeSet<String> {
+        let ids = self.ids();
+        let unread = Vec::from_iter(self.records.lock().keys().filter(|name| !ids.contains_key(*name)).cloned());
+        unread.into_iter().filter(|name| self.id_path(name).exists()).chain(self.missing()).collect()
     }
 
     /// Checks that this node has the data that a task's slot last wrote.

@@ -332,6 +332,7 @@ mod tests {
         drop(disk);
         let _replacement = Disk::mount(&data);
         assert!(volumes.verify(&claims).unwrap_err().to_string().contains("an empty one"));
+        assert!(volumes.awaited().contains("data"), "the disk is awaited even without a binding");
         assert!(volumes.replace("data", &staged("large", 2 << 20), "d").is_err());
         assert!(volumes.verify(&claims).unwrap_err().to_string().contains("has not finished"));
 
