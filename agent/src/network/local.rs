@@ -8,6 +8,7 @@ use model::{AddressRange, AttachmentSpec, DriverOptions, LocalNetwork, NetworkDr
 use tokio::sync::watch;
 
 use super::address_space::{address_space, check_bridge_name, host_address_in, minimal_network, used_by};
+use super::plan::{Sandbox, SandboxAttachment};
 use super::{BRIDGE, NetworkController, predefined_id};
 use crate::record::ContainerRecord;
 use crate::{Error, Result, clock, random};
@@ -237,6 +238,18 @@ impl NetworkController {
             return Ok(());
         };
         let mut wanted = self.build_sandbox(record, generation);
+
+        // An interface would keep its old address next to the new one, so it is created again.
+        let is_readdressed = |old: &mut SandboxAttachment| {
+            wanted.attachments.iter().any(|new| new.network == old.network && new.addresses != old.addresses)
+        };
+        let remove =
+            |active: &mut Arc<Sandbox>| Arc::make_mut(active).attachments.extract_if(.., is_readdressed).count();
+        let removed = self.state.lock().sandboxes.get_mut(&record.id).map_or(0, remove);
+        if removed > 0 {
+            self.apply_now().await;
+        }
+
         {
             let mut state = self.state.lock();
             let Some(active) = state.sandboxes.get_mut(&record.id) else { return Ok(()) };
