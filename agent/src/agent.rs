@@ -226,6 +226,7 @@ impl Agent {
         networks.finish_restore(used).await;
         loops.spawn(containers.clone().run_timer());
         loops.spawn(containers.clone().watch_missing_volumes());
+        loops.spawn(containers.clone().retry_addresses());
         loops.spawn(remove_build_containers(containers.clone()));
         loops.spawn(tag_replicator(&node).run_tag_sync());
         loops.spawn(crate::image_copies::run(node.clone(), contents_sender.subscribe()));

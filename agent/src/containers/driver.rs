@@ -220,7 +220,12 @@ impl ContainerManagerInner {
         let held = HeldAddresses { is_starting: true, ..state.entries.held_addresses(id) };
         let entry = state.entries.get_mut(&id)?;
         let mut record = entry.record.clone();
-        if let Err(error) = self.executor.networks().allocate_addresses(&mut record, &held) {
+        let allocated = if entry.may_defer_addresses() {
+            self.allocate_or_defer(&state, &mut record, &held)
+        } else {
+            self.executor.networks().allocate_addresses(&mut record, &held)
+        };
+        if let Err(error) = allocated {
             return Some(Err(error));
         }
         if has_dynamic_ports(&record)
@@ -292,10 +297,6 @@ impl ContainerManagerInner {
                 self.emit_resource_events(&record, "connect", "mount");
                 self.report_started(&record, generation, pid, started_at);
                 drop(volumes);
-                // A network may have been replaced during the start.
-                if self.executor.networks().is_stranded(&record) {
-                    ContainerManager { shared: self.clone() }.reattach_stranded();
-                }
                 self.restart_sharers();
                 self.supervise(id, generation, child).await;
             }

@@ -2,30 +2,17 @@
 //! older backup. A local network of the same name takes its place (ADR 85).
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::compose_label::PROJECT;
 use model::ipam::{CreateNetwork, Families, IpamRequest};
-use model::{Assignments, IpSubnet, LocalNetwork, NetworkAssignment, NetworkId};
+use model::{Assignments, IpSubnet, LocalNetwork, NetworkAssignment};
 
 use super::ContainerManager;
 use crate::network::used_by;
 
-/// What the active containers on a network need from it. Swarm tasks do not count, because the managers replace them.
-struct NetworkUse {
-    /// One of their Compose projects.
-    project: Option<String>,
-    static_addresses: Vec<IpAddr>,
-}
-
-impl NetworkUse {
-    /// Returns whether the containers can join the swarm's network `name`.
-    fn fits(&self, assigned: &Assignments, name: &str) -> bool {
-        assigned.networks.values().filter(|it| it.attachable && it.name == name).any(|network| {
-            self.static_addresses.iter().all(|&address| network.subnets.iter().any(|subnet| subnet.contains(address)))
-        })
-    }
+fn is_attachable(assigned: &Assignments, name: &str) -> bool {
+    assigned.networks.values().any(|network| network.attachable && network.name == name)
 }
 
 impl ContainerManager {
@@ -34,13 +21,8 @@ impl ContainerManager {
     pub(crate) async fn replace_lost_networks(&self, next: &Assignments) {
         let networks = self.shared.executor.networks();
         let before = networks.assignments();
-        let is_lost = |old: &&NetworkAssignment| {
-            old.driver == "overlay"
-                && next
-                    .networks
-                    .get(&old.id)
-                    .is_none_or(|new| new.subnets != old.subnets || new.attachable != old.attachable)
-        };
+        let is_lost =
+            |old: &&NetworkAssignment| old.driver == "overlay" && old.attachable && !is_attachable(next, &old.name);
 
         for overlay in before.networks.values().filter(is_lost) {
             let Some(request) = self.fallback_for(overlay, next) else { continue };
@@ -63,8 +45,7 @@ impl ContainerManager {
         let assigned = networks.assignments();
 
         for view in networks.list().into_iter().filter(|view| view.network.is_fallback()) {
-            let LocalNetwork { id, name, .. } = &view.network;
-            if self.use_of(*id, name).fits(&assigned, name) {
+            if is_attachable(&assigned, &view.network.name) {
                 self.delete_network(&view);
             }
         }
@@ -72,22 +53,15 @@ impl ContainerManager {
         self.reattach_stranded();
     }
 
-    fn use_of(&self, id: NetworkId, name: &str) -> NetworkUse {
-        let state = self.shared.state.lock();
-        let active = state.entries.values().filter(|entry| entry.machine.is_active()).map(|entry| &entry.record);
-        let users = active.filter(|it| !it.is_balanced() && it.attachments.iter().any(|on| on.network == id));
-        let specs = users.clone().flat_map(|record| record.network.attachments()).filter(|on| on.network == name);
-
-        NetworkUse {
-            project: users.clone().find_map(|record| record.spec.labels.get(PROJECT)).cloned(),
-            static_addresses: specs.flat_map(|on| [on.ipv4_address, on.ipv6_address]).flatten().collect(),
-        }
-    }
-
     /// Describes the local replacement of `overlay`, or returns `None` if no project needs one.
     fn fallback_for(&self, overlay: &NetworkAssignment, next: &Assignments) -> Option<CreateNetwork> {
-        let used = self.use_of(overlay.id, &overlay.name);
-        let project = used.project.clone().filter(|_| !used.fits(next, &overlay.name))?;
+        let state = self.shared.state.lock();
+        let active = state.entries.values().filter(|entry| entry.machine.is_active()).map(|entry| &entry.record);
+        let users = active.filter(|it| !it.is_balanced() && it.attachments.iter().any(|on| on.network == overlay.id));
+        let project = users.clone().find_map(|record| record.spec.labels.get(PROJECT))?.clone();
+
+        let specs = users.flat_map(|record| record.network.attachments()).filter(|on| on.network == overlay.name);
+        let mut static_addresses = specs.filter_map(|on| on.ipv4_address.or(on.ipv6_address));
 
         let mut request = CreateNetwork {
             name: overlay.name.clone(),
@@ -101,7 +75,7 @@ impl ContainerManager {
         };
 
         // The managers may give the old subnets to another network, so only static addresses justify keeping them.
-        if used.static_addresses.is_empty() {
+        if static_addresses.next().is_none() {
             let taken = next.networks.values().flat_map(|it| used_by(&it.name, it.subnets.iter().copied()));
             request.cluster_subnets = taken.collect();
         } else {

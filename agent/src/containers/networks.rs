@@ -153,9 +153,10 @@ impl ContainerManager {
             if specs.len() == before {
                 return Err(Error::NotConnected { container: record.name.clone(), network: name });
             }
+            let is_standalone = !record.is_balanced();
             let kept = |id| {
                 specs.iter().any(|spec| {
-                    networks.get_by_name(&spec.network, record.task.is_none() || spec.local).is_some_and(|n| n.id == id)
+                    networks.get_by_name(&spec.network, is_standalone || spec.local).is_some_and(|n| n.id == id)
                 })
             };
             record.attachments.retain(|attachment| kept(attachment.network));
@@ -179,7 +180,7 @@ impl ContainerManager {
             let containers = self.clone();
             self.shared.spawn(async move {
                 let reattached = containers.change_networks(id, |shared, state, record| {
-                    shared.executor.networks().allocate_addresses(record, &state.entries.held_addresses(id))
+                    shared.allocate_or_defer(state, record, &state.entries.held_addresses(id))
                 });
                 if let Err(error) = reattached.await {
                     tracing::warn!(container = %id.short(), %error, "failed to attach the container to its networks again");
@@ -205,6 +206,9 @@ impl ContainerManager {
             let before = state.get(id)?.record.clone();
             let mut record = before.clone();
             change(shared, &state, &mut record)?;
+            if record == before {
+                return Ok(());
+            }
             if let Some(entry) = state.entries.get_mut(&id) {
                 entry.record.network = record.network.clone();
                 entry.record.attachments = record.attachments.clone();
@@ -224,6 +228,8 @@ impl ContainerManager {
                 changed.for_each(|network| shared.emit_endpoint_event(action, &network.to_string(), id));
             }
         }
+        // The task's status has the addresses that routes use.
+        shared.dispatch(id, crate::task::Event::Tick);
         shared.notify_changed(id, false);
         Ok(())
     }

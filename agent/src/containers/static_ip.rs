@@ -5,19 +5,25 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use model::{AddressClaim, AttachmentSpec, ContainerId, NetworkId, ReservationStatus};
+use model::compose_label::PROJECT;
+use model::{AddressClaim, AttachmentSpec, ContainerId, NetworkId, NetworkMode, ReservationStatus};
 use tokio::time::{Instant, timeout_at};
 
 use super::index::IndexKey;
+use super::state::Entry;
 use super::{ContainerManager, ContainerManagerInner, State};
+use crate::network::HeldAddresses;
 use crate::network::claims::{needs_claim, responses, status};
 use crate::record::ContainerRecord;
+use crate::task::ContainerState;
 use crate::{Error, Result, clock};
 
 /// How long the node's description waits for the disk. It must also be sent when the disk hangs, to report that.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for the managers to decide on a claim. This is longer than a leader election takes.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often running containers ask again for static addresses that they did not get.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The static addresses that this node claims.
 #[derive(Debug, Default)]
@@ -66,10 +72,80 @@ impl ContainerManager {
     /// Wakes the tasks that wait on claims. Call this when the managers send a claim update.
     pub(crate) fn on_claims_updated(&self) {
         self.shared.notify_claims_changed();
+        self.reattach_stranded();
+    }
+
+    /// Keeps trying to give running containers their addresses. Runs until the agent shuts down.
+    pub(crate) async fn retry_addresses(self) {
+        loop {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            self.reattach_stranded();
+            self.repeat_ungranted_claims();
+        }
+    }
+
+    /// Asks for a new decision on the claims of running containers. The managers decide once per ticket.
+    fn repeat_ungranted_claims(&self) {
+        let assigned = self.shared.executor.networks().assignments();
+        let mut state = self.shared.state.lock();
+        let State { entries, claims, .. } = &mut *state;
+
+        let is_ungranted =
+            |claim: &&mut AddressClaim| status(&assigned, claim).is_some_and(|it| *it != ReservationStatus::Granted);
+        for claim in claims.reported.iter_mut().filter(is_ungranted) {
+            let mut claimants = entries.with_key(&IndexKey::StaticIp).filter(|it| it.record.name == claim.container);
+            if claimants.any(|entry| matches!(entry.machine.state(), ContainerState::Running { .. })) {
+                claim.ticket += 1;
+                self.shared.notify_claims_changed();
+            }
+        }
+    }
+}
+
+impl Entry {
+    /// Returns whether this start may go ahead without static addresses on overlay networks. A project's ports and
+    /// routes must not depend on the swarm, and nobody is there to see an error (ADR 85).
+    pub(super) fn may_defer_addresses(&self) -> bool {
+        self.machine.is_policy_restart() && !self.record.is_balanced() && self.record.spec.labels.contains_key(PROJECT)
     }
 }
 
 impl ContainerManagerInner {
+    /// Allocates a container's addresses. If it cannot have its static ones on overlay networks now, it gets dynamic
+    /// ones there, which [`ContainerManager::retry_addresses`] replaces later.
+    pub(super) fn allocate_or_defer(
+        &self,
+        state: &State,
+        record: &mut ContainerRecord,
+        held: &HeldAddresses,
+    ) -> Result<()> {
+        let networks = self.executor.networks();
+        let assigned = networks.assignments();
+        let is_granted = |needed| {
+            let claim = state.claims.reported.iter().find(|claim| (claim.network, claim.address) == needed);
+            claim.and_then(|claim| status(&assigned, claim)) == Some(&ReservationStatus::Granted)
+        };
+        if self.addresses_to_claim(record).into_iter().all(is_granted)
+            && networks.allocate_addresses(record, held).is_ok()
+        {
+            return Ok(());
+        }
+
+        let wanted = record.network.clone();
+        if let NetworkMode::Networks(specs) = &mut record.network {
+            let is_overlay = |name: &str| {
+                networks.find(name).is_ok_and(|view| view.driver == "overlay" || view.network.is_fallback())
+            };
+            for spec in specs.iter_mut().filter(|spec| is_overlay(&spec.network)) {
+                spec.ipv4_address = None;
+                spec.ipv6_address = None;
+            }
+        }
+        let allocated = networks.allocate_addresses(record, held);
+        record.network = wanted;
+        allocated
+    }
+
     /// Wakes the task that reports claims to the managers, and the tasks that wait for a decision.
     fn notify_claims_changed(&self) {
         self.changes.send_modify(|count| *count += 1);
@@ -114,7 +190,7 @@ impl ContainerManagerInner {
         let networks = self.executor.networks();
         let mut record = self.state.lock().get(id)?.record.clone();
         let network = networks.find(&spec.network)?.network.name;
-        record.network = model::NetworkMode::Networks(vec![AttachmentSpec { network, ..spec.clone() }]);
+        record.network = NetworkMode::Networks(vec![AttachmentSpec { network, ..spec.clone() }]);
         let mut connecting = ClaimGuard { shared: self, record: None };
         let record = connecting.record.insert(Arc::new(record));
         self.state.lock().claims.connecting.push(Arc::downgrade(record));
@@ -124,13 +200,14 @@ impl ContainerManagerInner {
 
     /// Waits until the static addresses of a starting container are granted.
     pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<()> {
-        let record = {
+        let (record, may_defer) = {
             let state = self.state.lock();
             let entry = state.entries.get(&id).filter(|entry| !self.addresses_to_claim(&entry.record).is_empty());
             let Some(entry) = entry else { return Ok(()) };
-            entry.record.clone()
+            (entry.record.clone(), entry.may_defer_addresses())
         };
-        self.await_grants(&record).await
+        let granted = self.await_grants(&record).await;
+        if may_defer { Ok(()) } else { granted }
     }
 
     async fn await_grants(&self, record: &ContainerRecord) -> Result<()> {

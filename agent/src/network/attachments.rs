@@ -105,21 +105,23 @@ impl NetworkController {
         state.sandboxes.iter().filter(|(_, active)| active.ready && !active.is_balanced).flat_map(on).collect()
     }
 
-    /// Returns whether all networks of a container exist, but one of its addresses is no longer valid. The managers
-    /// replace a swarm task instead.
+    /// Returns whether all networks of a container exist, but one of its addresses is no longer valid, or stands in for
+    /// a static one. The managers replace a swarm task instead.
     pub fn is_stranded(&self, record: &ContainerRecord) -> bool {
         let assigned = self.assignments();
         let specs = record.network.attachments();
         let is_static =
             |at: IpAddr| specs.iter().any(|spec| [spec.ipv4_address, spec.ipv6_address].contains(&Some(at)));
         let is_valid = |on: &Attachment| match assigned.networks.get(&on.network) {
-            Some(network) => {
-                on.addresses.iter().all(|&at| is_static(at) || network.blocks.iter().any(|block| block.contains(at)))
-            }
+            Some(network) => on.addresses.iter().all(|&at| {
+                is_static(at) && network.subnets.iter().any(|subnet| subnet.contains(at))
+                    || network.blocks.iter().any(|block| block.contains(at))
+            }),
             None => self.get_by_id(on.network).is_some(),
         };
 
-        !record.is_balanced() && !record.attachments.iter().all(is_valid) && self.resolve(&record.network, true).is_ok()
+        let is_settled = record.attachments.iter().all(is_valid) && record.missing_static_address().is_none();
+        !record.is_balanced() && !is_settled && self.resolve(&record.network, true).is_ok()
     }
 
     /// Allocates addresses for a container, keeping its existing ones where possible. `held` lists the addresses of

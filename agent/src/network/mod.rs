@@ -417,7 +417,7 @@ impl NetworkController {
     }
 
     fn sandbox_attachments(&self, record: &ContainerRecord) -> Vec<SandboxAttachment> {
-        let networks = self.resolve(&record.network, record.task.is_none()).unwrap_or_default();
+        let networks = self.resolve(&record.network, !record.is_balanced()).unwrap_or_default();
         let find = |id: NetworkId| networks.iter().find(|(_, network)| network.id == id);
         let naming =
             |id| find(id).map(|(spec, on)| (spec.interface_name.as_deref(), on.link.interface_prefix.as_deref()));

@@ -107,6 +107,14 @@ impl ContainerRecord {
         self.task.is_some_and(|task| !task.has_own_endpoint)
     }
 
+    /// Returns a static address in whose place the container has a dynamic one.
+    pub fn missing_static_address(&self) -> Option<std::net::IpAddr> {
+        self.network.attachments().iter().zip(&self.attachments).find_map(|(spec, on)| {
+            let mut wanted = spec.ipv4_address.into_iter().chain(spec.ipv6_address);
+            wanted.find(|wanted| on.addresses.iter().any(|own| own.is_ipv4() == wanted.is_ipv4() && own != wanted))
+        })
+    }
+
     /// Returns whether this is a one-off container (`compose run`), which belongs to a project but not to a task.
     pub fn is_one_off(&self) -> bool {
         self.spec.labels.get(ONE_OFF).is_some_and(|value| value == "True")
@@ -227,6 +235,10 @@ pub fn task_status(record: &ContainerRecord, machine: &StateMachine) -> TaskStat
             Some((HookPhase::PreStop, index)) if index as usize >= record.spec.pre_stop.len() => "running".into(),
             Some((turn, index)) => format!("running, with {turn} hook {}", index + 1),
             None if machine.is_awaiting_listener() => listen_message(&record.required_ports),
+            None if let Some(address) = record.missing_static_address() => format!(
+                "running with a dynamic address until it gets {address}, which needs a manager, a subnet that contains \
+                 it, and no other holder, such as an old entry in `orca node ls`"
+            ),
             None => "running".into(),
         },
         (ContainerState::Waiting { .. }, _) => {

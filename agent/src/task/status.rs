@@ -70,6 +70,11 @@ impl StateMachine {
         self.rerun
     }
 
+    /// Returns whether the restart policy, and not a user, made the latest start.
+    pub fn is_policy_restart(&self) -> bool {
+        self.attempts > 0
+    }
+
     /// Returns whether the container is paused.
     pub fn is_paused(&self) -> bool {
         self.paused

@@ -290,9 +290,11 @@ fn project_with_a_static_address_follows_its_overlay_network() {
     run(worker, "swarm leave --force");
     run(worker, &format!("swarm init --advertise-addr {}", worker.address()));
     cluster.wait_for("the network is local", || scope() == b"local\n");
-    let unsuitable = create(worker, "10.21.0.0/16");
-    cluster.wait_for("the local network works", || is_reachable_from(worker));
-    run(worker, &format!("network rm {}", unsuitable.trim()));
+    create(worker, "10.20.0.0/24");
+    cluster.wait_for("the address is dynamic", || run(worker, "why app-db").contains("until it gets 10.20.200.200"));
+    run(worker, "run --rm --network=open busybox ping -c1 db");
+    run(worker, "swarm leave --force");
+    run(worker, &format!("swarm init --advertise-addr {}", worker.address()));
 
     create(worker, "10.20.0.0/16");
     cluster.wait_for("the overlay is back", || scope() == b"swarm\n" && is_reachable_from(worker));
@@ -317,4 +319,38 @@ fn project_starts_when_a_path_that_was_missing_at_boot_appears() {
 
     std::fs::create_dir(&dir).unwrap();
     cluster.wait_for("the container runs", || host.orca(&["exec", "app-db-1", "true"]).status.success());
+}
+
+#[test]
+fn project_runs_while_an_old_entry_of_its_node_holds_its_static_address() {
+    let mut cluster = start(2);
+    with_busybox(&cluster);
+    cluster.form(1, 1);
+    run(cluster.host(1), "network create -d overlay --attachable --subnet=10.20.0.0/16 open");
+    cluster.wait_for("the worker has the network", || run(cluster.host(2), "network ls").contains("open"));
+    let file = format!(
+        "services: {{db: {{{SERVICE}, networks: {{open: {{ipv4_address: 10.20.200.200}}}}}}}}\n\
+         networks: {{open: {{external: true}}}}"
+    );
+    pipe(cluster.host(2), "up -d -p app -f -", &file).unwrap();
+    let old = run(cluster.host(2), "info -f {{.Swarm.NodeID}}");
+    let pings = |host: &Host, to| {
+        host.orca(&["run", "--rm", "--network=open", "busybox", "ping", "-c1", "-W1", to]).status.success()
+    };
+
+    cluster.stop_daemon(1);
+    run(cluster.host(2), "swarm leave --force");
+    cluster.start_daemon(1);
+    let token = run(cluster.host(1), "swarm join-token -q worker");
+    run(cluster.host(2), &format!("swarm join --token {} {}", token.trim(), cluster.host(1).address()));
+    cluster.wait_for("the name works after joining", || pings(cluster.host(1), "db"));
+
+    cluster.stop_daemon(2);
+    cluster.cut_power(2);
+    cluster.boot(2);
+    cluster.wait_for("the name works after a boot", || pings(cluster.host(1), "db"));
+
+    run(cluster.host(1), &format!("node rm --force {}", old.trim()));
+    cluster.wait_for("the static address works", || pings(cluster.host(1), "10.20.200.200"));
+    assert_eq!(run(cluster.host(2), "exec app-db-1 ip -4 -o address show eth0").lines().count(), 1);
 }
