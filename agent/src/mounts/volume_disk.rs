@@ -4,6 +4,7 @@
 //! second line has the birth time of the volume's directory, which differs on a new disk.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::Volumes;
@@ -82,7 +83,9 @@ impl Volumes {
     pub(super) fn check_disk(&self, name: &str) -> Result<()> {
         self.check_mounted(name)?;
 
-        let disk = self.recorded_disk(name).zip(self.backing_path(name));
+        // As in Docker, a volume that no service has written to may start again in a new, empty directory.
+        let is_of_service = |_: &_| self.id_path(name).exists();
+        let disk = self.recorded_disk(name).filter(is_of_service).zip(self.backing_path(name));
         let reason = if self.incomplete_marker(name).exists() {
             "a restore of its files has not finished; import a backup or restore a snapshot again".to_owned()
         } else if disk.is_some_and(|((_, born), path)| birth_time(&path) != born && is_blank(&path)) {
@@ -101,9 +104,6 @@ impl Volumes {
         // Reading a directory triggers its automount.
         let Some(path) = self.backing_path(name).inspect(|path| drop(fs::read_dir(path))) else { return Ok(false) };
         let Some((point, kind)) = mount_of(&path)? else { return Ok(false) };
-        if self.directory(name).is_none() && model::is_network_file_system(&kind) {
-            return Ok(false);
-        }
 
         let home = self.home(name);
         super::volumes::make_dir(&home)?;
@@ -113,6 +113,12 @@ impl Volumes {
         if is_separate && !fs::read_to_string(&file).is_ok_and(|known| known == text) {
             write_durably(&file, 0o600, text.as_bytes()).map_err(Error::io("write", &file))?;
         }
-        Ok(true)
+        Ok(self.directory(name).is_some() || !model::is_network_file_system(&kind))
+    }
+
+    /// Records the disk of a volume that is about to be mounted from `files`, if it is not that of the data directory.
+    pub(super) fn record_separate_disk(&self, name: &str, files: &Path) -> Result<()> {
+        let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
+        if device(files) == device(&self.root) { Ok(()) } else { self.record_disk(name).map(drop) }
     }
 }

@@ -50,7 +50,7 @@ impl Volumes {
 
     /// Returns the file with a volume's ID. It has another name if the volume has driver options, so that such a volume
     /// is not rediscovered as a plain one.
-    fn id_path(&self, name: &str) -> PathBuf {
+    pub(super) fn id_path(&self, name: &str) -> PathBuf {
         self.directory(name).map_or_else(|| self.home(name).join("device-id"), |data| id_file(&data))
     }
 

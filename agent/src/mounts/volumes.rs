@@ -217,7 +217,7 @@ impl Volumes {
         let data = self.mountpoint(name);
         match Driver::from_spec(name, &record.spec)? {
             Driver::Path(path) => match rustix::fs::access(&path, rustix::fs::Access::EXISTS) {
-                Ok(()) => work(&path, None),
+                Ok(()) => self.record_separate_disk(name, &path).and_then(|()| work(&path, None)),
                 Err(errno) => {
                     let reason = format!("cannot open device {}: {errno}", path.display());
                     Err(Error::Volume { name: name.into(), reason })
@@ -230,6 +230,7 @@ impl Volumes {
             Driver::Directory => {
                 self.check_not_fenced(name)?;
                 self.create_data_dir(name)?;
+                self.record_separate_disk(name, &data)?;
                 work(&data, Some(&self.root.join(name).join(STAGING_DIR)))
             }
         }
