@@ -215,12 +215,12 @@ impl ContainerManagerInner {
 
     /// Refreshes a container's addresses and dynamic ports before a start, and returns the updated record. Since the
     /// last run, a network may have been recreated or a port taken.
-    fn refresh_addresses(&self, id: ContainerId) -> Option<Result<ContainerRecord>> {
+    fn refresh_addresses(&self, id: ContainerId, may_defer: bool) -> Option<Result<ContainerRecord>> {
         let mut state = self.state.lock();
         let held = HeldAddresses { is_starting: true, ..state.entries.held_addresses(id) };
-        let entry = state.entries.get_mut(&id)?;
+        let entry = state.entries.get(&id)?;
         let mut record = entry.record.clone();
-        let allocated = if entry.may_defer_addresses() {
+        let allocated = if may_defer {
             self.allocate_or_defer(&state, &mut record, &held)
         } else {
             self.executor.networks().allocate_addresses(&mut record, &held)
@@ -267,7 +267,7 @@ impl ContainerManagerInner {
             self.await_addresses(id).await
         };
         let addressed = match ready.await {
-            Ok(()) => self.refresh_addresses(id),
+            Ok(may_defer) => self.refresh_addresses(id, may_defer),
             Err(error) => Some(Err(error)),
         };
         let linked = match addressed {

@@ -20,6 +20,7 @@ impl ContainerManager {
         create::check_hostname_and_workdir(&spec)?;
         create::check_labels(&spec.labels)?;
         self.check_name(service)?;
+        self.check_static_addresses(service)?;
         for mount in &spec.mounts {
             if let MountSource::Volume { name: Some(name), spec, .. } = &mount.source {
                 Volumes::check(name, spec)?;
@@ -28,6 +29,30 @@ impl ContainerManager {
         let Ok(image) = executor.image(&spec.image).await else { return Ok(()) };
         executor.check_paths(&spec, image.clone()).await?;
         executor.check_user(&spec, image).await
+    }
+
+    /// Fails if the service's running container cannot get a static address that its successor would need to start.
+    fn check_static_addresses(&self, service: &ServiceSpec) -> Result<()> {
+        let state = self.shared.state.lock();
+        let current = state.by_name(&service.container_name_of(1)).and_then(|id| state.entries.get(&id));
+        let Some(record) = current.filter(|entry| entry.machine.is_active()).map(|entry| &entry.record) else {
+            return Ok(());
+        };
+        let Some(address) = record.missing_static_address() else { return Ok(()) };
+
+        let mut wanted = service.network.attachments().iter().flat_map(|on| [on.ipv4_address, on.ipv6_address]);
+        if !wanted.any(|wanted| wanted == Some(address)) {
+            return Ok(());
+        }
+
+        let networks = self.shared.executor.networks();
+        let assigned = networks.assignments();
+        let claims = assigned.networks.values().flat_map(|network| &network.claims);
+        let mut own = claims.filter(|claim| claim.node == networks.node() && claim.address == address);
+        if let Some(claim) = own.find(|claim| !claim.is_active()) {
+            return Err(self.shared.claim_error(claim, Some(claim.status.clone())));
+        }
+        networks.allocate_addresses(&mut record.clone(), &state.entries.held_addresses(record.id))
     }
 
     /// Fails if a container outside the service's project has the name of the service's first container.

@@ -102,14 +102,6 @@ impl ContainerManager {
     }
 }
 
-impl Entry {
-    /// Returns whether this start may go ahead without static addresses on overlay networks. A project's ports and
-    /// routes must not depend on the swarm, and nobody is there to see an error (ADR 85).
-    pub(super) fn may_defer_addresses(&self) -> bool {
-        self.machine.is_policy_restart() && !self.record.is_balanced() && self.record.spec.labels.contains_key(PROJECT)
-    }
-}
-
 impl ContainerManagerInner {
     /// Allocates a container's addresses. If it cannot have its static ones on overlay networks now, it gets dynamic
     /// ones there, which [`ContainerManager::retry_addresses`] replaces later.
@@ -194,45 +186,67 @@ impl ContainerManagerInner {
         let mut connecting = ClaimGuard { shared: self, record: None };
         let record = connecting.record.insert(Arc::new(record));
         self.state.lock().claims.connecting.push(Arc::downgrade(record));
-        self.await_grants(record).await?;
-        Ok(connecting)
+        match self.await_grants(record).await? {
+            None => Ok(connecting),
+            Some((claim, status)) => Err(self.withdraw(&claim, status)),
+        }
     }
 
-    /// Waits until the static addresses of a starting container are granted.
-    pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<()> {
-        let (record, may_defer) = {
+    /// Waits until the static addresses of a starting container are granted. Returns whether it may start without them,
+    /// because a project's ports and routes must not depend on the swarm (ADR 85).
+    pub(super) async fn await_addresses(&self, id: ContainerId) -> Result<bool> {
+        let (record, has_run) = {
             let state = self.state.lock();
-            let entry = state.entries.get(&id).filter(|entry| !self.addresses_to_claim(&entry.record).is_empty());
-            let Some(entry) = entry else { return Ok(()) };
-            (entry.record.clone(), entry.may_defer_addresses())
+            let entry = state.entries.with_key(&IndexKey::StaticIp).find(|entry| entry.record.id == id);
+            let Some(Entry { record, machine, .. }) = entry else { return Ok(false) };
+            let has_exited = machine.last_exit().is_some_and(|exit| exit.started_at.is_set());
+            (record.clone(), has_exited || machine.is_policy_restart())
         };
-        let granted = self.await_grants(&record).await;
-        if may_defer { Ok(()) } else { granted }
+        let is_of_project = !record.is_balanced() && record.spec.labels.contains_key(PROJECT);
+
+        match self.await_grants(&record).await? {
+            None => Ok(is_of_project && has_run),
+            Some((_, None | Some(ReservationStatus::Open))) if is_of_project => Ok(true),
+            Some(_) if is_of_project && has_run => Ok(true),
+            Some((claim, status)) => Err(self.withdraw(&claim, status)),
+        }
     }
 
-    async fn await_grants(&self, record: &ContainerRecord) -> Result<()> {
-        let networks = self.executor.networks();
+    /// Waits for the decisions on a container's claims. Returns the first claim that is refused or not granted in time.
+    async fn await_grants(
+        &self,
+        record: &ContainerRecord,
+    ) -> Result<Option<(AddressClaim, Option<ReservationStatus>)>> {
         let mut changes = self.changes.subscribe();
         let deadline = Instant::now() + GRANT_TIMEOUT;
         self.notify_claims_changed();
+
         while let Some((claim, status)) = self.first_ungranted_claim(record) {
             // Managers never decide on claims for a network that is not attachable, so fail early.
-            networks.resolve(&record.network, true)?;
+            self.executor.networks().resolve(&record.network, true)?;
             let is_taken = matches!(status, Some(ReservationStatus::Taken(_)));
-            if !is_taken && timeout_at(deadline, changes.changed()).await.is_ok() {
-                continue;
+            if is_taken || timeout_at(deadline, changes.changed()).await.is_err() {
+                return Ok(Some((claim, status)));
             }
-            // Drop the claim, so that a retry gets a new ticket and a fresh decision.
-            self.state.lock().claims.reported.retain(|reported| *reported != claim);
-            let detail = match status {
-                Some(ReservationStatus::Taken(holder)) => format!("belongs to {holder}: choose another address"),
-                Some(_) => "is in the address block of a node that is not responding: choose another address".into(),
-                None => "must be granted by the managers, but they are not responding".into(),
-            };
-            let network = networks.get_by_id(claim.network).map(|network| network.name).unwrap_or_default();
-            return Err(Error::NoAddress { network, reason: format!("address {} {detail}", claim.address) });
         }
-        Ok(())
+        Ok(None)
+    }
+
+    /// Drops a claim that was not granted, so that a retry gets a new decision, and returns the error for the user.
+    fn withdraw(&self, claim: &AddressClaim, status: Option<ReservationStatus>) -> Error {
+        self.state.lock().claims.reported.retain(|reported| reported != claim);
+        self.claim_error(claim, status)
+    }
+
+    /// Explains why a claim with this `status` was not granted.
+    pub(super) fn claim_error(&self, claim: &AddressClaim, status: Option<ReservationStatus>) -> Error {
+        let detail = match status {
+            Some(ReservationStatus::Taken(holder)) => format!("belongs to {holder}: choose another address"),
+            Some(_) => "is in the address block of a node that is not responding: choose another address".into(),
+            None => "must be granted by the managers, but they are not responding".into(),
+        };
+        let network = self.executor.networks().get_by_id(claim.network).map(|it| it.name).unwrap_or_default();
+        Error::NoAddress { network, reason: format!("address {} {detail}", claim.address) }
     }
 
     /// Returns the container's first claim that is not granted, with the managers' decision if there is one.

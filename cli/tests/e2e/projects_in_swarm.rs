@@ -350,7 +350,39 @@ fn project_runs_while_an_old_entry_of_its_node_holds_its_static_address() {
     cluster.boot(2);
     cluster.wait_for("the name works after a boot", || pings(cluster.host(1), "db"));
 
+    let before = process(cluster.host(2));
+    let error = pipe(cluster.host(2), "up -d --force-recreate -p app -f -", &file).unwrap_err();
+    assert!(error.contains("address 10.20.200.200"), "{error}");
+    assert_eq!(process(cluster.host(2)), before);
+    run(cluster.host(2), "restart app-db-1");
+    cluster.wait_for("the name works after a restart", || pings(cluster.host(1), "db"));
+
     run(cluster.host(1), &format!("node rm --force {}", old.trim()));
     cluster.wait_for("the static address works", || pings(cluster.host(1), "10.20.200.200"));
     assert_eq!(run(cluster.host(2), "exec app-db-1 ip -4 -o address show eth0").lines().count(), 1);
+}
+
+#[test]
+fn project_waits_for_the_disk_of_its_volume() {
+    let mut cluster = start(1);
+    with_busybox(&cluster);
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().to_str().unwrap();
+    let mount = |host: &Host| host.run(&["mount", "-t", "tmpfs", "disk", dir]);
+    let file = format!(
+        "services: {{db: {{{SERVICE}, volumes: ['data:/data']}}}}\n\
+         volumes: {{data: {{driver_opts: {{type: none, o: bind, device: {dir}}}}}}}"
+    );
+    mount(cluster.host(1));
+    pipe(cluster.host(1), "up -d -p app -f -", &file).unwrap();
+
+    cluster.stop_daemon(1);
+    cluster.cut_power(1);
+    cluster.boot(1);
+    let host = cluster.host(1);
+    cluster.wait_for("the cause is named", || run(host, "why app-db").contains("its disk is not mounted"));
+
+    mount(host);
+    cluster.wait_for("the container runs", || host.orca(&["exec", "app-db-1", "touch", "/data/row"]).status.success());
+    assert_eq!(host.run(&["ls", dir]), "row\n");
 }
