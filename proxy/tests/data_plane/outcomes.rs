@@ -4,7 +4,7 @@ use http::{HeaderMap, Request};
 use http_body_util::BodyExt;
 use hyper::body::Frame;
 use proxy::Limits;
-use tokio::io::BufReader;
+use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::client::{Connection, WEBSOCKET, bounded, full, streamed};
@@ -37,6 +37,20 @@ async fn begin(site: &Fixture, request: &str, response: &str) -> [Connection<Tcp
     [client, task]
 }
 
+/// Reads up to the first HEADERS frame (RFC 9113, section 4.1). Before that, the proxy may still choose another task.
+async fn read_http2_request(stream: &mut TcpStream) {
+    const PREFACE_LEN: usize = 24;
+    const HEADERS: u8 = 1;
+    stream.read_exact(&mut [0; PREFACE_LEN]).await.unwrap();
+
+    let mut header = [0; 9];
+    while header[3] != HEADERS {
+        stream.read_exact(&mut header).await.unwrap();
+        let length = u32::from_be_bytes([0, header[0], header[1], header[2]]);
+        stream.read_exact(&mut vec![0; length as usize]).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn every_exchange_with_a_lost_task_ends() {
     let node = black_hole((TASK, 0).into()).await;
@@ -51,8 +65,8 @@ async fn every_exchange_with_a_lost_task_ends() {
     let call = Request::post("http://a.test/").header("content-type", "application/grpc").body(full("")).unwrap();
     let mut grpc = site.connect().await.http2().await;
     let call = grpc.send_request(call);
-    let (task, _) = bounded(listener.accept()).await.unwrap();
-    bounded(task.peek(&mut [0])).await.unwrap();
+    let (mut task, _) = bounded(listener.accept()).await.unwrap();
+    bounded(read_http2_request(&mut task)).await;
     drop(listener);
 
     let _port = black_hole((TASK, site.target).into()).await;
