@@ -59,12 +59,16 @@ impl Identity {
 
 /// Returns a number that survives a restart of the daemon, and that no other running machine has.
 ///
-/// Nodes in containers share the kernel's boot ID, so the device number of the node's own `tmpfs` is mixed in.
+/// Nodes in containers share the kernel's boot ID, so the device number of the node's own `tmpfs` is mixed in. So is
+/// its creation time, because the next boot often gets the same device number.
 pub(crate) fn boot_id(tmpfs: &Path) -> Result<u64> {
-    let device = fs::metadata(tmpfs).map_err(Error::io("inspect", tmpfs))?.dev();
+    let root = fs::metadata(tmpfs).map_err(Error::io("inspect", tmpfs))?;
+    let created = root.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let own = root.dev() ^ u64::try_from(created.unwrap_or_default().as_nanos()).unwrap_or_default();
+
     let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let digits = kernel.chars().filter_map(|digit| digit.to_digit(16));
-    Ok(digits.fold(0, |bits: u64, digit| bits << 4 | u64::from(digit)) ^ device)
+    Ok(digits.fold(0, |bits: u64, digit| bits << 4 | u64::from(digit)) ^ own)
 }
 
 /// A file that holds its own inode number and creation time, and so reveals that the data directory is a copy.
@@ -138,6 +142,19 @@ fn create_id(path: &Path) -> Result<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn boot_id_changes_even_if_the_device_number_does_not() {
+        let new_id = || boot_id(tempfile::tempdir().unwrap().path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let id = boot_id(dir.path()).unwrap();
+
+        // The kernel's clock for files advances in ticks.
+        std::thread::sleep(std::time::Duration::from_millis(50));
+        fs::write(dir.path().join("secret"), "").unwrap();
+        assert_eq!(boot_id(dir.path()).unwrap(), id);
+        assert_ne!(new_id(), id);
+    }
 
     #[test]
     fn id_persists_and_data_dir_is_locked() {
