@@ -358,7 +358,7 @@ impl StateMachine {
             return;
         }
 
-        // Nobody is there to repeat a start that the restart policy made. The managers replace a swarm task instead.
+        // No user sees the error of a start by the restart policy. The managers replace a swarm task instead.
         let is_unattended = self.is_policy_restart() && self.should_run() && self.policy.stops_on_user_signal();
         let restarts = self.counted_restarts(now.wall);
         if is_unattended && !self.user_signaled && self.policy.should_restart(true, restarts) {
