@@ -67,7 +67,8 @@ impl Volumes {
     /// Checks that a disk is mounted where a volume's files last were.
     pub(super) fn check_mounted(&self, name: &str) -> Result<()> {
         let Some((point, _)) = self.recorded_disk(name) else { return Ok(()) };
-        if is_mounted(&point)? {
+        // Reading the directory triggers an automount.
+        if is_mounted(&point)? || fs::read_dir(&point).is_ok() && is_mounted(&point)? {
             return Ok(());
         }
 
