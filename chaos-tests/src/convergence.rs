@@ -255,8 +255,8 @@ fn state_mismatch(task: &Task, record: &ContainerRecord, runs: bool) -> Option<S
     // A task that a fault stopped or kept from starting stays down if its restart policy allows that.
     let ended = match state {
         TaskState::Complete => !matches!(policy.condition, RestartCondition::Always | RestartCondition::UnlessStopped),
-        TaskState::Failed if policy.ends_unhealthy && task.status.failed_to_start() => stops_restarting,
-        // As in Docker, the failed start of a Compose container is never retried. Neither is a failed hook.
+        TaskState::Failed if task.status.failed_to_start() => stops_restarting,
+        // As in Compose, a failed hook is never retried.
         TaskState::Failed => {
             let started = record.status.container.as_ref().is_some_and(|c| c.started_at.is_set());
             stops_restarting || !started || record.status.error.is_some()

@@ -51,9 +51,10 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
         (Ready | Running, Running) => should_leave_node(state, service, task).then_some(Duration::ZERO),
         (Ready | Running, Rejected) => may_retry.then_some(backoff),
 
-        // As in Docker, a container of a Compose project that cannot start is not retried.
+        // What a start lacks, such as a disk, may come later. As in Compose, a failed hook of a project is final.
+        (Ready | Running, Failed) if !is_swarm && !task.status.failed_to_start() && has_failed_hook(task) => None,
         (Ready | Running, Failed) if task.status.failed_to_start() || has_failed_hook(task) => {
-            (may_retry && is_swarm).then_some(backoff.max(policy.delay.unwrap_or_default()))
+            may_retry.then_some(backoff.max(policy.delay.unwrap_or_default()))
         }
         (Ready | Running, Failed) if was_unhealthy(task) => may_retry.then_some(after_exit),
         (Running, Failed) if restarts && is_swarm && has_missed_dependency(state, service, task) => Some(after_exit),
