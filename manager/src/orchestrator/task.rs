@@ -67,6 +67,11 @@ pub fn reconcile_task(
             return plan.wake(at);
         }
 
+        if is_retried_in_place(service, task) {
+            let may_start = !task.intent.stopped && plan.may_start(state, service);
+            return plan.commands.extend(may_start.then(|| start_again(task, ids)));
+        }
+
         let limit = if may_run(task) || must_wait() { TaskState::Ready } else { task.desired };
         let next = Task {
             failed_attempts: if is_fresh_attempt { 0 } else { attempts_after(task) },
@@ -76,11 +81,21 @@ pub fn reconcile_task(
         let delete = Command::DeleteTask { task: task.id, expected_version: task.meta.version };
         plan.commands.extend([if is_swarm { shut_down(task) } else { delete }, create(service, next)]);
     } else if restart_was_missed(task) {
-        let ids = IdSource::new(ids.next_id());
-        plan.commands.push(Command::SetIntent { tasks: vec![task.id], action: IntentAction::Start, ids });
+        plan.commands.push(start_again(task, ids));
     } else if task.desired == TaskState::Ready && plan.may_start(state, service) && !must_wait() {
         plan.commands.push(set_desired(task, TaskState::Running));
     }
+}
+
+/// Returns whether a retry starts the task's container again. A project's container keeps its files and its log.
+fn is_retried_in_place(service: &Service, task: &Task) -> bool {
+    let was_started = task.desired == TaskState::Running && task.status.state == TaskState::Failed;
+    was_started && !service.spec.uses_rolling_updates() && !service.is_scheduled()
+}
+
+/// Returns the command that starts the container of a terminated task.
+fn start_again(task: &Task, ids: &mut IdSource) -> Command {
+    Command::SetIntent { tasks: vec![task.id], action: IntentAction::Start, ids: IdSource::new(ids.next_id()) }
 }
 
 /// Returns whether the task serves, and counts towards the availability budget.

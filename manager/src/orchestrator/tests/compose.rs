@@ -134,3 +134,29 @@ fn only_the_replica_with_another_definition_is_recreated() {
         assert_eq!(kept.map(|task| task.slot).collect::<Vec<_>>(), [kept_slot]);
     }
 }
+
+#[test]
+fn failed_start_is_retried_in_the_same_container_until_a_user_stops_it() {
+    let mut project = web(1, "a");
+    project.services[0].container.restart.condition = model::RestartCondition::Always;
+    let mut world = running(project);
+    let fail_start = |world: &mut TestCluster| {
+        let task = world.task("web");
+        let mut exited = container(ContainerPhase::Exited, Health::None);
+        exited.started_at = model::Timestamp::NEVER;
+        world.report(&task, TaskState::Failed, |status| status.container = Some(exited));
+        task.id
+    };
+
+    for attempt in 1..3 {
+        let failed = fail_start(&mut world);
+        world.finish();
+        assert_eq!(world.task("web").predecessor, Some(failed));
+        assert_eq!(world.task("web").failed_attempts, attempt);
+    }
+
+    let failed = fail_start(&mut world);
+    world.apply([Command::SetIntent { tasks: vec![failed], action: IntentAction::Stop, ids: IdSource::new(7) }]);
+    world.finish();
+    assert_eq!(world.task("web").id, failed);
+}

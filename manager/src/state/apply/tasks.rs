@@ -241,6 +241,9 @@ impl Draft<'_> {
                 let is_taken = |bits| self.state.tasks.contains_key(&TaskId::from_random(bits));
                 let id = TaskId::from_random(new.next_unused(is_taken));
                 self.continue_task(task, id);
+            } else if task.is_compose_container() && task.status.failed_to_start() {
+                // A stop ends the retries.
+                self.put_task(Task { intent, ..task });
             }
             return;
         }
@@ -294,12 +297,13 @@ impl Draft<'_> {
         // During a rolling update, a replacement task must not start before its turn.
         let rolls = self.state.services.get(&ended.service).is_some_and(|service| service.spec.uses_rolling_updates());
         let desired = if rolls { ended.desired } else { TaskState::Running };
+        let is_retry = !rolls && ended.status.failed_to_start();
         let next = Task {
             id,
             meta: self.new_meta(),
             intent: RunRequest::default(),
             predecessor,
-            failed_attempts: 0,
+            failed_attempts: if is_retry { ended.failed_attempts.saturating_add(1) } else { 0 },
             desired,
             status: TaskStatus { state: TaskState::Assigned, at: self.now, ..TaskStatus::default() },
             ..ended.clone()
