@@ -118,9 +118,11 @@ impl WorkQueue {
         let before = std::mem::replace(&mut self.last_state, state.clone());
         let woken = self.wakes.iter().filter(|(_, at)| **at <= now);
         woken.for_each(|(service, _)| self.dirty.add(*service));
-        // Whether a pending task is blocked only by its predecessor depends on the tasks of other services.
-        let has_predecessor = |task: &&Task| {
-            state.tasks_in_slot(task.service, task.slot_key()).any(|it| it.is_live() && it.id != task.id)
+        // The tasks of other services decide whether a pending task is blocked only by its predecessor, and whether the
+        // serving revision fits in its place.
+        let is_replacement = |task: &&Task| {
+            state.services.get(&task.service).is_some_and(Service::has_candidate)
+                || state.tasks_in_slot(task.service, task.slot_key()).any(|it| it.is_live() && it.id != task.id)
         };
         // The same holds for a task that is not created until it would fit.
         let is_updated = |service: &&Service| service.update.as_ref().is_some_and(|it| it.state.is_in_progress());
@@ -129,7 +131,7 @@ impl WorkQueue {
         let is_waiting = !exclusive.is_empty() || state.unassigned_tasks().next().is_some();
         if is_waiting && scheduler::may_unblock(&before, state) {
             exclusive.iter().for_each(|service| self.dirty.add(service.id));
-            for task in state.unassigned_tasks().filter(has_predecessor) {
+            for task in state.unassigned_tasks().filter(is_replacement) {
                 self.dirty.add_slot(task.service, task.slot_key());
             }
         }

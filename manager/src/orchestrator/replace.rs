@@ -53,6 +53,13 @@ impl Replacer<'_> {
         self.heal(serving, task);
     }
 
+    /// Gives a slot back to the `serving` revision. The candidate's task goes, because it may already be allowed to
+    /// start, and its next one waits for the hand-over.
+    pub fn fall_back(&mut self, serving: &Service, slot: &Slot<'_>) {
+        self.plan.commands.extend(slot.live().map(shut_down));
+        self.create(serving, slot.key, true);
+    }
+
     /// Returns the most useful of the slot's old tasks, and stops any other that an interrupted update has left.
     pub fn keep_one_old<'t>(&mut self, slot: &Slot<'t>) -> Option<&'t Task> {
         let best = slot.old.iter().copied().max_by_key(|task| (is_available(self.state, task), may_run(task)))?;

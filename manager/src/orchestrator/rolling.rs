@@ -4,6 +4,7 @@
 //! the serving revision, so pausing an update never stops healing.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use model::{Service, SlotKey, Task, TaskId, TaskState, Timestamp};
 
@@ -16,6 +17,9 @@ use super::update::{self, Turns};
 use super::{Plan, open_slots, progress};
 use crate::scheduler;
 use crate::state::{IdSource, State};
+
+/// How long a candidate's task may wait for a node before the serving revision fills its empty slot.
+const PLACEMENT_GRACE: Duration = Duration::from_secs(2);
 
 /// Reconciles the replicas of one service.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
@@ -97,6 +101,7 @@ impl Rollout<'_> {
         match fallback {
             Some(serving) if self.is_updated(slot) => match self.incumbent(serving, slot) {
                 Some(task) => self.replacer.heal_incumbent(serving, task),
+                None if self.fits_only(serving, slot) => self.replacer.fall_back(serving, slot),
                 None => self.replacer.converge(service, slot),
             },
             Some(_) if is_working && slot.live().count() == 1 => {}
@@ -124,6 +129,18 @@ impl Rollout<'_> {
         }
         let is_stuck = slot.is_evicted && slot.current.is_some_and(|task| task.node.is_none());
         !is_stuck
+    }
+
+    /// Returns whether the slot has nothing but a task of the candidate that fits on no node, while a task of `serving`
+    /// would fit.
+    fn fits_only(&mut self, serving: &Service, slot: &Slot<'_>) -> bool {
+        let Replacer { state, now, .. } = self.replacer;
+        let is_empty = slot.old.is_empty() && !slot.has_stopping_task;
+        let Some(unplaced) = slot.current.filter(|task| is_empty && task.node.is_none()) else { return false };
+
+        self.replacer.plan.has_elapsed(unplaced.meta.created_at, PLACEMENT_GRACE, now)
+            && scheduler::check_fit(state, unplaced, &[]).is_err()
+            && check_next_fit(state, serving, slot, now).is_ok()
     }
 
     /// Returns the task that has to keep the slot running, because the candidate's task fits on no node or is still
@@ -160,6 +177,11 @@ fn tasks_in_the_way(state: &State, slots: &[Slot<'_>]) -> BTreeSet<TaskId> {
 fn exclusive_misfit(state: &State, service: &Service, slots: &[Slot<'_>], now: Timestamp) -> Option<String> {
     update::running(service).filter(|_| service.spec.has_exclusive_container())?;
     let slot = slots.iter().find(|slot| slot.is_outdated(service))?;
+    check_next_fit(state, service, slot, now).err()
+}
+
+/// Checks that a new task of `service` would fit on a node in place of the slot's tasks.
+fn check_next_fit(state: &State, service: &Service, slot: &Slot<'_>, now: Timestamp) -> Result<(), String> {
     let next = new_task(state, service, slot.key, &mut IdSource::new(0), now, TaskState::Ready, &mut Plan::default());
-    scheduler::check_fit(state, &next, &slot.tasks).err()
+    scheduler::check_fit(state, &next, &slot.tasks)
 }

@@ -524,3 +524,25 @@ fn endpoint_says_whether_the_service_may_have_no_tasks() {
         assert_eq!(endpoint(&world, "web").may_be_idle, expected, "{condition:?} {count}");
     }
 }
+
+#[test]
+fn slot_that_is_emptied_while_the_candidate_fits_nowhere_runs_the_serving_revision() {
+    for order in ORDERS {
+        let mut world = running(2, with_volume(web(1, order)));
+        world.update("web", |spec| {
+            spec.container.image = "v2".into();
+            spec.placement.constraints = vec!["node.labels.disk==ssd".parse().unwrap()];
+        });
+        world.converge();
+
+        // A volume move stops the task in this way.
+        world.apply([crate::orchestrator::task::shut_down(&serving(&world)[0])]);
+        wait_briefly(&mut world);
+        assert_eq!(images(&world), ["orca/demo"]);
+        assert_eq!(status(&world, "web").state, UpdateState::Updating);
+
+        world.finish();
+        assert_eq!(images(&world), ["orca/demo"]);
+        assert_eq!(status(&world, "web").state, UpdateState::Paused);
+    }
+}
