@@ -100,6 +100,7 @@ pub async fn create<H: Hooks>(
     options: &CreateOptions<'_>,
 ) -> Result<Deployment, H::Error> {
     let networks = bind_to_node(session, &app, &mut stack, options).await?;
+    networks.check_replacements(session, app.project).await?;
     hooks.ensure_images(&service_keys(&stack)).await?;
     let lifecycle = Lifecycle { session, project: &app.project.name, timeout: options.recreate.timeout };
     let (mut view, mut containers) = ProjectState::with_containers(session, lifecycle.project).await?;
@@ -118,7 +119,7 @@ pub async fn create<H: Hooks>(
         orphans.remove(lifecycle, &view).await?;
     }
     local_node::preflight(session, app.project, &foreign.without_held_ports(options.checkable(&stack))).await?;
-    if stack.services.iter().any(|spec| !spec.routes.is_empty()) {
+    if !networks.diverged.is_empty() || stack.services.iter().any(|spec| !spec.routes.is_empty()) {
         let request = options.request(&stack, &containers, &stale, options.kept_replicas(app.kept_replicas.clone()));
         check_conflicts(session, app.project, request).await?;
     }
@@ -297,10 +298,10 @@ async fn submit(
     }
     let (baseline, startup) = (Baseline::new(&view, &keys), Startup::new(graph, &view));
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
-    lifecycle.stop_within_timeout(&[removed, replaced].concat()).await?;
+    lifecycle.stop_within_timeout(&[&removed[..], &replaced].concat()).await?;
     // The managers order only the starts of new containers. If an existing container must start too, they would take
     // its previous run for the one that its dependents wait for, so the client starts all containers.
-    let no_start = request.no_start || startup.has_stopped_containers();
+    let no_start = request.no_start || startup.has_stopped_containers(&replaced);
     let submitted_at = now();
     let request = ApplyStackRequest { start_stopped: !no_start, no_start, ..request };
     let since = session.control().apply_stack(request).await?.into_inner().version;

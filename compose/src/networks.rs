@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::control::{CreateNetworkRequest, RemoveNetworkRequest};
-use api::network::{CreateRequest, ListRequest, Network, RemoveRequest};
+use api::network::{CheckRequest, CreateRequest, ListRequest, Network, RemoveRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
 use compose_spec::{Project, ResourceKind};
@@ -126,6 +126,24 @@ fn mark_local(stack: &mut Stack, local: &[String]) {
 }
 
 impl NetworkChanges {
+    /// Checks that the node will accept the new local networks, before containers are stopped for a diverged one.
+    pub async fn check_replacements(&self, session: &Session, project: &Project) -> Result<()> {
+        if self.diverged.is_empty() {
+            return Ok(());
+        }
+
+        let mut specs = Vec::from_iter(self.diverged.iter().chain(&self.missing).cloned());
+        specs.retain(|spec| spec.driver != OVERLAY);
+        sort_for_creation(&mut specs);
+        let taken = cluster_subnets(session).await;
+        let request = |spec: NetworkSpec| CreateRequest { cluster_subnets: taken.clone(), ..spec.into() };
+        let networks = specs.into_iter().map(request).collect();
+
+        let rejected = session.networks().check_networks(CheckRequest { networks }).await?.into_inner().rejected;
+        let errors = rejected.iter().map(|(name, reason)| at_resource(project, ResourceKind::Network, name, reason));
+        if rejected.is_empty() { Ok(()) } else { Err(Error::Preflight(errors.collect())) }
+    }
+
     /// Checks that only replicas of the services in `stack` run on the diverged networks. Nothing would start any other
     /// container again. `existing` lists the project's containers.
     pub async fn check_endpoints(&self, session: &Session, stack: &Stack, existing: &[Container]) -> Result<()> {
@@ -152,14 +170,22 @@ impl NetworkChanges {
     /// Fails if the node rejects a network, or if containers of others are running on a diverged network. The missing
     /// networks are then not created.
     pub async fn apply(self, lifecycle: Lifecycle<'_>, project: &Project) -> Result<()> {
+        // Only the managers can reject an overlay network, which they must do before any container stops.
+        let comes_first = |spec: &NetworkSpec| spec.driver == OVERLAY && !self.diverged.is_empty();
+        let (first, missing): (Vec<_>, Vec<_>) = self.missing.into_iter().partition(comes_first);
+        create(lifecycle.session, Some(project), first).await?;
+
         // Remove all old subnets first, because networks may swap them.
         for spec in &self.diverged {
             remove_diverged(lifecycle, &spec.name).await?;
         }
-        create(lifecycle.session, Some(project), self.diverged.into_iter().chain(self.missing).collect())
-            .await
-            .map(drop)
+        create(lifecycle.session, Some(project), [self.diverged, missing].concat()).await.map(drop)
     }
+}
+
+/// Puts the networks that declare a subnet first, so that their subnets are not chosen for the others.
+fn sort_for_creation(specs: &mut [NetworkSpec]) {
+    specs.sort_by_key(|spec| !spec.subnets.iter().any(IpSubnet::is_ipv4));
 }
 
 /// Creates networks on the node, all or none. Returns the names of those that did not exist yet. An error
@@ -169,8 +195,7 @@ pub async fn create(session: &Session, file: Option<&Project>, mut specs: Vec<Ne
     if specs.is_empty() {
         return Ok(created);
     }
-    // A subnet that is chosen for one network must not be one that a later network declares.
-    specs.sort_by_key(|spec| !spec.subnets.iter().any(IpSubnet::is_ipv4));
+    sort_for_creation(&mut specs);
     let cluster_subnets = cluster_subnets(session).await;
     for spec in specs {
         let name = spec.name.clone();

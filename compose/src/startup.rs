@@ -72,9 +72,10 @@ impl Startup {
         self.observer = Some(key.to_owned());
     }
 
-    /// Returns whether any existing container must be started. The managers do not order those starts.
-    pub fn has_stopped_containers(&self) -> bool {
-        !self.wanted.is_empty()
+    /// Returns whether any existing container must be started that is not `replaced`. The managers do not order those
+    /// starts.
+    pub fn has_stopped_containers(&self, replaced: &[Task]) -> bool {
+        !self.wanted.is_subset(&replaced.iter().map(|task| task.id).collect())
     }
 
     /// Returns whether the service has all its tasks, and each one that has failed is from before the command.

@@ -125,6 +125,33 @@ impl NetworkController {
     /// Returns [`Error::NetworkExists`] if the name is taken, or [`Error::Network`] if the options are invalid or the
     /// subnet overlaps another.
     pub fn create(&self, request: CreateNetwork) -> Result<(LocalNetwork, Vec<String>)> {
+        let _one_at_a_time = self.creating.lock();
+        let existing = Vec::from_iter(self.list().into_iter().map(|view| view.network));
+        let (network, warnings) = self.define(request, &existing)?;
+
+        self.update_local(|own| own.insert(network.id, network.clone()));
+        Ok((network, warnings))
+    }
+
+    /// Returns the names and errors of the `requests` that would fail if the networks of those names were removed, and
+    /// then created in this order.
+    pub fn check_replacements(&self, requests: Vec<CreateNetwork>) -> Vec<(String, Error)> {
+        let mut existing = Vec::from_iter(self.list().into_iter().map(|view| view.network));
+        existing.retain(|network| requests.iter().all(|request| request.name != network.name));
+
+        let mut rejected = Vec::new();
+        for request in requests {
+            let name = request.name.clone();
+            match self.define(request, &existing) {
+                Ok((network, _)) => existing.push(network),
+                Err(error) => rejected.push((name, error)),
+            }
+        }
+        rejected
+    }
+
+    /// Validates a request and chooses its subnets, given the `existing` networks.
+    fn define(&self, request: CreateNetwork, existing: &[LocalNetwork]) -> Result<(LocalNetwork, Vec<String>)> {
         let CreateNetwork { name, driver, mut options, labels, internal, attachable, families, ipam, cluster_subnets } =
             request;
         // Docker also accepts spaces in the name of a local network.
@@ -142,20 +169,17 @@ impl NetworkController {
         let parsed = DriverOptions::parse_local(&driver, &options).and_then(|parsed| parsed.check_internal(internal));
         let link = parsed.map_err(|error| invalid(error.to_string()))?.link;
         let id = NetworkId::from_random(random::bits128()?);
-        let _one_at_a_time = self.creating.lock();
-        let list = self.list();
-        if list.iter().any(|view| view.network.name == name) || name == "default" {
+        if existing.iter().any(|network| network.name == name) || name == "default" {
             return Err(Error::NetworkExists(name));
         }
-        let own = list.iter().flat_map(|it| used_by(&it.network.name, it.network.pools.iter().map(|pool| pool.subnet)));
+        let own = existing.iter().flat_map(|it| used_by(&it.name, it.pools.iter().map(|pool| pool.subnet)));
         let taken = own.chain(cluster_subnets).collect();
         let ipam_options = ipam.options.clone();
         let (pools, warnings) = self.choose_pools(&link, families, ipam, taken).map_err(invalid)?;
-        self.check_link(&link).map_err(invalid)?;
+        self.check_link(&link, existing).map_err(invalid)?;
         let created_at = clock::wall();
         let network =
             LocalNetwork { id, name, created_at, labels, driver, options, internal, attachable, pools, ipam_options };
-        self.update_local(|own| own.insert(id, network.clone()));
         Ok((network, warnings))
     }
 
@@ -193,7 +217,7 @@ impl NetworkController {
     }
 
     /// Checks that a parent interface exists and that a custom bridge name is not already in use.
-    fn check_link(&self, link: &NetworkDriver) -> std::result::Result<(), String> {
+    fn check_link(&self, link: &NetworkDriver, existing: &[LocalNetwork]) -> std::result::Result<(), String> {
         match link {
             NetworkDriver::Macvlan { parent, .. } | NetworkDriver::Ipvlan { parent, .. } => {
                 let created = net::netlink::ensure_parent(&self.key, parent);
@@ -204,10 +228,7 @@ impl NetworkController {
                     format!("cannot use {parent} as the parent interface (-o parent=DEVICE[.VLAN]): {error}")
                 })
             }
-            NetworkDriver::Bridge { name: Some(name) } => {
-                let local = self.state.lock().local.clone();
-                check_bridge_name(&self.key, name, local.values().chain([&self.default_network]))
-            }
+            NetworkDriver::Bridge { name: Some(name) } => check_bridge_name(&self.key, name, existing.iter()),
             NetworkDriver::Bridge { .. } | NetworkDriver::Routed => Ok(()),
         }
     }

@@ -49,6 +49,13 @@ impl Networks for NodeService {
         Ok(Response::new(wire::CreateResponse { id: network.id.to_string(), warnings }))
     }
 
+    async fn check_networks(&self, request: Request<wire::CheckRequest>) -> RpcResult<wire::CheckResponse> {
+        let requests = request.into_inner().networks.into_iter().map(wire::CreateRequest::parse);
+        let rejected = self.node().networks.check_replacements(requests.collect::<Result<_, _>>()?);
+        let rejected = rejected.into_iter().map(|(name, error)| (name, error.to_string())).collect();
+        Ok(Response::new(wire::CheckResponse { rejected }))
+    }
+
     async fn list_networks(&self, _: Request<wire::ListRequest>) -> RpcResult<wire::ListResponse> {
         let networks = self.node().networks.list().into_iter().map(|view| self.view(view)).collect();
         Ok(Response::new(wire::ListResponse { networks }))

@@ -344,3 +344,30 @@ fn local_and_overlay_networks_never_overlap() {
     let overlay = ["network", "create", "-d", "overlay", "--subnet", "172.18.7.0/24", "other"];
     assert!(node.fails(1, &overlay).contains("network before"));
 }
+
+#[test]
+fn rejected_change_of_a_network_stops_no_container() {
+    let node = Node::start().with_busybox();
+    let file = |network: &str| {
+        let web = "{ image: busybox, command: [sleep, '1000'], init: true }";
+        let text = format!("name: app\nservices: {{ web: {web} }}\nnetworks: {{ default: {network} }}");
+        node.file("compose.yml", &text).to_str().unwrap().to_owned()
+    };
+    let process = || node.ok(&["inspect", "-f", "{{.State.Pid}}", "app-web-1"]);
+    node.ok(&["network", "create", "--subnet", "10.77.0.0/24", "other"]);
+    node.ok(&["up", "-d", "-f", &file("{ ipam: { config: [{ subnet: 10.78.0.0/24 }] } }")]);
+    let before = process();
+
+    for (network, reason) in [
+        ("{ ipam: { config: [{ subnet: 10.77.0.0/24 }] } }", "network other"),
+        ("{ driver: macvlan, driver_opts: { parent: absent0 } }", "absent0"),
+    ] {
+        let error = node.fails(1, &["up", "-d", "-f", &file(network)]);
+        assert!(error.contains(reason), "{error}");
+        assert_eq!(process(), before);
+    }
+
+    // The new subnet may overlap the one that it replaces.
+    node.ok(&["up", "-d", "-f", &file("{ ipam: { config: [{ subnet: 10.78.0.0/16 }] } }")]);
+    assert_eq!(subnet(&node, "app_default"), "10.78.0.0/16");
+}

@@ -150,6 +150,7 @@ pub const TABLE: &[(&str, Rule)] = &[
     ("/orca.network.v1.Networks/ListNetworks", VIEWER),
     ("/orca.network.v1.Networks/InspectNetwork", VIEWER),
     ("/orca.network.v1.Networks/Diagnose", VIEWER),
+    ("/orca.network.v1.Networks/CheckNetworks", ADMIN),
     ("/orca.network.v1.Networks/CreateNetwork", ADMIN.audited()),
     ("/orca.network.v1.Networks/RemoveNetwork", ADMIN.audited()),
     ("/orca.network.v1.Networks/PruneNetworks", ADMIN.audited()),
