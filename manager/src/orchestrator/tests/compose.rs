@@ -160,3 +160,18 @@ fn failed_start_is_retried_in_the_same_container_until_a_user_stops_it() {
     world.finish();
     assert_eq!(world.task("web").id, failed);
 }
+
+#[test]
+fn removing_a_failed_migration_does_not_start_its_dependents() {
+    let mut project = web(1, "a");
+    let migration = dependency(DependencyCondition::ServiceCompletedSuccessfully);
+    project.services[0].depends_on.insert("migrate".into(), migration);
+    project.services.push(service("migrate"));
+    let mut world = running(project);
+    world.exit(&world.task("migrate"), TaskState::Failed, 1);
+
+    let tasks = vec![world.task("migrate").id];
+    world.apply([Command::SetIntent { tasks, action: IntentAction::Remove, ids: IdSource::new(7) }]);
+    world.finish();
+    assert_eq!(world.task("web").status.state, TaskState::Ready);
+}

@@ -380,7 +380,7 @@ impl Draft<'_> {
         let of = |service: &Service, key: &String| key == service.spec.key() || key == service.spec.owner();
         let named = |service: &Service| keys.is_empty() || keys.iter().any(|key| of(service, key));
         for service in found.into_iter().filter(|service| named(service) && !service.removing) {
-            self.put_service(Service { removing: true, ..service });
+            self.remove_member(service);
         }
         Ok(())
     }

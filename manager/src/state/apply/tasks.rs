@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::{
-    Meta, NodeId, NodeState, RunRequest, Service, ServiceId, ServiceMode, Task, TaskId, TaskState, TaskStatus,
+    DependencyCondition, Meta, NodeId, NodeState, RunRequest, Service, ServiceId, ServiceMode, Task, TaskId, TaskState,
+    TaskStatus,
 };
 
 use super::{ApplyError, Draft, check_version};
@@ -210,8 +211,28 @@ impl Draft<'_> {
         let Some(member) = &service.spec.stack else { return };
         let own = |other: &&Service| other.id == service.id || other.spec.owner() == member.key;
         for other in self.state.services_of_stack(&member.stack).filter(own).cloned().collect::<Vec<_>>() {
-            self.put_service(Service { removing: true, ..other });
+            self.remove_member(other);
         }
+    }
+
+    /// Starts to remove a service of a project or stack. The containers of a project that still wait for it to complete
+    /// stay stopped, because a dependency that does not exist holds nothing back.
+    pub(super) fn remove_member(&mut self, service: Service) {
+        let has_completed = self.state.tasks_of(service.id).all(|task| task.status.state == TaskState::Complete);
+        let awaits_it = |other: &&Service| {
+            let dependency = other.spec.depends_on.get(service.spec.key()).filter(|_| !other.is_scheduled());
+            dependency
+                .is_some_and(|on| on.required && on.condition == DependencyCondition::ServiceCompletedSuccessfully)
+        };
+        let members = service.spec.stack.iter().flat_map(|member| self.state.services_of_stack(&member.stack));
+        let tasks = members.filter(awaits_it).flat_map(|other| self.state.tasks_of(other.id));
+        let waiting =
+            tasks.filter(|task| !has_completed && task.is_compose_container() && task.desired == TaskState::Ready);
+
+        for task in Vec::from_iter(waiting.cloned()) {
+            self.put_task(Task { intent: RunRequest { stopped: true, ..task.intent }, ..task });
+        }
+        self.put_service(Service { removing: true, ..service });
     }
 
     pub(super) fn set_run_request(&mut self, task: Task, action: IntentAction, new: &mut IdSource) {
