@@ -68,8 +68,7 @@ pub fn reconcile_task(
         }
 
         if is_retried_in_place(service, task) {
-            let may_start = !task.intent.stopped && plan.may_start(state, service);
-            return plan.commands.extend(may_start.then(|| start_again(task, ids)));
+            return plan.commands.extend((!task.intent.stopped).then(|| start_again(task, ids)));
         }
 
         let limit = if may_run(task) || must_wait() { TaskState::Ready } else { task.desired };

@@ -91,7 +91,10 @@ impl Dependencies {
         // request does not wait for dependencies.
         let has_open_restart =
             |old: &Task| old.status.container.as_ref().is_some_and(|it| it.restarts_done < old.intent.restarts);
-        if task.predecessor.and_then(|id| before.tasks.get(&id)).is_some_and(|old| has_open_restart(old)) {
+        // Neither does the retry of a start that was already allowed.
+        let is_retried = |old: &Task| old.desired == TaskState::Running && old.status.failed_to_start();
+        let predecessor = task.predecessor.and_then(|id| before.tasks.get(&id));
+        if predecessor.is_some_and(|old| has_open_restart(old) || is_retried(old)) {
             return Ok(());
         }
         for (key, dependency) in &service.spec.depends_on {
