@@ -147,3 +147,16 @@ services:
     up();
     node.ok(&["compose", "down", "-t", "0"]);
 }
+
+#[test]
+fn prune_keeps_a_container_whose_start_is_retried() {
+    let node = Node::start().with_busybox();
+    let text = "name: app\nservices: { db: { image: busybox, entrypoint: [/absent], restart: always, volumes: [/d] } }";
+    node.fails(1, &["up", "-d", "-f", node.file("compose.yml", text).to_str().unwrap()]);
+    let objects = || [node.ok(&["ps", "-aq"]), node.ok(&["volume", "ls", "-q"])];
+    let before = objects();
+    assert_ne!(before[1], "");
+
+    node.ok(&["system", "prune", "-f", "--volumes"]);
+    assert_eq!(objects(), before);
+}

@@ -9,7 +9,7 @@ use api::client::Connection;
 use api::node::{Container, KillContainerRequest};
 use compose::containers::project_of_replica;
 use compose::{ProjectState, Result, Session, down};
-use model::Task;
+use model::{RestartCondition, Task};
 
 use crate::convert::summary::is_up;
 
@@ -40,8 +40,8 @@ pub async fn remove(client: &mut Connection, containers: &[&Container], volumes:
     down::remove_anonymous(&session, anonymous).await
 }
 
-/// Removes those of the `stopped` containers that belong to a Compose service, except those that a running `up` is
-/// about to start or replace. Returns the removed containers.
+/// Removes those of the `stopped` containers that belong to a Compose service, except those that are about to be
+/// started or replaced. Returns the removed containers.
 pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) -> Result<Vec<&'a Container>> {
     let (session, mut removed) = (Session::silent(client.for_projects()), Vec::new());
     for (project, mut replicas) in by_project(stopped) {
@@ -49,11 +49,10 @@ pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) ->
         let is_idle = |task: &Task| {
             let is_current =
                 view.services.iter().any(|it| it.id == task.service && it.spec_version == task.spec_version);
+            let restarts = task.spec.container.restart.condition != RestartCondition::No;
+            let has_ended = task.status.state.is_terminal() && !(restarts && task.status.failed_to_start());
             // Removing a finished container of a run in progress would cancel the run.
-            is_current
-                && task.run.is_none()
-                && task.is_live()
-                && (task.intent.stopped || task.status.state.is_terminal())
+            is_current && task.run.is_none() && task.is_live() && (task.intent.stopped || has_ended)
         };
         let idle: Vec<String> =
             view.tasks.iter().filter(|task| is_idle(task)).map(|task| task.id.to_string()).collect();
