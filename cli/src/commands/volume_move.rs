@@ -100,10 +100,11 @@ fn is_failing(task: &Task) -> bool {
     let has_failed = task.failed_attempts > 0
         || task.status.state.is_terminal()
         || container.is_some_and(|it| it.restart_count > 0 || it.health == Health::Unhealthy);
-    has_failed && !is_settled(task) || task.status.is_crash_looping(crate::clock::now())
+    let is_held = task.desired == TaskState::Ready;
+    is_held || has_failed && !is_settled(task) || task.status.is_crash_looping(crate::clock::now())
 }
 
-/// Returns the slots on `node` whose tasks all fail. Moving them is not expected to repair them.
+/// Returns the slots on `node` whose tasks all fail or may not start. Moving them is not expected to repair them.
 pub async fn failing_slots(client: &mut Client, node: NodeId) -> Result<Slots> {
     let request = ListTasksRequest { nodes: vec![node.to_string()], whole_slots: true, ..Default::default() };
     let (tasks, _) = list_tasks(client, &request).await?;
