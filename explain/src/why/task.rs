@@ -57,6 +57,7 @@ impl Explainer<'_> {
             Some(ContainerPhase::Paused) if status.state == TaskState::Running => {
                 "paused until `orca unpause`".to_owned()
             }
+            Some(ContainerPhase::Exited) if status.state == TaskState::Running => "stopped".to_owned(),
             _ => status.state.to_string(),
         };
         let mut text = format!("{} is {state}{place} (last change {})", task.name, self.ago(status.at));

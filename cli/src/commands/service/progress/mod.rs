@@ -252,7 +252,7 @@ fn counts(view: &ProjectState, service: &Service) -> (usize, usize) {
     let tasks = || view.service_tasks(service.id).iter().filter(|task| task.is_live());
     let is_done = |task: &&Task| {
         let current = task.spec_version == service.spec_version && !task.is_canary();
-        current && (task.status.is_serving() || task.status.state == TaskState::Complete)
+        current && (task.status.is_serving() && !service.spec.mode.is_job() || task.status.state == TaskState::Complete)
     };
     let all = service.spec.mode.slots().map_or_else(|| tasks().count(), |slots| slots as usize);
     (tasks().filter(is_done).count(), all)
