@@ -33,7 +33,9 @@ pub fn reconcile(
     let keys = || open.union(changed).copied();
     let tasks: Vec<&Task> = keys().flat_map(|key| state.tasks_in_slot(service.id, key)).collect();
     let has_canary = service.unfinished_canary().is_some() || tasks.iter().any(|task| task.is_canary());
-    if has_canary || service.is_paused() || !plan.may_start(state, service) {
+    // Only a full pass sets the time at which traffic moves.
+    let is_in_handover = service.awaits_traffic() || service.retiring;
+    if has_canary || is_in_handover || service.is_paused() || !plan.may_start(state, service) {
         return false;
     }
     let nodes = keys().filter_map(|key| if let SlotKey::Node(id) = key { state.nodes.get(&id) } else { None });

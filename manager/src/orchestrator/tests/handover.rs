@@ -252,3 +252,17 @@ fn new_protected_path_does_not_wait_for_its_service() {
     deploy(&mut world, [with("web", &["a.test"]), admin]);
     assert_eq!(traffic(&world, "next"), ["a.test/admin"]);
 }
+
+#[test]
+fn traffic_moves_although_a_node_changes_while_the_new_service_is_monitored() {
+    let mut world = running(1, with("old", &["a.test"]));
+    world.up_with(stack([with("new", &["a.test"])]), |apply| apply.remove_orphans = true).unwrap();
+    world.converge();
+    assert_eq!(traffic(&world, "old"), ["a.test"]);
+
+    let mut description = world.state.nodes[&node(1)].description.clone();
+    description.volumes.insert("unrelated".into());
+    world.apply([crate::state::Command::RegisterNode { node: node(1), description }]);
+    world.finish();
+    assert_eq!(traffic(&world, "new"), ["a.test"]);
+}
