@@ -183,6 +183,13 @@ impl World {
             let met = dependencies::check_start(self.state(), service).is_met();
             return (met || runs).then(|| "is held back although it is running or its dependencies are met".into());
         }
+
+        // A project's container waits for a lost volume on its node. A swarm task waits without a node.
+        let has_lost_volume =
+            task.volumes.iter().any(|(name, id)| id.is_some() && node.volume_ids.get(name) != id.as_ref());
+        if has_lost_volume && !record.is_swarm && task.status.failed_to_start() {
+            return runs.then(|| "is running without its volume".into());
+        }
         state_mismatch(task, record, runs)
     }
 
