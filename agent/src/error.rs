@@ -129,7 +129,7 @@ pub enum Error {
     #[error("network {0} not found on this node")]
     NoSuchNetwork(String),
     #[error(
-        "network {0} not found on this node: standalone containers can join a cluster network only if it was created with --attachable"
+        "network {0} not found on this node: it does not exist, or it is a cluster network that was created without --attachable"
     )]
     NetworkNotOnNode(String),
     #[error("network id prefix {prefix:?} is ambiguous: it matches {count} networks; use a longer prefix")]
