@@ -27,61 +27,61 @@ help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 15
 
 web: ## Bundle the dashboard's web UI, which the binary embeds. DASHBOARD=no skips this, for a build without Node.js
-	@$(if $(filter no,$(DASHBOARD)),:,scripts/web bundle)
+	@$(if $(filter no,$(DASHBOARD)),:,tools/scripts/web bundle)
 
 web-check: web ## Check the types, lints and format of the web UI
-	@$(if $(filter no,$(DASHBOARD)),:,scripts/web check)
+	@$(if $(filter no,$(DASHBOARD)),:,tools/scripts/web check)
 
 build: web ## Build the optimized release binary
-	@scripts/need $(BUILD_PACKAGES)
+	@tools/scripts/need $(BUILD_PACKAGES)
 	cargo build --release --locked -p orca
 
 install: build ## Install the release binary, man pages and completions: make install [PREFIX=/usr/local]
-	packaging/stage $(ORCA) $(DESTDIR)$(PREFIX)
+	tools/packaging/stage $(ORCA) $(DESTDIR)$(PREFIX)
 
 dist: build ## Write a tarball, a Debian package and their checksums into target/dist
-	packaging/dist $(ORCA) target/dist
+	tools/packaging/dist $(ORCA) target/dist
 
 quick: web ## Build an unoptimized binary, for the demo and the tests
-	@scripts/need $(BUILD_PACKAGES)
+	@tools/scripts/need $(BUILD_PACKAGES)
 	$(CLIPPY) cargo build --locked -p orca
 
 demo: quick ## Start the daemon and an example application
-	@scripts/demo $(QUICK_ORCA)
+	@tools/scripts/demo $(QUICK_ORCA)
 
 demo-down: ## Remove the example application
 	$(QUICK_ORCA) down -f examples/hello/compose.yml -v
 
 check: web-check ## Run the format check, lints, unit tests and the simulator (no root needed): make check [ARGS=filter]
-	@scripts/need $(BUILD_PACKAGES) python3
-	@$(CLIPPY) scripts/test check $(ARGS)
+	@tools/scripts/need $(BUILD_PACKAGES) python3
+	@$(CLIPPY) tools/scripts/test check $(ARGS)
 
 test: web-check ## Run `check` and the end-to-end tests (needs root): make test [ARGS=filter]
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
-	@$(CLIPPY) scripts/test test $(ARGS)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	@$(CLIPPY) tools/scripts/test test $(ARGS)
 
 test-external: ## Run the tests with virtual machines and third-party clients (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
-	@$(CLIPPY) scripts/test external $(ARGS)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
+	@$(CLIPPY) tools/scripts/test external $(ARGS)
 
 # Building like `make test` reuses its artifacts, which include the `orca` and `cluster` binaries.
 test-dashboard: web ## Test the dashboard in Chromium on a cluster of three nodes (needs root): make test-dashboard [ARGS=logs]
-	@scripts/need $(BUILD_PACKAGES) $(BROWSER_PACKAGES)
-	@scripts/web tools
+	@tools/scripts/need $(BUILD_PACKAGES) $(BROWSER_PACKAGES)
+	@tools/scripts/web tools
 	$(CLIPPY) cargo test --workspace --locked --no-run --quiet
-	cd dashboard/web && ORCA_TEST_BINARY="$(CURDIR)/$(QUICK_ORCA)" npm test --silent -- $(ARGS)
+	cd crates/dashboard/web && ORCA_TEST_BINARY="$(CURDIR)/$(QUICK_ORCA)" npm test --silent -- $(ARGS)
 
 screenshots: ## Capture every dashboard page into target/dashboard-tests, and update the README's image (needs root)
 	ORCA_TEST_SCREENSHOTS=1 $(MAKE) test-dashboard
 
 test-clients: quick ## Test the Engine API with Docker's CLI and other real clients (needs root): make test-clients [ARGS=traefik]
-	@scripts/need $(TEST_PACKAGES) openssh-server python3-venv
-	compat/clients/run $(QUICK_ORCA) $(ARGS)
-	$(if $(ARGS),,compat/run --docker-cli $(QUICK_ORCA))
+	@tools/scripts/need $(TEST_PACKAGES) openssh-server python3-venv
+	chaos-tests/compat/clients/run $(QUICK_ORCA) $(ARGS)
+	$(if $(ARGS),,chaos-tests/compat/run --docker-cli $(QUICK_ORCA))
 
-record-docker: ## Record how real Docker behaves in the scenarios of compat/ (needs root): make record-docker [ARGS=dns/]
-	@scripts/need $(TEST_PACKAGES)
-	compat/run --record $(ARGS)
+record-docker: ## Record how real Docker behaves in the scenarios of chaos-tests/compat/ (needs root): make record-docker [ARGS=dns/]
+	@tools/scripts/need $(TEST_PACKAGES)
+	chaos-tests/compat/run --record $(ARGS)
 
 test-all: record-docker test test-dashboard test-external test-clients ## Refresh Docker's recorded behaviour, then run every test
 	$(MAKE) chaos MINUTES=0 SEED=1
@@ -93,52 +93,52 @@ sim-scale: ## Measure a simulated leader's time and memory to start 10,000 to 1,
 	for tasks in 10000 100000 1000000; do cargo run --release --locked -q -p chaos-tests --bin sim -- --scale $$tasks || exit 1; done
 
 fuzz: ## Run the coverage-guided fuzz targets: make fuzz [TARGETS="dns compose"] [FUZZ_SECONDS=n]
-	@scripts/need $(BUILD_PACKAGES) g++ util-linux
-	@scripts/fuzz $(TARGETS)
+	@tools/scripts/need $(BUILD_PACKAGES) g++ util-linux
+	@tools/scripts/fuzz $(TARGETS)
 
 mutate: ## Run the seeded mutation tests for longer: make mutate [SEED=n] [FUZZ_ROUNDS=n]
 	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p image -p builder --lib -- --nocapture fuzz_tests::mutated
 	SEED=$(or $(SEED),$$(date +%s)) FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p net --test integration -- --nocapture interop::
 	FUZZ_ROUNDS=$(or $(FUZZ_ROUNDS),100) cargo test --locked -p compose-spec --test integration properties::mutated
 
-# benches/run appends its results to target/bench/results.jsonl. Selecting `orca` as well keeps the dependencies' features
+# tools/benches/run appends its results to target/bench/results.jsonl. Selecting `orca` as well keeps the dependencies' features
 # the same as in `make build`, so they are not compiled again.
 BUILD_BENCHES := cargo build --release --locked -q -p orca -p orca-benches
 
 # This comes before `build`, so that a missing prerequisite is reported without a long wait.
 bench-peers:
-	@scripts/need $(BENCH_PACKAGES)
-	@benches/install-peers "$${COMPAT_CACHE:-target/compat}"
+	@tools/scripts/need $(BENCH_PACKAGES)
+	@tools/benches/install-peers "$${COMPAT_CACHE:-target/compat}"
 
 bench: bench-peers build ## Compare with Docker, Podman, Nomad and others, and update the tables in the docs (needs root): make bench [ROUNDS=n]
-	@scripts/need $(TEST_PACKAGES)
-	@benches/headline $(ORCA)
+	@tools/scripts/need $(TEST_PACKAGES)
+	@tools/benches/headline $(ORCA)
 
 bench-engine: bench-peers build ## Benchmark one node against Docker, Podman and crun (needs root): make bench-engine [ARGS="run_rm ps"]
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(if $(filter compose_load,$(or $(ARGS),compose_load)),$(BUILD_BENCHES) --bin compose_load)
-	@benches/run engine $(ORCA) $(ARGS)
+	@tools/benches/run engine $(ORCA) $(ARGS)
 
 bench-net: bench-peers build ## Benchmark networking against wireguard-go, VXLAN and Docker (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	$(BUILD_BENCHES) --bin net_apply --bin net_load
-	@benches/run net $(ORCA) $(ARGS)
+	@tools/benches/run net $(ORCA) $(ARGS)
 
 bench-swarm: bench-peers build ## Benchmark a cluster against Docker Swarm and Nomad (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) openssh-server rsync chromium
-	@scripts/web tools
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES) openssh-server rsync chromium
+	@tools/scripts/web tools
 	$(BUILD_BENCHES) --bin commits --bin stub_agents
-	@benches/run swarm $(ORCA) $(ARGS)
+	@tools/benches/run swarm $(ORCA) $(ARGS)
 
 bench-images: bench-peers build ## Benchmark builds, pulls and image distribution (needs root)
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES) $(EXTERNAL_PACKAGES)
 	cargo build --locked -q -p chaos-tests --bin cluster
-	@benches/run images $(ORCA) $(ARGS)
+	@tools/benches/run images $(ORCA) $(ARGS)
 
 bench-scale: build ## Benchmark three managers with stub agents (needs root): make bench-scale [NODES="100 1000"]
-	@scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
+	@tools/scripts/need $(BUILD_PACKAGES) $(TEST_PACKAGES)
 	$(BUILD_BENCHES) --bin stub_agents --bin overload
-	@benches/run scale $(ORCA) $(ARGS)
+	@tools/benches/run scale $(ORCA) $(ARGS)
 
 leaks: ## Start and remove 200 containers and check for leaked resources
 	ORCA_LEAKS=200 cargo test --locked -q -p orca --test e2e -- leaks::
@@ -151,7 +151,7 @@ faults: ## Kill the daemon, netd and shims at each step of create, start, stop a
 	ORCA_FAULTS=$(or $(FAULTS),all) ORCA_SEED=$(or $(SEED),1) cargo test --locked -q -p orca --test e2e -- --nocapture faults::
 
 chaos: quick ## Run databases and a web application on five nodes under random faults (needs root): make chaos [MINUTES=n] [SEED=n]
-	@scripts/need e2fsprogs iproute2 mount nftables python3 util-linux
+	@tools/scripts/need e2fsprogs iproute2 mount nftables python3 util-linux
 	@chaos-tests/run $(QUICK_ORCA) $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED)) $(CHAOS_ARGS)
 
 man: build ## Write man pages into target/man

@@ -50,7 +50,7 @@ def parse_arguments():
 
 def build_images():
     """Builds the root file systems that are missing or older than their script, and returns their directory."""
-    script, directory = ROOT / "scripts/rootfs", OUTPUT / "images"
+    script, directory = ROOT / "tools/scripts/rootfs", OUTPUT / "images"
     directory.mkdir(parents=True, exist_ok=True)
     for name in IMAGES:
         archive = directory / f"{name}.tar"

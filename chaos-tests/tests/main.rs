@@ -1,8 +1,7 @@
-//! Entry point for this crate's tests: the simulations, the cluster harness, and the source tree conventions.
+//! Entry point for this crate's tests: the simulations and the cluster harness.
 #![allow(clippy::unwrap_used)]
 
 mod cluster;
 mod malicious;
 mod rollout;
 mod simulation;
-mod tidy;

@@ -2,7 +2,7 @@
 //!
 //! Names, labels and error messages come from images, registries and workers, and a terminal executes the control
 //! characters in them (CWE-150). [`SafeText`] escapes all text except the escape sequences that are written in Orca's
-//! source. A few files bypass it to copy a container's own output or an archive; `chaos-tests/tests/tidy/terminal.rs`
+//! source. A few files bypass it to copy a container's own output or an archive; `tools/tidy/src/terminal.rs`
 //! lists them.
 
 use std::fmt::{self, Write as _};

@@ -1,4 +1,4 @@
-//! Runs the scenarios of `compat/` and compares Orca's output with the recorded output of Docker.
+//! Runs the scenarios of `chaos-tests/compat/` and compares Orca's output with the recorded output of Docker.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,12 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn run_area(area: &str) {
-    let mut command = Command::new(root().join("compat/run"));
+    let mut command = Command::new(root().join("chaos-tests/compat/run"));
     let status = command.arg(env!("CARGO_BIN_EXE_orca")).arg(format!("{area}/")).status().unwrap();
-    assert!(status.success(), "Orca differs from Docker. To repeat one scenario: compat/run ORCA_BINARY {area}/NAME");
+    assert!(
+        status.success(),
+        "Orca differs from Docker. To repeat one scenario: chaos-tests/compat/run ORCA_BINARY {area}/NAME"
+    );
 }
 
 /// Defines one test for each directory of scenarios, so that the directories run in parallel.
@@ -37,7 +40,7 @@ areas![addressing, bridge, compose_commands, compose_file, compose_up, container
 
 #[test]
 fn every_directory_of_scenarios_has_a_test() {
-    let directories = entries(&root().join("compat/scenarios"));
+    let directories = entries(&root().join("chaos-tests/compat/scenarios"));
     let names: Vec<_> = directories.iter().map(|path| path.file_name().unwrap().to_str().unwrap()).collect();
     assert_eq!(names, AREAS);
 }
@@ -46,7 +49,7 @@ fn every_directory_of_scenarios_has_a_test() {
 fn every_accepted_difference_is_documented() {
     let document = fs::read_to_string(root().join("docs/compatibility.md")).unwrap();
     for area in AREAS {
-        for path in entries(&root().join("compat/scenarios").join(area)) {
+        for path in entries(&root().join("chaos-tests/compat/scenarios").join(area)) {
             let Some(name) = path.file_name().unwrap().to_str().unwrap().strip_suffix(".orca.out") else { continue };
             assert!(document.contains(&format!("`{area}/{name}`")), "docs/compatibility.md omits `{area}/{name}`");
             let docker = fs::read(path.with_file_name(format!("{name}.out"))).unwrap();

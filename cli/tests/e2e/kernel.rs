@@ -98,7 +98,7 @@ pub fn run_in_uml(dir: &Path, cluster: &Cluster) -> GuestOutput {
 /// Runs `init.sh` from `dir` in a virtual machine with Debian's kernel and the given kernel arguments.
 pub fn run_in_vm(dir: &Path, arguments: &str) -> GuestOutput {
     let kernel = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("kernel");
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/kernel");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts/kernel");
     assert!(Command::new(script).arg(&kernel).status().unwrap().success(), "failed to fetch Debian's kernel");
     std::os::unix::fs::symlink(&kernel, dir.join("kernel")).unwrap();
     // A host that is itself virtual may have `/dev/kvm` without hardware virtualization.

@@ -60,7 +60,7 @@ const INSTALL: &str = r#"
 #[test]
 fn tarball_and_debian_package_install() {
     let dir = tempfile::tempdir().unwrap();
-    let mut dist = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/dist"));
+    let mut dist = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/packaging/dist"));
     dist.arg(env!("CARGO_BIN_EXE_orca")).arg(dir.path()).env("DIST_COMPRESSION", "1");
     let mut install = Command::new("unshare");
     install.args(["--mount", "--propagation", "private", "sh", "-c", INSTALL]).current_dir(dir.path());

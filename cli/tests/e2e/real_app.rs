@@ -16,7 +16,9 @@ impl Example {
         let node = Node::start();
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let archives = node.files().join("images");
-        assert!(Command::new(root.join("scripts/rootfs")).arg(&archives).args(images).status().unwrap().success());
+        assert!(
+            Command::new(root.join("tools/scripts/rootfs")).arg(&archives).args(images).status().unwrap().success()
+        );
         for image in images {
             node.ok(&["import", archives.join(format!("{image}.tar")).to_str().unwrap(), image]);
         }

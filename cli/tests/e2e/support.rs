@@ -328,13 +328,13 @@ pub fn busybox(dir: &Path) -> PathBuf {
     tar
 }
 
-/// Returns the archive of the root file system `name` of `scripts/rootfs`, which is built once and cached across runs.
+/// Returns the archive of the root file system `name` of `tools/scripts/rootfs`, which is cached across runs.
 pub fn cached_rootfs(name: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let archive = dir.join(format!("{name}.tar"));
     if !archive.exists() {
         let (work, script) =
-            (tempfile::tempdir_in(dir).unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/rootfs"));
+            (tempfile::tempdir_in(dir).unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts/rootfs"));
         assert!(Command::new(script).arg(work.path()).arg(name).status().unwrap().success());
         std::fs::rename(work.path().join(format!("{name}.tar")), &archive).unwrap();
     }

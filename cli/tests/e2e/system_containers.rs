@@ -70,7 +70,7 @@ fn dockerd_runs_in_a_privileged_container() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     let cache = std::env::var_os("COMPAT_CACHE").map_or_else(|| root.join("target/compat"), PathBuf::from);
     let docker = cache.join("docker");
-    assert!(Command::new(root.join("compat/install-docker")).arg(&docker).status().unwrap().success());
+    assert!(Command::new(root.join("chaos-tests/compat/install-docker")).arg(&docker).status().unwrap().success());
     let docker = docker.to_str().unwrap();
     // dockerd needs the host's libraries, runc and iptables.
     let binds = [docker, "/usr", "/lib", "/lib64", "/etc/alternatives"].map(|path| format!("-v={path}:{path}:ro"));

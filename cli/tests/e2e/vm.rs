@@ -1,6 +1,6 @@
 //! Tests for kernel features that most hosts have but the test machine may lack.
 //!
-//! `orca` runs in virtual machines with Debian's kernel (`scripts/kernel`). The machines are emulated if KVM is
+//! `orca` runs in virtual machines with Debian's kernel (`tools/scripts/kernel`). The machines are emulated if KVM is
 //! unavailable.
 
 use crate::kernel;

@@ -1,1 +1,0 @@
-"""Benchmark drivers. The entry point is `benches/run`."""

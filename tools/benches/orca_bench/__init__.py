@@ -1,0 +1,1 @@
+"""Benchmark drivers. The entry point is `tools/benches/run`."""

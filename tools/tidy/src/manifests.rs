@@ -1,0 +1,106 @@
+//! Checks the direction of dependencies between the workspace's crates.
+
+use std::fs;
+
+use super::source::{crates, location};
+
+/// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
+/// agent drives `net`. The shim is the parent of every container and depends only on `model`. `daemon` assembles a node
+/// from these crates.
+const ALLOWED: &[(&str, &[&str])] = &[
+    ("model", &["template"]),
+    ("api", &["model"]),
+    ("compose-spec", &["model"]),
+    ("docker-api", &["model", "api", "compose", "image"]),
+    ("compose", &["model", "api", "compose-spec"]),
+    ("explain", &["model", "api", "compose", "docker-api", "image"]),
+    ("manager", &["model", "api"]),
+    ("dashboard", &["model", "api", "compose", "docker-api", "explain"]),
+    ("histogram", &[]),
+    ("agent", &["model", "api", "net", "registry", "image", "template"]),
+    ("builder", &["model", "api", "agent", "docker-api", "registry", "image"]),
+    ("net", &["model"]),
+    ("proxy", &["model"]),
+    ("registry", &["model", "image"]),
+    ("image", &["model"]),
+    ("shim", &["model"]),
+    ("template", &[]),
+    ("tidy", &[]),
+    ("daemon", &["model", "api", "docker-api", "manager", "agent", "builder", "net", "registry", "image", "shim"]),
+    (
+        "cli",
+        &[
+            "model",
+            "api",
+            "compose",
+            "compose-spec",
+            "docker-api",
+            "explain",
+            "daemon",
+            "dashboard",
+            "builder",
+            "net",
+            "proxy",
+            "registry",
+            "image",
+            "shim",
+            "template",
+        ],
+    ),
+    ("chaos-tests", &["model", "manager", "agent"]),
+    ("benches", &["model", "api", "agent", "compose-spec", "net"]),
+    ("fuzz", &["model", "api", "compose-spec", "manager", "builder", "net", "image"]),
+];
+
+/// Dependencies that are allowed only in a crate's tests. The agent's tests execute the real shim. The CLI's tests
+/// read backups and issue certificates.
+const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("agent", "shim"), ("cli", "manager")];
+
+pub fn violations() -> Vec<String> {
+    let mut found = Vec::new();
+    let members: Vec<&str> = ALLOWED.iter().map(|(member, _)| *member).collect();
+    for krate in crates() {
+        let name = krate.file_name().unwrap().to_string_lossy().into_owned();
+        let manifest = krate.join("Cargo.toml");
+        let Some((_, allowed)) = ALLOWED.iter().find(|(member, _)| *member == name) else {
+            found.push(format!("{}: this crate is not listed in ALLOWED", location(&manifest, 1)));
+            continue;
+        };
+        for (line, dependency, is_dev) in dependencies(&fs::read_to_string(&manifest).unwrap()) {
+            if is_dev && ALLOWED_IN_TESTS.contains(&(name.as_str(), dependency.as_str())) {
+                continue;
+            }
+            if members.contains(&dependency.as_str()) && !allowed.contains(&dependency.as_str()) {
+                found.push(format!("{}: {name} must not depend on {dependency}", location(&manifest, line)));
+            }
+        }
+    }
+    found
+}
+
+/// Returns the line number and name of every dependency in `manifest`, and whether it is a dev-dependency.
+fn dependencies(manifest: &str) -> Vec<(usize, String, bool)> {
+    let mut found = Vec::new();
+    let (mut inside, mut is_dev) = (false, false);
+    for (index, line) in manifest.lines().map(str::trim).enumerate() {
+        if let Some(section) = line.strip_prefix('[') {
+            let section = section.trim_end_matches(']');
+            inside = section.ends_with("dependencies");
+            is_dev = section.contains("dev-dependencies");
+            if let Some((_, name)) = section.split_once("dependencies.") {
+                found.push((index + 1, name.to_owned(), is_dev));
+            }
+        } else if inside && !line.starts_with('#') {
+            let name = line.split(['.', '=', ' ']).next().unwrap_or_default();
+            found.extend(Some(name).filter(|name| !name.is_empty()).map(|name| (index + 1, name.to_owned(), is_dev)));
+        }
+    }
+    found
+}
+
+#[test]
+fn parses_dependencies_from_every_section() {
+    let text = "[package]\nname = \"x\"\n[dependencies]\na.workspace = true\nb = \"1\"\n[target.'cfg(unix)'.dev-dependencies.c]\nversion = \"1\"";
+    let names: Vec<(String, bool)> = dependencies(text).into_iter().map(|(_, name, is_dev)| (name, is_dev)).collect();
+    assert_eq!(names, [("a".into(), false), ("b".into(), false), ("c".into(), true)]);
+}
