@@ -140,8 +140,8 @@ pub enum Error {
     Server(Box<dyn std::error::Error + Send + Sync>),
 }
 
-impl From<docker_api::filters::InvalidFilter> for Error {
-    fn from(error: docker_api::filters::InvalidFilter) -> Self {
+impl From<docker_types::filters::InvalidFilter> for Error {
+    fn from(error: docker_types::filters::InvalidFilter) -> Self {
         Self::Flag { flag: "--filter", value: error.filter, reason: error.reason }
     }
 }
@@ -173,10 +173,10 @@ impl From<builder::client::Error> for Error {
     }
 }
 
-impl From<docker_api::select::LookupError> for Error {
-    fn from(error: docker_api::select::LookupError) -> Self {
+impl From<docker_types::select::LookupError> for Error {
+    fn from(error: docker_types::select::LookupError) -> Self {
         match error {
-            docker_api::select::LookupError::NotFound { kind, name } => Self::NotFound { kind, name },
+            docker_types::select::LookupError::NotFound { kind, name } => Self::NotFound { kind, name },
             ambiguous => Self::NotConverged(ambiguous.to_string()),
         }
     }

@@ -38,7 +38,7 @@ pub async fn list_named(client: &mut Client, names: &[impl ToString]) -> Result<
 
 /// Finds a service by name, ID or ID prefix.
 pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
-    Ok(docker_api::select::service(services, name)?)
+    Ok(docker_types::select::service(services, name)?)
 }
 
 /// Fetches a service by name, ID or ID prefix.

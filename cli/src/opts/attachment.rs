@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-pub use docker_api::parse::parse_links;
+pub use docker_types::parse::parse_links;
 use model::{AttachmentSpec, EndpointOptions, MacAddress, NetworkMode};
 
 use super::ValueError;

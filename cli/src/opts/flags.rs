@@ -1,11 +1,12 @@
 //! Parsers for the values of container flags: `-p`, `-e`, sizes and limits. Pure, except for the functions that read
 //! env and label files.
 
-use model::{Device, DeviceRequest, PortSpec, RestartCondition, RestartPolicy};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use docker_api::parse::{bytes, exposed, extra_host, grace_period, ports, split_protocol, ulimit};
+use model::{Device, DeviceRequest, PortSpec, RestartCondition, RestartPolicy};
+
+pub use docker_types::parse::{bytes, exposed, extra_host, grace_period, ports, split_protocol, ulimit};
 
 use super::ValueError;
 use crate::error::Error;

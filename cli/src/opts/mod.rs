@@ -6,4 +6,4 @@ pub mod flags;
 pub mod log_driver;
 pub mod service_flags;
 
-pub use docker_api::parse::{ValueError, detach_keys, mounts};
+pub use docker_types::parse::{ValueError, detach_keys, mounts};

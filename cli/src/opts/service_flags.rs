@@ -4,7 +4,7 @@ use model::{AttachmentSpec, ConfigFile, FileTarget, PortSpec, Protocol, PublishM
 
 use super::ValueError;
 use super::flags;
-pub use docker_api::parse::task_spec::{network_mode as networks, restart_condition as condition};
+pub use docker_types::parse::task_spec::{network_mode as networks, restart_condition as condition};
 
 /// Parses `--publish`: `8080:80[/udp]`, or `published=8080,target=80,protocol=tcp,mode=ingress`.
 pub fn publish(value: &str) -> Result<Vec<PortSpec>, ValueError> {

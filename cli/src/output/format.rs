@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-pub use docker_api::convert::human::natural_key;
+pub use docker_types::convert::human::natural_key;
 use serde_json::Value as Json;
 use template::{FunctionMode, MissingField, Template, Value};
 

@@ -1,7 +1,7 @@
 //! Formats durations, sizes and container states as Docker's tables do.
 
-use docker_api::convert::human::command_line;
-pub use docker_api::convert::human::{ago, binary_size, display_name, duration, size, status, total_size};
+use docker_types::convert::human::command_line;
+pub use docker_types::convert::human::{ago, binary_size, display_name, duration, size, status, total_size};
 
 /// Wraps an IPv6 address in brackets so that a port can follow it. Returns an IPv4 address unchanged.
 pub fn bracketed(ip: &str) -> String {

@@ -2,7 +2,7 @@
 
 use api::node::Container;
 use api::types::PortSpec;
-use docker_api::convert::summary::{exposed, host_addresses, is_up, protocol};
+use docker_types::convert::summary::{exposed, host_addresses, is_up, protocol};
 
 use super::human::bracketed;
 

@@ -2,8 +2,8 @@
 //! change prints a line, without byte counts.
 
 use api::image::{LayerProgress, LayerState, Progress, progress};
-use docker_api::convert::{digest_status, layer_message};
-use docker_api::types::JsonMessage;
+use docker_types::convert::{digest_status, layer_message};
+use docker_types::types::JsonMessage;
 use tonic::Streaming;
 
 use crate::error::Result;

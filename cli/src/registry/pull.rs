@@ -1,7 +1,7 @@
 //! Pulls images through the daemon.
 
 use api::image::{PullRequest, ResolveRequest};
-use docker_api::convert::pull_status;
+use docker_types::convert::pull_status;
 
 use super::progress::ProgressBars;
 use super::{credentials, parse};

@@ -69,7 +69,7 @@ impl Filter {
             Filter::Until(time) => entry.used_at < *time,
             Filter::Id(id) => entry.id.starts_with(id.as_str()),
             Filter::Description(text) => entry.description.contains(text.as_str()),
-            Filter::Kind(kind) => docker_api::convert::build_cache_kind(entry) == kind,
+            Filter::Kind(kind) => docker_types::convert::build_cache_kind(entry) == kind,
         }
     }
 }

@@ -131,7 +131,7 @@ async fn start(mut client: Connection, request: &Request) -> Result<Process> {
 }
 
 async fn exec(client: &mut Connection, request: &Request, args: Vec<String>) -> Result<Process, Status> {
-    let command = docker_api::convert::human::command_line(&args);
+    let command = docker_types::convert::human::command_line(&args);
     let start = ExecStart {
         container: request.container.clone(),
         args,

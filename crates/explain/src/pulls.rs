@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::client::Connection;
 use api::image::{ImagePull, ListPullsRequest};
 use api::node::GetNodeRequest;
-use docker_api::convert::human::{self, display_name};
+use docker_types::convert::human::{self, display_name};
 use futures::StreamExt;
 use image::Reference;
 use model::{Node, NodeId, Task, TaskId, TaskState};

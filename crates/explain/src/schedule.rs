@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use docker_api::convert::human;
+use docker_types::convert::human;
 use model::{RunState, RunStatus, Service, Timestamp};
 
 use crate::text::single_line;

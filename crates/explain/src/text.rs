@@ -1,7 +1,7 @@
 //! Formats names and messages. Pure.
 
 use api::types::AuditEvent;
-use docker_api::convert::human::display_name;
+use docker_types::convert::human::display_name;
 use model::{Service, Task};
 
 /// Returns Docker's name for a task: the service name followed by the slot number or node ID.

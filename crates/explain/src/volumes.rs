@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::client::Connection;
 use api::control::ListClusterVolumesRequest;
-use docker_api::convert::human::{self, natural_key};
+use docker_types::convert::human::{self, natural_key};
 use model::{ClusterVolume, MoveOutcome, MovePhase, Node, NodeId, NodeState, VolumeMove, VolumeUser};
 
 /// The named local volumes of a cluster, whether or not a service uses them.

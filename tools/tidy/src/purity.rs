@@ -9,8 +9,7 @@ use super::source::{code, location, root, rust_files, without_tests};
 const PURE: &[&str] = &[
     "crates/model/src",
     "compose-spec/src",
-    "crates/docker-api/src/types",
-    "crates/docker-api/src/convert",
+    "crates/docker-types/src",
     "crates/explain/src/why",
     "manager/src/state",
     "manager/src/orchestrator",

@@ -1,7 +1,7 @@
 //! Lists, prunes and formats the entries of the local build cache, for the commands that work with it.
 
 use api::image::{BuildCacheEntry, ListBuildCacheRequest, PruneBuildCacheRequest};
-pub use docker_api::convert::build_cache_kind as kind;
+pub use docker_types::convert::build_cache_kind as kind;
 use model::Timestamp;
 
 use crate::client::Client;

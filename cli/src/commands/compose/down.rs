@@ -162,7 +162,7 @@ async fn images_to_remove(
         }
     }
     for image in client.node.list_images(ListImagesRequest::default()).await?.into_inner().images {
-        let labels = docker_api::convert::image_labels(&image);
+        let labels = docker_types::convert::image_labels(&image);
         let service =
             labels.get(compose_label::SERVICE).filter(|_| labels.get(compose_label::PROJECT) == Some(&target.name));
         let is_listed = image.references.iter().any(|name| images.contains(name.trim_end_matches(":latest")));

@@ -6,7 +6,7 @@ use api::node::{Container, LogsRequest};
 use api::swarm::GetSwarmRequest;
 use clap::Args;
 use compose::{ProjectState, StateWatch, containers};
-use docker_api::convert::summary;
+use docker_types::convert::summary;
 use model::{ContainerPhase, ContainerStatus, Task, Timestamp};
 
 use super::exits::{Exit, ExitTracker};

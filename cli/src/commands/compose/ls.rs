@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use api::node::{Container, ListContainersRequest};
 use clap::Args;
-use docker_api::convert::summary;
-use docker_api::filters::Filters;
+use docker_types::convert::summary;
+use docker_types::filters::Filters;
 use model::compose_label::{CONFIG_FILES, CONFIG_HASH, PROJECT};
 use serde_json::{Value, json};
 

@@ -3,8 +3,8 @@
 use api::node::Container;
 use clap::Args;
 use compose::containers::{self, is_one_off, service};
-use docker_api::convert::summary;
-use docker_api::filters::Filters;
+use docker_types::convert::summary;
+use docker_types::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;

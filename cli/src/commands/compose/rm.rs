@@ -5,7 +5,7 @@ use clap::Args;
 use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
 use compose::{DryRunStep, Progress, ProjectState, containers, down};
-use docker_api::convert::summary;
+use docker_types::convert::summary;
 
 use super::project::ProjectArgs;
 use super::target::Target;

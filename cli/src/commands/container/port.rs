@@ -2,7 +2,7 @@
 
 use api::node::Container;
 use clap::Args;
-use docker_api::convert::summary;
+use docker_types::convert::summary;
 
 use super::batch::inspect;
 use crate::client::{Client, DaemonTarget, locate};

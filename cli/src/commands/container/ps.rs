@@ -2,9 +2,9 @@
 
 use api::node::Container;
 use clap::Args;
-use docker_api::convert::summary;
-use docker_api::filters::Filters;
 use docker_api::objects::containers::{FILTER_KEYS, Selection, list, replace_moved_images};
+use docker_types::convert::summary;
+use docker_types::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use clap::Args;
 use compose::containers::project_of_replica;
-use docker_api::convert::summary::is_up;
 use docker_api::objects::containers::compose_owned;
+use docker_types::convert::summary::is_up;
 use futures::stream::{self, StreamExt};
 
 use super::batch::{MAX_CONCURRENT, inspect, report_results};

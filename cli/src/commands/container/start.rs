@@ -2,8 +2,8 @@
 
 use api::node::AttachStart;
 use clap::Args;
-use docker_api::convert::summary::is_up;
 use docker_api::objects::containers::lifecycle;
+use docker_types::convert::summary::is_up;
 
 use super::attach::{self, DetachKeysArgs};
 use super::batch::{for_each_container, inspect};

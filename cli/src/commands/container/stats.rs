@@ -2,7 +2,7 @@
 
 use api::node::{ContainerUsage, StatsRequest, StatsResponse};
 use clap::Args;
-use docker_api::types::StatsEntry;
+use docker_types::types::StatsEntry;
 use serde_json::{Value as Json, json};
 use template::Value;
 

@@ -5,8 +5,8 @@ use ::image::manifest::{ImageConfig, Manifest, Platform};
 use ::registry::{InsecureRegistry, RemoteRef};
 use api::node::{Image, InspectImageRequest};
 use clap::Args;
-use docker_api::convert;
-use docker_api::types::ImageInspect;
+use docker_types::convert;
+use docker_types::types::ImageInspect;
 use serde_json::{Value as Json, json};
 
 use super::copy::with_cluster_registry;

@@ -2,8 +2,8 @@
 
 use api::node::{Image, ListImagesRequest};
 use clap::{Args, Subcommand};
-use docker_api::filters::Filters;
 use docker_api::objects::images::{FILTERS, select};
+use docker_types::filters::Filters;
 use model::Timestamp;
 use model::glob;
 use serde_json::{Value as Json, json};

@@ -1,7 +1,7 @@
 //! `orca network inspect`.
 
-use docker_api::convert;
 use docker_api::objects::networks;
+use docker_types::convert;
 use serde_json::{Value, json};
 
 use crate::client::{Client, DaemonTarget};

@@ -2,9 +2,9 @@
 
 use api::network::{InspectRequest, Network};
 use api::types::{LocalNetwork, ServiceEndpoint};
-use docker_api::convert::{has_ip_family, network_scope};
-use docker_api::filters::Filters;
 use docker_api::objects::networks::{self, NetworkFilter};
+use docker_types::convert::{has_ip_family, network_scope};
+use docker_types::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value, json};
 use template::Value as Row;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use docker_api::convert;
+use docker_types::convert;
 use model::Node;
 use serde_json::{Value as Json, json};
 

@@ -1,8 +1,8 @@
 //! `orca node ls`.
 
-use docker_api::convert::node_state;
-use docker_api::filters::Filters;
-use docker_api::select::node_matches;
+use docker_types::convert::node_state;
+use docker_types::filters::Filters;
+use docker_types::select::node_matches;
 use explain::{DUPLICATE_ADDRESS_HINT, find_duplicate_address};
 use model::Node;
 use serde_json::{Value as Json, json};

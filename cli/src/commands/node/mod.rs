@@ -72,7 +72,7 @@ struct ClusterNodes {
 /// # Errors
 /// Fails if no node or more than one node matches.
 pub fn find<'a>(nodes: &'a [Node], own: &str, name: &str) -> Result<&'a Node> {
-    Ok(docker_api::select::node(nodes, if name == "self" { own } else { name })?)
+    Ok(docker_types::select::node(nodes, if name == "self" { own } else { name })?)
 }
 
 /// Finds a node by name and returns it with a client whose requests are routed to that node.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::control::ListTasksRequest;
-use docker_api::filters::Filters;
+use docker_types::filters::Filters;
 use model::{ContainerPhase, Health, Task, TaskState, Timestamp};
 use serde_json::{Value as Json, json};
 use template::Value;

@@ -1,8 +1,8 @@
 //! `orca search`.
 
 use clap::Args;
-use docker_api::filters::Filters;
 use docker_api::objects::images::SearchFilter;
+use docker_types::filters::Filters;
 use registry::{InsecureRegistry, SearchResult};
 use serde_json::json;
 use template::Value;

@@ -49,7 +49,7 @@ fn describe(table: &RouteTable, route: &RouteStatus) -> Json {
         "URL": route.url,
         "Service": route.service,
         "Stack": route.stack,
-        "Spec": docker_api::convert::route(&route.spec),
+        "Spec": docker_types::convert::route(&route.spec),
         "Backends": Vec::from_iter(backends),
         "Certificate": certificate,
         "ProxyErrors": Vec::from_iter(failures),

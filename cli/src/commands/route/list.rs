@@ -1,7 +1,7 @@
 //! `orca route ls`.
 
 use compose::routes::RouteStatus;
-use docker_api::filters::Filters;
+use docker_types::filters::Filters;
 use model::{CertificateStatus, Timestamp};
 use serde_json::json;
 use template::Value;

@@ -1,6 +1,6 @@
 //! The `orca secret ls` and `orca config ls` commands.
 
-use docker_api::filters::Filters;
+use docker_types::filters::Filters;
 use model::Timestamp;
 use serde_json::{Value as Json, json};
 use template::Value;

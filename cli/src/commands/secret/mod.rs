@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use api::control::{ListConfigsRequest, ListSecretsRequest};
 use clap::Subcommand;
-use docker_api::convert;
+use docker_types::convert;
 use model::{Config, Meta, Secret};
 use serde_json::{Value as Json, json};
 
@@ -136,7 +136,7 @@ async fn list_all(client: &mut Client, kind: Kind) -> Result<Vec<SecretOrConfig>
 
 /// Finds a secret or config by name, ID or unique ID prefix.
 fn find<'a>(kind: Kind, all: &'a [SecretOrConfig], name: &str) -> Result<&'a SecretOrConfig> {
-    Ok(docker_api::select::object(kind.as_str(), all, name, |content| (content.id.clone(), content.name.as_str()))?)
+    Ok(docker_types::select::object(kind.as_str(), all, name, |content| (content.id.clone(), content.name.as_str()))?)
 }
 
 /// Combines the collected failure messages into one error, or returns `Ok` if there are none.

@@ -1,7 +1,7 @@
 //! `orca service create`.
 
 use api::control::CreateServiceRequest;
-use docker_api::parse::service::generate_name;
+use docker_types::parse::service::generate_name;
 use model::ServiceId;
 
 use super::args::CreateArgs;

@@ -1,6 +1,6 @@
 //! `orca service inspect`.
 
-use docker_api::convert;
+use docker_types::convert;
 use serde_json::{Value as Json, json};
 
 use super::{combine_errors, pretty};

@@ -1,7 +1,7 @@
 //! `orca service ls`.
 
-use docker_api::filters::Filters;
-use docker_api::select;
+use docker_types::filters::Filters;
+use docker_types::select;
 use explain::schedule;
 use model::{PortSpec, PublishMode, Service, ServiceMode, TaskCounts};
 use serde_json::{Value as Json, json};

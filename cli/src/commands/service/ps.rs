@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::control::ListTasksRequest;
-use docker_api::filters::Filters;
+use docker_types::filters::Filters;
 use explain::short_name;
 use model::{Node, Service, SlotKey, Task, TaskState};
 use serde_json::{Value as Json, json};

@@ -1,7 +1,7 @@
 //! The output of `orca inspect` for a task.
 
 use api::control::ListTasksRequest;
-use docker_api::{convert, select};
+use docker_types::{convert, select};
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, services};

@@ -92,7 +92,7 @@ pub fn nanos(duration: Duration) -> u64 {
 /// them.
 pub fn pools(subnets: &[IpSubnet], prefix: u8) -> Result<Vec<AddressPool>> {
     let pool = |subnet: &IpSubnet| {
-        docker_api::parse::swarm::address_pool(*subnet, prefix).map_err(|error| Error::Flag {
+        docker_types::parse::swarm::address_pool(*subnet, prefix).map_err(|error| Error::Flag {
             flag: "--default-addr-pool",
             value: subnet.to_string(),
             reason: error.to_string(),

@@ -2,7 +2,7 @@
 
 use api::control::WatchAuditLogRequest;
 use api::types::AuditEvent;
-use docker_api::filters::Filters;
+use docker_types::filters::Filters;
 use model::Timestamp;
 use serde_json::json;
 use template::Value;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::node::{Event, EventsRequest};
 use api::types::StringList;
 use clap::Args;
-use docker_api::convert::event_message;
+use docker_types::convert::event_message;
 use model::Timestamp;
 use serde_json::{Value, json};
 use template::Value as Template;

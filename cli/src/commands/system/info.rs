@@ -5,8 +5,9 @@ use std::fmt::Write as _;
 use api::image::GetRegistriesRequest;
 use api::node::GetNodeRequest;
 use clap::Args;
-use docker_api::types::ClientInfo;
-use docker_api::{convert, objects};
+use docker_api::objects;
+use docker_types::convert;
+use docker_types::types::ClientInfo;
 use serde_json::{Value as Json, json};
 
 use super::swarm_info;

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use api::node::GetNodeRequest;
 use clap::Args;
-use docker_api::convert;
-use docker_api::types::{ClientVersion, PlatformInfo, VersionInfo};
+use docker_types::convert;
+use docker_types::types::{ClientVersion, PlatformInfo, VersionInfo};
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::control::AbandonVolumeRequest;
 use api::node::{ListVolumesRequest, Volume};
-use docker_api::filters::Filters;
+use docker_types::filters::Filters;
 use explain::volumes::ClusterVolumes;
 use futures::StreamExt;
 use model::{ClusterVolume, Node, NodeId, NodeRole, NodeState};

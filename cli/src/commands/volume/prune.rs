@@ -2,8 +2,8 @@
 
 use api::node::PruneVolumesRequest;
 use clap::Args;
-use docker_api::filters::Filters;
 use docker_api::objects::volumes;
+use docker_types::filters::Filters;
 
 use crate::client::{Client, DaemonTarget};
 use crate::docker_config;

@@ -2,8 +2,8 @@
 
 use api::image::build_output::Output;
 use api::image::{BuildInstruction, BuildLayer};
-use docker_api::convert::layer_message;
-use docker_api::types::{ErrorDetail, JsonMessage};
+use docker_types::convert::layer_message;
+use docker_types::types::{ErrorDetail, JsonMessage};
 use image::Reference;
 
 use crate::solve::{failed_process, split_failure};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use api::image::{BuildCacheEntry, ListBuildCacheRequest, PruneBuildCacheRequest};
-use docker_api::convert::build_cache_kind;
+use docker_types::convert::build_cache_kind;
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;

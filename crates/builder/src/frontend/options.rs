@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
 use api::image::BuildStart;
-use docker_api::parse;
+use docker_types::parse;
 use image::manifest::Platform;
 use model::{ContainerSpec, HostAddress, Limits, Resources};
 

@@ -100,7 +100,7 @@ fn attrs(query: &Query) -> Result<Attrs> {
     set("no-cache", query.flag("nocache").then_some(""));
     set("image-resolve-mode", query.flag("pull").then_some("pull"));
     set("add-hosts", Some(&joined(query, "extrahosts")));
-    let ulimits = docker_api::parse::ulimits(json(query, "ulimits")?);
+    let ulimits = docker_types::parse::ulimits(json(query, "ulimits")?);
     let ulimits: Vec<_> = ulimits.iter().map(|(name, limit)| format!("{name}={}:{}", limit.soft, limit.hard)).collect();
     set("ulimit", Some(&ulimits.join(",")));
     Ok(attrs)

@@ -11,7 +11,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use docker_api::http::{ApiError, Engine, Query, Result, progress_lines};
 use docker_api::registry_auth::RegistryConfig;
-use docker_api::types::JsonMessage;
+use docker_types::types::JsonMessage;
 use futures::stream::{self, BoxStream, StreamExt};
 use futures::{FutureExt, future};
 use prost::Message;

@@ -25,7 +25,7 @@ impl Nodes {
     /// Returns the node's name for a command line, or its ID if the CLI would take the name for something else.
     pub fn argument(&self, node: &Node) -> String {
         let name = node.name();
-        let is_unique = docker_api::select::node(&self.0, &name).is_ok_and(|found| found.id == node.id);
+        let is_unique = docker_types::select::node(&self.0, &name).is_ok_and(|found| found.id == node.id);
         let is_plain = name != "self" && model::check_object_name("node", &name).is_ok();
         if is_unique && is_plain { name } else { node.id.to_string() }
     }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use docker_api::convert::summary;
+use docker_types::convert::summary;
 use model::{ContainerPhase, NodeState, Task};
 use serde::{Deserialize, Serialize};
 

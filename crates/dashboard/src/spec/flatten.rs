@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use docker_api::convert::human::{binary_size, command_line};
+use docker_types::convert::human::{binary_size, command_line};
 use model::{
     ContainerSpec, FileTarget, HealthTest, Mount, MountSource, NetworkMode, NetworkSpec, PortSpec, Propagation,
     PublishMode, Recursive, Resources, RouteSpec, ServiceMode, ServiceSpec, UpdateConfig,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::client::Connection;
 use api::node::{Container, InspectContainerRequest, ListContainersRequest, MountPoint};
 use api::types::PortSpec;
-use docker_api::convert::{human, summary};
+use docker_types::convert::{human, summary};
 use model::Timestamp;
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use docker_api::convert::human::natural_key;
+use docker_types::convert::human::natural_key;
 use model::{Node, NodeId, Service, Task, TaskState};
 use serde::Serialize;
 

@@ -21,7 +21,7 @@ const BODY_MAX: usize = 2 << 20;
 /// How long a client may take to send such a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A JSON body. A request is parsed by the rules of [`crate::json`], and an empty body counts as `null`.
+/// A JSON body. A request is parsed by the rules of [`docker_types::json`], and an empty body counts as `null`.
 #[derive(Debug, Clone)]
 pub struct Json<T>(pub T);
 
@@ -29,7 +29,7 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Json<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, _: &S) -> Result<Self> {
-        Ok(Self(crate::json::from_value(&read_json(request).await?)?))
+        Ok(Self(docker_types::json::from_value(&read_json(request).await?)?))
     }
 }
 

@@ -5,10 +5,9 @@ use std::fmt::Display;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use docker_types::filters::InvalidFilter;
+use docker_types::json::InvalidField;
 use tonic::{Code, Status};
-
-use crate::filters::InvalidFilter;
-use crate::json::InvalidField;
 
 /// The result of a handler.
 pub type Result<T, E = ApiError> = std::result::Result<T, E>;
@@ -123,8 +122,8 @@ impl From<InvalidField> for ApiError {
     }
 }
 
-impl From<crate::parse::ValueError> for ApiError {
-    fn from(error: crate::parse::ValueError) -> Self {
+impl From<docker_types::parse::ValueError> for ApiError {
+    fn from(error: docker_types::parse::ValueError) -> Self {
         Self::bad_request(error)
     }
 }

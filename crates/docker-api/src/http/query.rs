@@ -4,10 +4,10 @@ use std::str::FromStr;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use docker_types::filters::Filters;
 use serde::de::DeserializeOwned;
 
 use super::error::{ApiError, Result};
-use crate::filters::Filters;
 
 /// The decoded query of a request. As in Docker, the first value of a key counts, and an empty value means not set.
 #[derive(Debug, Clone, Default)]
@@ -57,7 +57,7 @@ impl Query {
         let Some(text) = self.get(key) else { return Ok(T::default()) };
         let invalid = |error: String| ApiError::bad_request(format!("invalid JSON in {key}: {error}"));
         let value = serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
-        crate::json::from_value(&value).map_err(|error| invalid(error.to_string()))
+        docker_types::json::from_value(&value).map_err(|error| invalid(error.to_string()))
     }
 
     /// Parses the `filters` parameter.

@@ -1,13 +1,12 @@
 //! Filters images and search results.
 
 use api::node::Image;
+use docker_types::convert::image_labels;
+use docker_types::filters::{Filters, InvalidFilter};
 use image::Reference;
 use model::Timestamp;
 use model::time_spec::{self, TimeZone};
 use tonic::Status;
-
-use crate::convert::image_labels;
-use crate::filters::{Filters, InvalidFilter};
 
 /// The filter keys of an image list.
 pub const FILTERS: &[&str] = &["before", "dangling", "label", "reference", "since", "until"];

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use api::client::Connection;
 use api::swarm::GetSwarmRequest;
+use docker_types::convert;
+use docker_types::types::SwarmInfo;
 use tonic::{Code, Status};
-
-use crate::convert;
-use crate::types::SwarmInfo;
 
 /// The timeout for fetching the node count from the managers. If the cluster has no leader, the managers would
 /// otherwise keep retrying the request.

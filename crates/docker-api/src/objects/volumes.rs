@@ -3,9 +3,8 @@
 use api::client::Connection;
 use api::control::ListServicesRequest;
 use api::node::{ListVolumesRequest, PruneVolumesRequest, PruneVolumesResponse, Volume, VolumeSlots};
+use docker_types::filters::Filters;
 use tonic::Status;
-
-use crate::filters::Filters;
 
 /// The filter keys of a volume list.
 pub const FILTERS: &[&str] = &["dangling", "driver", "label", "name"];

@@ -29,7 +29,7 @@ impl<'a> Explainer<'a> {
     }
 
     fn ago(&self, at: Timestamp) -> String {
-        docker_api::convert::human::ago(at, self.now).to_lowercase()
+        docker_types::convert::human::ago(at, self.now).to_lowercase()
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use api::types::AuditEvent;
-use docker_api::convert::human;
+use docker_types::convert::human;
 use model::{Availability, Node, NodeState, Task, Timestamp};
 
 use super::{Explainer, Explanation};

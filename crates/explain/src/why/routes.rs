@@ -1,7 +1,7 @@
 //! Explains the state of HTTP routes.
 
 use compose::routes::{RouteStatus, RouteTable};
-use docker_api::convert::human;
+use docker_types::convert::human;
 use model::{RouteSpec, Service, Timestamp};
 
 use crate::text::single_line;

@@ -2,7 +2,7 @@
 
 use api::node::{InspectContainerRequest, InspectImageRequest};
 use clap::Args;
-use docker_api::convert;
+use docker_types::convert;
 use serde_json::{Value as Json, json};
 
 use crate::client::{Client, DaemonTarget, locate};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::control::ProxyFailure;
 use api::types::AuditEvent;
-use docker_api::convert::human;
+use docker_types::convert::human;
 use model::{Availability, CertificateSource, CertificateStatus, Node, NodeState, Service, Timestamp, UpdateState};
 
 use super::problem::Severity::{Critical, Info, Warning};

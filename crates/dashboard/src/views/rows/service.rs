@@ -1,6 +1,6 @@
 //! The health of a service, and its row in lists. Pure.
 
-use docker_api::convert::human::display_name;
+use docker_types::convert::human::display_name;
 use model::{CanaryPhase, RunState, Service, ServiceMode, Task, UpdateState};
 use serde::Serialize;
 

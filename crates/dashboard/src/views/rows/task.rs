@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use docker_api::convert::human::display_name;
+use docker_types::convert::human::display_name;
 use model::{ContainerPhase, Node, NodeState, Service, Task, TaskState};
 use serde::Serialize;
 

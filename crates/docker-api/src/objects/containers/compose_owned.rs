@@ -9,9 +9,8 @@ use api::client::Connection;
 use api::node::{Container, KillContainerRequest};
 use compose::containers::project_of_replica;
 use compose::{ProjectState, Result, Session, down};
+use docker_types::convert::summary::is_up;
 use model::{RestartCondition, Task};
-
-use crate::convert::summary::is_up;
 
 fn by_project<'a>(containers: &[&'a Container]) -> BTreeMap<&'a str, Vec<&'a Container>> {
     let mut projects: BTreeMap<&str, Vec<&Container>> = BTreeMap::new();

@@ -9,10 +9,10 @@ use api::node::{Container, RestartContainerRequest, StartContainerRequest, StopC
 use api::types::ContainerPhase;
 use compose::containers::project_of_replica;
 use compose::{Error, Result};
+use docker_types::convert::summary::{is_up, phase};
+use docker_types::parse::grace_period;
 
 use super::list::inspect;
-use crate::convert::summary::{is_up, phase};
-use crate::parse::grace_period;
 
 /// Overrides a container's stop signal and grace period.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

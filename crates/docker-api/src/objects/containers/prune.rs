@@ -2,13 +2,13 @@
 
 use api::client::Connection;
 use api::node::{Container, ListContainersRequest, RecordContainerPruneRequest, RemoveContainerRequest};
+use docker_types::convert::summary;
+use docker_types::filters::InvalidFilter;
 use model::Timestamp;
 use model::filter::{self, FilterError};
 use tonic::Status;
 
 use super::compose_owned;
-use crate::convert::summary;
-use crate::filters::InvalidFilter;
 
 /// The conditions that a container must meet to be pruned.
 #[derive(Debug, Default, PartialEq, Eq)]

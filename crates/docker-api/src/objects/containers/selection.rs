@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use api::node::{Container, Image};
 use api::types::{ContainerPhase, PortSpec};
+use docker_types::convert::summary;
+use docker_types::filters::{Filters, InvalidFilter};
 use tonic::Status;
-
-use crate::convert::summary;
-use crate::filters::{Filters, InvalidFilter};
 
 /// The supported `--filter` keys.
 pub const FILTER_KEYS: &[&str] = &[

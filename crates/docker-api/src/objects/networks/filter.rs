@@ -1,9 +1,8 @@
 //! Filters a list of networks.
 
 use api::network::Network;
-
-use crate::convert::network_scope;
-use crate::filters::{Filters, InvalidFilter};
+use docker_types::convert::network_scope;
+use docker_types::filters::{Filters, InvalidFilter};
 
 /// The names of the networks that exist on every node.
 pub const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];

@@ -9,11 +9,10 @@ use api::network::{
     CreateRequest, CreateResponse, InspectRequest, LabelFilter, ListRequest, Network, PruneRequest, RemoveRequest,
 };
 use api::types::LocalNetwork;
+use docker_types::filters::InvalidFilter;
 use model::filter::PruneFilter;
 use model::{DriverOptions, Timestamp};
 use tonic::{Code, Response, Status};
-
-use crate::filters::InvalidFilter;
 
 pub use filter::{NetworkFilter, PREDEFINED};
 pub use overlay::{OVERLAY, Warn, add_services};

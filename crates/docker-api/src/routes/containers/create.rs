@@ -2,14 +2,14 @@
 
 use api::node::{Image, InspectImageRequest, RenameContainerRequest};
 use axum::http::StatusCode;
+use docker_types::parse;
+use docker_types::types::{ContainerCreate, ContainerCreateResponse, ContainerUpdateResponse, HostConfig};
 use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::uninterrupted;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
 use crate::objects::containers::inspect;
-use crate::parse;
-use crate::types::{ContainerCreate, ContainerCreateResponse, ContainerUpdateResponse, HostConfig};
 
 pub async fn create(
     mut engine: Engine,

@@ -11,14 +11,14 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use docker_types::types::{ContainerCommitResponse, ContainerCreate, FilesystemChange};
+use docker_types::{convert, parse};
 use futures::{StreamExt, stream};
 use tonic::{Code, Status};
 
 use super::uninterrupted;
 use crate::http::{ApiError, Engine, Json, Name, Query, Result, streaming};
 use crate::routes::images::reference::with_tag;
-use crate::types::{ContainerCommitResponse, ContainerCreate, FilesystemChange};
-use crate::{convert, parse};
 
 const TAR: &str = "application/x-tar";
 

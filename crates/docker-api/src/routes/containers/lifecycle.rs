@@ -3,8 +3,8 @@
 use api::node::{KillContainerRequest, PauseContainerRequest, UnpauseContainerRequest};
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
+use docker_types::convert::summary::is_up;
 
-use crate::convert::summary::is_up;
 use crate::http::{ApiError, Engine, Name, Query, Result};
 use crate::objects::containers::inspect;
 use crate::objects::containers::lifecycle::{self, StopOptions};

@@ -1,11 +1,12 @@
 //! Lists and inspects containers.
 
 use api::node::{InspectContainerRequest, InspectImageRequest, TopContainerRequest};
+use docker_types::convert;
+use docker_types::types::{ContainerInspect, ContainerSummary, ContainerTopResponse};
 
+use crate::clock;
 use crate::http::{ApiVersion, Engine, Json, Name, Query, Result};
 use crate::objects::containers::{self, FILTER_KEYS, Selection};
-use crate::types::{ContainerInspect, ContainerSummary, ContainerTopResponse};
-use crate::{clock, convert};
 
 pub async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Result<Json<Vec<ContainerSummary>>> {
     let last = query.number::<i64>("limit")?.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit > 0);

@@ -4,13 +4,13 @@ use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use api::types::ContainerPhase;
 use axum::http::StatusCode;
 use compose::containers::project_of_replica;
+use docker_types::convert::summary::phase;
+use docker_types::types::ContainerPruneResponse;
 
 use super::uninterrupted;
-use crate::convert::summary::phase;
 use crate::http::{ApiError, Engine, Json, Name, Query, Result};
 use crate::objects::containers::{self, PruneFilter, compose_owned};
 use crate::routes::prune_filters;
-use crate::types::ContainerPruneResponse;
 
 pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
     if query.flag("link") {

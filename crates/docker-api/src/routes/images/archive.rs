@@ -6,12 +6,12 @@ use api::node::{
 };
 use axum::body::Body;
 use axum::response::Response;
+use docker_types::types::JsonMessage;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tonic::Code;
 
 use super::reference;
 use crate::http::{ApiError, Engine, Name, Query, Result, progress_lines, streaming};
-use crate::types::JsonMessage;
 
 pub async fn save_one(engine: Engine, Name(name): Name, query: Query) -> Result<Response> {
     save(engine, vec![name], &query).await

@@ -1,15 +1,16 @@
 //! `GET /images/json`.
 
 use api::node::{Image, ListImagesRequest};
+use docker_types::convert;
+use docker_types::filters::Filters;
+use docker_types::types::ImageSummary;
 use image::Reference;
 use model::glob;
 
-use crate::filters::Filters;
+use crate::clock;
 use crate::http::{ApiVersion, Engine, Json, Query, Result};
 use crate::objects::images;
 use crate::objects::layers::Layers;
-use crate::types::ImageSummary;
-use crate::{clock, convert};
 
 pub async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Result<Json<Vec<ImageSummary>>> {
     let mut filters = query.filters(images::FILTERS)?;

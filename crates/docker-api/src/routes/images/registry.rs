@@ -4,11 +4,11 @@ use api::image::{
     ImagePlatform, InspectDistributionRequest, InspectDistributionResponse, LoginRequest, SearchRequest, SearchResult,
 };
 use axum::http::HeaderMap;
+use docker_types::types::{AuthResponse, DistributionInspect, ImageSearchResponseItem, OciDescriptor, OciPlatform};
 
 use crate::http::{ApiError, Engine, Json, Name, Query, Result};
 use crate::objects::images::SearchFilter;
 use crate::registry_auth::{self, AuthConfig};
-use crate::types::{AuthResponse, DistributionInspect, ImageSearchResponseItem, OciDescriptor, OciPlatform};
 
 /// Docker's default and maximum number of search results.
 const DEFAULT_RESULTS: u32 = 25;

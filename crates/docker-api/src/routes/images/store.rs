@@ -3,13 +3,13 @@
 use api::image::{HistoryRequest, PruneRequest, TagRequest};
 use api::node::{InspectImageRequest, RemoveImageRequest};
 use axum::http::StatusCode;
+use docker_types::convert;
+use docker_types::types::{HistoryResponseItem, ImageDeleteResponseItem, ImageInspect, ImagePruneResponse};
 use serde_json::{Value, json};
 
 use super::reference;
-use crate::convert;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
 use crate::routes::prune_filters;
-use crate::types::{HistoryResponseItem, ImageDeleteResponseItem, ImageInspect, ImagePruneResponse};
 
 pub async fn inspect(mut engine: Engine, version: ApiVersion, Name(image): Name) -> Result<Json<ImageInspect>> {
     let image = engine.node.inspect_image(InspectImageRequest { image }).await?.into_inner();

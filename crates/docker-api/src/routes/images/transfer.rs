@@ -4,13 +4,14 @@ use api::image::progress::Event;
 use api::image::{Progress, PullRequest, PushRequest};
 use axum::http::HeaderMap;
 use axum::response::Response;
+use docker_types::convert;
+use docker_types::types::JsonMessage;
 use futures::{StreamExt, stream};
 use tonic::{Code, Status, Streaming};
 
 use super::reference;
 use crate::http::{ApiError, Engine, Name, Query, Result, progress_lines};
-use crate::types::JsonMessage;
-use crate::{convert, registry_auth};
+use crate::registry_auth;
 
 /// Pulls `name`, or all tags of the repository if the request has neither a tag nor a digest.
 pub async fn pull(mut engine: Engine, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {

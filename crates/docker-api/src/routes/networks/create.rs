@@ -2,11 +2,11 @@
 
 use api::network::{CreateRequest, CreateResponse};
 use axum::http::StatusCode;
+use docker_types::types::{IpamConfig, NetworkCreateRequest, NetworkCreateResponse};
 
 use crate::http::{ApiError, Engine, Json, Result};
 use crate::objects::networks::{self, OVERLAY, PREDEFINED};
 use crate::routes::swarm::require_manager;
-use crate::types::{IpamConfig, NetworkCreateRequest, NetworkCreateResponse};
 
 pub async fn create(
     mut engine: Engine,

@@ -5,14 +5,14 @@
 
 use api::network::{ConnectRequest, DisconnectRequest};
 use api::node::{Container, InspectContainerRequest};
+use docker_types::convert::summary::{addressless_network, is_up};
+use docker_types::parse;
+use docker_types::types::{NetworkConnectRequest, NetworkDisconnectRequest};
 use tonic::{Code, Status};
 
 use super::{change_error, find};
-use crate::convert::summary::{addressless_network, is_up};
 use crate::http::{ApiError, Engine, Json, Name, Result};
 use crate::objects::networks;
-use crate::parse;
-use crate::types::{NetworkConnectRequest, NetworkDisconnectRequest};
 
 /// As in Docker, connecting twice is an error only if the container is running.
 pub async fn connect(mut engine: Engine, Name(network): Name, Json(body): Json<NetworkConnectRequest>) -> Result<()> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use api::node::{Event, EventsRequest};
 use bytes::Bytes;
+use docker_types::convert::event_message;
 use model::Timestamp;
 use model::access::Principal;
 use model::event::{EventType, Filters, NodeEvent};
@@ -14,7 +15,6 @@ use tokio::task::AbortHandle;
 use tonic::Streaming;
 
 use crate::clock;
-use crate::convert::event_message;
 use crate::http::{Engine, Result};
 use crate::swarm_events::{StreamItem, follow_managers};
 

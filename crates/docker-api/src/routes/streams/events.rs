@@ -44,7 +44,7 @@ pub async fn events(mut engine: Engine, Extension(feeds): Extension<Feeds>, quer
 fn filters(query: &Query) -> Result<Filters> {
     let mut given: serde_json::Map<String, Value> = query.json("filters")?;
     given.retain(|key, _| Filters::KEYS.contains(&key.as_str()));
-    let known = crate::filters::Filters::from_json(&Value::Object(given).to_string(), Filters::KEYS)?;
+    let known = docker_types::filters::Filters::from_json(&Value::Object(given).to_string(), Filters::KEYS)?;
     let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (key, value) in known.pairs() {
         by_key.entry(key.into()).or_default().push(value.into());

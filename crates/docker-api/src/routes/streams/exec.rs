@@ -5,13 +5,13 @@ use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use docker_types::types::{ExecConfig, ExecCreateResponse, ExecInspect, ExecStartConfig, ProcessConfig};
 
 use super::exec_process::Process;
 use super::exec_table::{Exec, ExecTable};
 use super::params;
 use super::stdio::Framing;
 use crate::http::{ApiError, ApiVersion, Engine, Hijack, Json, Name, Query, Result};
-use crate::types::{ExecConfig, ExecCreateResponse, ExecInspect, ExecStartConfig, ProcessConfig};
 
 pub async fn create(
     engine: Engine,
@@ -47,7 +47,7 @@ fn request(container: String, config: &ExecConfig) -> Result<ExecStart> {
     Ok(ExecStart {
         container,
         args: config.cmd.clone(),
-        env: crate::parse::environment(&config.env).map_err(ApiError::bad_request)?.0,
+        env: docker_types::parse::environment(&config.env).map_err(ApiError::bad_request)?.0,
         user: Some(config.user.clone()).filter(|user| !user.is_empty()),
         working_dir: Some(config.working_dir.clone()),
         tty: config.tty,

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use api::node::{ExecStart, TerminalSize};
+use docker_types::parse::detach_keys::DetachKeys;
+use docker_types::types::ExecInspect;
 use model::access::Principal;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::http::{ApiError, Result};
-use crate::parse::detach_keys::DetachKeys;
-use crate::types::ExecInspect;
 
 /// The memory that the table may use, in bytes.
 const TABLE_BYTES: usize = 32 << 20;

@@ -2,9 +2,9 @@
 
 use api::node::{Container, TerminalSize};
 use api::types::ContainerPhase;
+use docker_types::parse::detach_keys::{self, DetachKeys};
 
 use crate::http::{ApiError, Query, Result};
-use crate::parse::detach_keys::{self, DetachKeys};
 
 /// Go's zero time, in the year 1, as Unix seconds. Go clients send it for a time that is not set.
 const GO_ZERO_TIME: i64 = -62_135_596_800;

@@ -4,9 +4,9 @@ use std::future::ready;
 
 use api::node::StatsRequest;
 use axum::response::{IntoResponse, Response};
+use docker_types::convert::container_stats;
 use futures::StreamExt;
 
-use crate::convert::container_stats;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result, json_lines};
 
 pub async fn stats(engine: Engine, Name(name): Name, version: ApiVersion, query: Query) -> Result<Response> {

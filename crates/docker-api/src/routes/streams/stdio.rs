@@ -4,13 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use docker_types::parse::detach_keys::DetachKeys;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use crate::http::{ApiVersion, RawStream};
-use crate::parse::detach_keys::DetachKeys;
 
 /// The number of chunks that may be queued in each direction.
 pub const QUEUE_CAPACITY: usize = 2;

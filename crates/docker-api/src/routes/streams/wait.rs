@@ -2,11 +2,11 @@
 
 use api::node::{WaitCondition, WaitContainerRequest, WaitContainerResponse};
 use axum::response::Response;
+use docker_types::types::{ContainerWaitExitError, ContainerWaitResponse};
 use futures::StreamExt;
 use tonic::{Code, Status};
 
 use crate::http::{ApiError, ApiVersion, Engine, Name, Query, Result, json_lines};
-use crate::types::{ContainerWaitExitError, ContainerWaitResponse};
 
 /// Sends the headers once the wait is registered, because clients start the container only after that.
 pub async fn wait(mut engine: Engine, Name(name): Name, version: ApiVersion, query: Query) -> Result<Response> {

@@ -2,12 +2,12 @@
 
 use api::control::{JoinTokenRequest, RotateCaRequest, UnlockKeyChange, UnlockKeyRequest, UpdateClusterRequest};
 use api::types::NodeRole;
+use docker_types::convert;
+use docker_types::parse::swarm::{cluster_spec, external_ca};
+use docker_types::types::{JoinTokens, Swarm, SwarmSpec, SwarmUnlockKey};
 
 use super::state::{self, Members, rejected};
-use crate::convert;
 use crate::http::{Engine, Json, Query, Result};
-use crate::parse::swarm::{cluster_spec, external_ca};
-use crate::types::{JoinTokens, Swarm, SwarmSpec, SwarmUnlockKey};
 
 pub async fn inspect(mut engine: Engine) -> Result<Json<Swarm>> {
     let Members { cluster, autolock, .. } = state::members_named(&mut engine, Vec::new()).await?;

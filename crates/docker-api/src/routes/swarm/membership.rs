@@ -5,14 +5,14 @@ use std::time::Duration;
 use api::control::UnlockKeyChange;
 use api::swarm::{InitRequest, JoinRequest, LeaveRequest, UnlockRequest};
 use api::types::Availability;
+use docker_types::parse::swarm::{address_pools, availability, cluster_spec, external_ca};
+use docker_types::types::{SwarmInitRequest, SwarmJoinRequest, SwarmUnlockKey};
 use model::{ClusterSpec, Node};
 use tonic::{Code, Status};
 
 use super::cluster::change_key;
 use super::state::{self, POLL_INTERVAL, rejected};
 use crate::http::{ApiError, Engine, Json, Query, Result};
-use crate::parse::swarm::{address_pools, availability, cluster_spec, external_ca};
-use crate::types::{SwarmInitRequest, SwarmJoinRequest, SwarmUnlockKey};
 
 const ALREADY_MEMBER: &str = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm \
     and join another one.";

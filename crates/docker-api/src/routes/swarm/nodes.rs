@@ -1,11 +1,11 @@
 //! `/nodes`.
 
 use api::control::{RemoveNodeRequest, UpdateNodeRequest};
+use docker_types::types::{Node, NodeSpec};
+use docker_types::{convert, parse, select};
 
 use super::state::{self, Members, rejected};
 use crate::http::{Engine, Json, Name, Query, Result};
-use crate::types::{Node, NodeSpec};
-use crate::{convert, parse, select};
 
 fn describe(members: &Members, node: &model::Node) -> Node {
     let mut shown = convert::node(node, &members.nodes, &members.leader, &members.unreachable);

@@ -2,12 +2,12 @@
 
 use api::control;
 use axum::http::StatusCode;
+use docker_types::types::{self, SecretRequest, SwarmObjectCreated};
+use docker_types::{convert, parse, select};
 use tonic::Code;
 
 use super::state::{self, REMOVE_ATTEMPTS, rejected};
 use crate::http::{Engine, Json, Name, Query, Result};
-use crate::types::{self, SecretRequest, SwarmObjectCreated};
-use crate::{convert, parse, select};
 
 macro_rules! handlers {
     ($all:ident, $one:ident, $object:ident, $parse:ident, $list:ident($List:ident), $create:ident($Create:ident),

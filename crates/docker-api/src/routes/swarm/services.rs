@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use api::control::{CreateServiceRequest, RemoveServiceRequest, UpdateServiceRequest, WatchStackRequest};
 use axum::http::{HeaderMap, StatusCode};
+use docker_types::parse::service::generate_name;
+use docker_types::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
+use docker_types::{convert, round_trip, select};
 use model::{EndpointMode, Network};
 use tonic::Code;
 
@@ -11,9 +14,6 @@ use super::image::prepare_image;
 use super::state::{self, REMOVE_ATTEMPTS, find_service, rejected};
 use crate::http::{ApiError, Engine, Json, Name, Query, Result};
 use crate::objects::networks::{self, PREDEFINED};
-use crate::parse::service::generate_name;
-use crate::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
-use crate::{convert, round_trip, select};
 
 /// How long the creation of a service waits for its VIPs and ports.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use api::control::{GetClusterResponse, ListServicesRequest, ListTasksRequest};
 use api::swarm::{GetSwarmRequest, GetSwarmResponse};
 use api::types::NodeRole;
+use docker_types::select::{self, LookupError};
 use model::{Cluster, Network, Node, Service, Task};
 use tonic::{Code, Status};
 
 use crate::http::{ApiError, Engine, Query, Result};
-use crate::select::{self, LookupError};
 
 const NO_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to \
     connect this node to swarm and try again.";

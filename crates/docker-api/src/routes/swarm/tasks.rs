@@ -6,14 +6,14 @@ use api::control::ListTasksRequest;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use docker_types::filters::Filters;
+use docker_types::types::Task;
+use docker_types::{convert, select};
 use futures::StreamExt;
 use model::{NodeId, Service, ServiceId, TaskState};
 
 use super::state;
-use crate::filters::Filters;
 use crate::http::{ApiError, Engine, Json, Name, Query, Result};
-use crate::types::Task;
-use crate::{convert, select};
 
 const FILTERS: [&str; 8] = ["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
 

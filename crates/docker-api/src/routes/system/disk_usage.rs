@@ -2,14 +2,15 @@
 
 use api::image::{BuildCacheEntry, ListBuildCacheRequest};
 use api::node::{ListContainersRequest, ListImagesRequest, ListVolumesRequest};
+use docker_types::convert;
+use docker_types::types::{BuildCache, DiskUsage, Volume, VolumeUsageData};
 use model::rfc3339;
 
 use super::unless_denied;
+use crate::clock;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Query, Result};
 use crate::objects::layers::Layers;
 use crate::routes::images;
-use crate::types::{BuildCache, DiskUsage, Volume, VolumeUsageData};
-use crate::{clock, convert};
 
 const KINDS: [&str; 4] = ["image", "container", "volume", "build-cache"];
 
@@ -51,7 +52,7 @@ fn volume(volume: &api::node::Volume) -> Volume {
 
 fn cache_entry(entry: BuildCacheEntry) -> BuildCache {
     BuildCache {
-        kind: crate::convert::build_cache_kind(&entry).into(),
+        kind: docker_types::convert::build_cache_kind(&entry).into(),
         id: entry.id,
         description: entry.description,
         size: entry.size,

@@ -6,12 +6,13 @@ use api::image::GetRegistriesRequest;
 use api::node::GetNodeRequest;
 use api::swarm::GetSwarmRequest;
 use axum::response::IntoResponse;
+use docker_types::convert;
+use docker_types::types::{ComponentVersion, SwarmInfo, SystemInfo, SystemVersion};
 use image::manifest::Platform;
 use tonic::{Code, Response, Status};
 
 use crate::http::{ApiVersion, Engine, Json, Result, Routes};
-use crate::types::{ComponentVersion, SwarmInfo, SystemInfo, SystemVersion};
-use crate::{clock, convert, objects};
+use crate::{clock, objects};
 
 /// The Docker release that has API 1.47, with Orca's version as build metadata. Clients compare it with Docker's
 /// versions, and some reject a daemon that seems too old.

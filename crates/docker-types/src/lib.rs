@@ -1,0 +1,18 @@
+//! Docker's JSON objects, and their conversions from and to Orca's model. Every front end uses them. Pure.
+//!
+//! - [`types`] defines the JSON objects, and [`json`] parses them by Go's rules
+//! - [`parse`] converts requests to `api` and `model` values
+//! - [`convert`] converts those values to responses
+//! - [`round_trip`] lets a client read a service, change it and write it back
+//! - [`filters`] selects the objects of a list or a prune
+//! - [`select`] finds services, tasks and nodes
+#![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod convert;
+pub mod filters;
+pub mod json;
+pub mod parse;
+pub mod round_trip;
+pub mod select;
+pub mod types;
