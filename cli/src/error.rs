@@ -43,6 +43,9 @@ pub enum Error {
         /// The reason why the value is invalid, usually naming the expected form.
         reason: String,
     },
+    /// The flags describe an invalid request. The Engine API gives the same message.
+    #[error(transparent)]
+    InvalidRequest(#[from] docker_types::parse::ValueError),
     /// A feature that Orca does not support.
     #[error("{what} is not supported: {instead}")]
     Unsupported {

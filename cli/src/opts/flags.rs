@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{Device, DeviceRequest, PortSpec, RestartCondition, RestartPolicy};
-
-pub use docker_types::parse::{bytes, exposed, extra_host, grace_period, ports, split_protocol, ulimit};
+pub use docker_types::parse::{bytes, exposed, extra_host, ports, split_protocol, ulimit};
+use docker_types::types::{DeviceMapping, DeviceRequest, RestartPolicy};
+use model::PortSpec;
 
 use super::ValueError;
 use crate::error::Error;
@@ -22,9 +22,10 @@ pub fn all_ports(values: &[String]) -> Result<Vec<PortSpec>, Error> {
     Ok(all)
 }
 
-/// Parses a `--cpus` value such as `1.5` into billionths of a CPU. 0 means unlimited.
+/// Parses a `--cpus` value such as `1.5` or `1/2` into billionths of a CPU. 0 means unlimited.
 pub fn nano_cpus(text: &str) -> Result<u64, ValueError> {
-    match text.parse::<f64>() {
+    let (numerator, denominator) = text.split_once('/').unwrap_or((text, "1"));
+    match numerator.parse::<f64>().and_then(|numerator| Ok(numerator / denominator.parse::<f64>()?)) {
         Ok(cpus) if (0.0..=1e6).contains(&cpus) => Ok((cpus * 1e9).round() as u64),
         _ => Err(format!("{text:?} is not a number of CPUs such as 0.5").into()),
     }
@@ -32,19 +33,19 @@ pub fn nano_cpus(text: &str) -> Result<u64, ValueError> {
 
 /// Parses a `--restart` value: `no`, `always`, `unless-stopped` or `on-failure[:max]`.
 pub fn restart(text: &str) -> Result<RestartPolicy, ValueError> {
-    let (name, max) = text.split_once(':').map_or((text, None), |(name, max)| (name, Some(max)));
-    let condition = match (name, max.filter(|max| !matches!(*max, "" | "0"))) {
-        ("no" | "", None) => RestartCondition::No,
-        ("always", None) => RestartCondition::Always,
-        ("unless-stopped", None) => RestartCondition::UnlessStopped,
-        ("on-failure", _) => RestartCondition::OnFailure,
-        _ => return Err("expected no, always, unless-stopped or on-failure[:max-retries]".into()),
-    };
-    let max_attempts = match max {
-        None | Some("" | "0") => None,
-        Some(max) => Some(max.parse().map_err(|_| format!("{max:?} is not a number of retries"))?),
-    };
-    Ok(RestartPolicy { condition, max_attempts, ..RestartPolicy::default() })
+    let (name, max) = text.split_once(':').unwrap_or((text, ""));
+    if name.is_empty() && !text.is_empty() {
+        return Err("expected no, always, unless-stopped or on-failure[:max-retries]".into());
+    }
+
+    let count = if max.is_empty() { Ok(0) } else { max.parse() };
+    let maximum_retry_count = count.map_err(|_| format!("{max:?} is not a number of retries"))?;
+    Ok(RestartPolicy { name: name.into(), maximum_retry_count })
+}
+
+/// Returns `None` for an empty list, which Docker's CLI sends as `null`.
+pub fn list<T>(items: Vec<T>) -> Option<Vec<T>> {
+    (!items.is_empty()).then_some(items)
 }
 
 /// Parses `KEY=VALUE` and `KEY` items into a map. A bare `KEY` takes its value from `lookup`, which usually reads this
@@ -131,11 +132,7 @@ pub fn all_labels(paths: &[std::path::PathBuf], items: &[String]) -> Result<BTre
 
 /// Parses `KEY=VALUE` and `KEY` items into a label map. A bare `KEY` gets an empty value.
 pub fn labels(items: &[String]) -> BTreeMap<String, String> {
-    let pair = |item: &String| {
-        let (key, value) = item.split_once('=').unwrap_or((item, ""));
-        (key.to_owned(), value.to_owned())
-    };
-    items.iter().map(pair).collect()
+    items.iter().map(|item| docker_types::parse::key_value(item)).collect()
 }
 
 /// Validates a `KEY[=VALUE]` label: the key must not be empty.
@@ -147,18 +144,22 @@ pub fn label(item: &str) -> Result<String, ValueError> {
 }
 
 /// A `--device` value: a device path, or a qualified Container Device Interface (CDI) name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub enum DeviceFlag {
     /// A device path: `/dev/source[:/dev/target][:rwm]`.
-    Path(Device),
+    Path(DeviceMapping),
     /// A CDI name: `vendor.com/class=name`.
     Request(DeviceRequest),
 }
 
 /// Parses a `--device` value.
 pub fn device_flag(value: &str) -> Result<DeviceFlag, ValueError> {
-    match DeviceRequest::cdi(value) {
-        Some(request) => Ok(DeviceFlag::Request(request)),
+    match model::DeviceRequest::cdi(value) {
+        Some(cdi) => Ok(DeviceFlag::Request(DeviceRequest {
+            driver: cdi.driver,
+            device_ids: Some(cdi.device_ids),
+            ..DeviceRequest::default()
+        })),
         None => device(value).map(DeviceFlag::Path),
     }
 }
@@ -167,8 +168,9 @@ pub fn device_flag(value: &str) -> Result<DeviceFlag, ValueError> {
 pub fn gpus(value: &str) -> Result<DeviceRequest, ValueError> {
     let mut request = DeviceRequest { count: 1, ..DeviceRequest::default() };
     let mut has_count = false;
+    let mut capabilities = Vec::new();
     let list = |text: &str| text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>();
-    for field in comma_separated(value)? {
+    for field in model::csv::fields(value).map_err(|error| error.to_string())? {
         let (key, text) = field.split_once('=').unwrap_or(("count", &field));
         match key {
             "count" => {
@@ -181,8 +183,8 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, ValueError> {
                 has_count = true;
             }
             "driver" => request.driver = text.to_owned(),
-            "device" => request.device_ids = list(text),
-            "capabilities" => request.capabilities = list(text),
+            "device" => request.device_ids = self::list(list(text)),
+            "capabilities" => capabilities = list(text),
             "options" => {
                 let pair = |pair: String| pair.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
                 let pairs: Option<_> = list(text).into_iter().map(pair).collect();
@@ -191,33 +193,19 @@ pub fn gpus(value: &str) -> Result<DeviceRequest, ValueError> {
             other => return Err(format!("{other:?} is not one of count, device, driver, capabilities, options").into()),
         }
     }
-    if !request.device_ids.is_empty() {
+    if request.device_ids.is_some() {
         if has_count {
             return Err("specify either count or device, not both".into());
         }
         request.count = 0;
     }
-    if !request.capabilities.iter().any(|capability| capability == "gpu") {
-        request.capabilities.push("gpu".into());
+    if !capabilities.iter().any(|capability| capability == "gpu") {
+        capabilities.push("gpu".into());
     }
-    Ok(request)
+    Ok(DeviceRequest { capabilities: Some(vec![capabilities]), ..request })
 }
 
-/// Splits a line into comma-separated fields as Docker does. A field in double quotes may contain commas.
-fn comma_separated(text: &str) -> Result<Vec<String>, ValueError> {
-    let (mut fields, mut field, mut quoted) = (Vec::new(), String::new(), false);
-    for c in text.chars() {
-        match c {
-            '"' => quoted = !quoted,
-            ',' if !quoted => fields.push(std::mem::take(&mut field)),
-            c => field.push(c),
-        }
-    }
-    fields.push(field);
-    if quoted { Err("unterminated quote".into()) } else { Ok(fields) }
-}
-
-fn device(value: &str) -> Result<Device, ValueError> {
+fn device(value: &str) -> Result<DeviceMapping, ValueError> {
     let parts: Vec<&str> = value.split(':').collect();
     let is_permissions = |text: &str| !text.is_empty() && text.bytes().all(|b| b"rwm".contains(&b));
     let (source, target, permissions) = match parts[..] {
@@ -227,7 +215,11 @@ fn device(value: &str) -> Result<Device, ValueError> {
         [source, target, permissions] if is_permissions(permissions) => (source, target, permissions),
         _ => return Err("expected SOURCE[:TARGET][:rwm]".into()),
     };
-    Ok(Device { source: source.into(), target: target.into(), permissions: permissions.into() })
+    Ok(DeviceMapping {
+        path_on_host: source.into(),
+        path_in_container: target.into(),
+        cgroup_permissions: permissions.into(),
+    })
 }
 
 /// Parses a Go duration such as `1m30s`, `500ms` or `1.5h`.
@@ -249,6 +241,7 @@ mod tests {
         assert_eq!(duration("1m30.5s"), Ok(Duration::from_millis(90_500)));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
         assert!(duration("5").is_err() && duration("").is_err() && duration("s").is_err());
+        let grace_period = docker_types::parse::grace_period;
         assert_eq!((grace_period(5), grace_period(-1)), (Duration::from_secs(5), Duration::MAX));
         assert_eq!((nano_cpus("0.5"), nano_cpus("0")), (Ok(500_000_000), Ok(0)));
         assert!(nano_cpus("-1").is_err() && nano_cpus("NaN").is_err());

@@ -34,6 +34,12 @@ pub struct PullFlags {
     quiet: bool,
 }
 
+impl PullFlags {
+    fn platform(&self) -> Option<&str> {
+        self.platform.as_deref().filter(|platform| !platform.is_empty())
+    }
+}
+
 /// The prefix of the daemon's error message for a missing image.
 const NO_SUCH_IMAGE: &str = "No such image: ";
 
@@ -44,7 +50,7 @@ pub async fn create_container(
     flags: &PullFlags,
 ) -> Result<CreateContainerResponse> {
     let image = request.spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
-    let platform = flags.platform.as_deref();
+    let platform = flags.platform();
     if flags.policy == PullPolicy::Always || !has_platform(client, &image, flags).await? {
         pull_image(client, &image, platform, flags.quiet).await?;
         return Ok(client.node.create_container(request).await?.into_inner());
@@ -74,10 +80,10 @@ fn invalid_reference(image: &str) -> Option<Error> {
 /// Returns `false` if the image exists locally but for a different platform than `--platform` requests. With `--pull
 /// never`, that is an error.
 async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Result<bool> {
-    let Some(text) = &flags.platform else { return Ok(true) };
+    let Some(text) = flags.platform() else { return Ok(true) };
     let wanted: image::manifest::Platform = text.parse().map_err(|error: image::Error| Error::Flag {
         flag: "--platform",
-        value: text.clone(),
+        value: text.to_owned(),
         reason: error.to_string(),
     })?;
     let Some(found) = find_image(client, image).await? else { return Ok(true) };

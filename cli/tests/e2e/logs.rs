@@ -98,7 +98,7 @@ fn log_details_long_lines_and_driver_options_work() {
     node.ok(&["run", "--name", "small", "--log-driver", "local", "busybox", "echo", "hello"]);
     assert_eq!(node.ok(&["logs", "small"]), "hello\n");
     for (args, text) in [
-        (["--log-driver", "splunk"], "\"splunk\" is not supported"),
+        (["--log-driver", "splunk"], "no log driver named 'splunk'"),
         (["--log-opt", "compress=true"], "requires max-size"),
         (["--log-opt", "tag={{.Nonsense}}"], ".Nonsense"),
         (["--log-opt", "fluentd-address=x"], "fluentd-address"),

@@ -161,6 +161,6 @@ fn image_exposed_ports_are_published_on_ephemeral_ports() {
     });
     node.ok(&["start", "web"]);
     assert!(!node.ok(&["port", "web", "80"]).contains(&format!(":{}\n", host_port("80/tcp"))));
-    let template = "{{(index (index .HostConfig.PortBindings \"80/tcp\") 0).HostPort}}";
-    assert_eq!(node.ok(&["inspect", "-f", template, "web"]), "\n");
+    let template = "{{.HostConfig.PublishAllPorts}} {{json .HostConfig.PortBindings}}";
+    assert_eq!(node.ok(&["inspect", "-f", template, "web"]), "true {}\n");
 }

@@ -311,7 +311,7 @@ fn split_names(list: &str) -> Vec<String> {
 }
 
 /// Parses a boolean as Go's `strconv.ParseBool` does.
-pub(crate) fn parse_go_bool(text: &str) -> Option<bool> {
+pub fn parse_go_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),

@@ -5,19 +5,17 @@ use std::time::Duration;
 
 use api::node::CreateContainerRequest;
 use clap::Args;
-use model::{
-    ContainerSpec, DeviceRequest, HealthTest, Healthcheck, HostEntry, Mount, NetworkMode, PortSpec, Reservations,
-    Resources, RestartPolicy, Ulimit,
-};
+use docker_types::types::{DeviceRequest, RestartPolicy};
+use model::Ulimit;
 
 use super::cidfile::Cidfile;
 use super::limits::LimitArgs;
 use super::run;
 use super::security_flags::IsolationArgs;
 use crate::client::{Client, DaemonTarget};
-use crate::error::{Error, Result};
-use crate::opts::attachment::{FirstNetworkFlags, attachments};
-use crate::opts::{ValueError, flags, mounts};
+use crate::error::Result;
+use crate::opts::attachment::NetworkArgs;
+use crate::opts::flags;
 use crate::output::format;
 use crate::registry;
 
@@ -47,14 +45,14 @@ pub struct CreateArgs {
     #[arg(short, long, value_name = "[SOURCE:]TARGET[:OPTIONS]")]
     pub volume: Vec<String>,
     /// Mount a tmpfs directory
-    #[arg(long, value_name = "TARGET[:OPTIONS]", value_parser = mounts::tmpfs)]
-    pub tmpfs: Vec<Mount>,
+    #[arg(long, value_name = "TARGET[:OPTIONS]")]
+    pub tmpfs: Vec<String>,
     /// Attach a volume, bind, image or tmpfs mount to the container: type=…,source=…,target=…
     #[arg(long, value_name = "FIELDS")]
     pub mount: Vec<String>,
     /// Mount volumes from the specified container
-    #[arg(long, value_name = "CONTAINER[:ro]", value_parser = mounts::volumes_from)]
-    pub volumes_from: Vec<Mount>,
+    #[arg(long, value_name = "CONTAINER[:ro]")]
+    pub volumes_from: Vec<String>,
     /// Volume driver for the container (only "local" is supported)
     #[arg(long, value_name = "DRIVER")]
     pub volume_driver: Option<String>,
@@ -67,27 +65,11 @@ pub struct CreateArgs {
     /// Publish all exposed ports to free host ports
     #[arg(short = 'P', long)]
     pub publish_all: bool,
-    /// Connect the container to a network: NAME, none, host, or name=NAME,ip=ADDRESS,alias=NAME,…
-    #[arg(long, alias = "net", value_name = "NETWORK")]
-    pub network: Vec<String>,
-    /// Add a network-scoped alias for the container
-    #[arg(long, alias = "net-alias", value_name = "NAME")]
-    pub network_alias: Vec<String>,
+    #[command(flatten)]
+    pub networks: NetworkArgs,
     /// Add a link to another container (sets a host name alias, but no environment variables)
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
     pub link: Vec<String>,
-    /// IPv4 address of the container on the network
-    #[arg(long)]
-    pub ip: Option<std::net::Ipv4Addr>,
-    /// IPv6 address of the container on the network
-    #[arg(long)]
-    pub ip6: Option<std::net::Ipv6Addr>,
-    /// Container IPv4/IPv6 link-local addresses
-    #[arg(long, value_name = "ADDRESS")]
-    pub link_local_ip: Vec<std::net::IpAddr>,
-    /// Container MAC address
-    #[arg(long, value_name = "ADDRESS")]
-    pub mac_address: Option<model::MacAddress>,
     #[command(flatten)]
     pub limits: LimitArgs,
     /// User name or UID, and optionally group name or GID
@@ -139,8 +121,8 @@ pub struct CreateArgs {
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     pub stop_timeout: Option<i64>,
     /// Add a custom host-to-IP mapping
-    #[arg(long, value_name = "HOST:ADDRESS", value_parser = flags::extra_host)]
-    pub add_host: Vec<HostEntry>,
+    #[arg(long, value_name = "HOST:ADDRESS")]
+    pub add_host: Vec<String>,
     /// Set custom DNS servers
     #[arg(long, value_name = "ADDRESS")]
     pub dns: Vec<model::NameServer>,
@@ -213,173 +195,9 @@ pub struct CreateArgs {
     pub image_and_command: Vec<String>,
 }
 
-impl CreateArgs {
-    /// Builds the create request from the flags. Set `detached` if the client will not attach to the container.
-    pub fn request(self, detached: bool) -> Result<api::node::CreateContainerRequest> {
-        let ports = self.ports()?;
-        let network = self.network_mode()?;
-        let name = self.name.clone();
-        let (auto_remove, publish_all) = (self.rm, self.publish_all);
-        let attach_config = self.streams.attach_config(self.interactive, detached);
-        if auto_remove && self.restart.as_ref().is_some_and(|r| r.condition != model::RestartCondition::No) {
-            return Err(Error::Flag {
-                flag: "--restart",
-                value: "with --rm".into(),
-                reason: "a container that is removed automatically on exit cannot have a restart policy".into(),
-            });
-        }
-        Ok(api::node::CreateContainerRequest {
-            secrets: Vec::new(),
-            configs: Vec::new(),
-            name,
-            spec: Some(self.spec()?.into()),
-            network: Some(network.into()),
-            ports: ports.into_iter().map(Into::into).collect(),
-            auto_remove,
-            publish_all,
-            attach_config: Some(attach_config.into()),
-        })
-    }
-
-    fn ports(&self) -> Result<Vec<PortSpec>> {
-        flags::all_ports(&self.publish)
-    }
-
-    fn network_mode(&self) -> Result<NetworkMode> {
-        let invalid =
-            |flag, value: &str, reason: &str| Err(Error::Flag { flag, value: value.into(), reason: reason.into() });
-        let (aliases, links) = (self.network_alias.clone(), self.link.clone());
-        let link_local = self.link_local_ip.clone();
-        let first = FirstNetworkFlags { aliases, links, ip: self.ip, ip6: self.ip6, mac: self.mac_address, link_local };
-        attachments(&self.network, first)
-            .or_else(|error| invalid("--network", &self.network.join(" "), &error.to_string()))
-    }
-
-    fn mounts(&self) -> Result<Vec<Mount>> {
-        let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
-        parse_flag("--volume-driver", self.volume_driver.as_deref().unwrap_or_default(), mounts::check_driver)?;
-        let volumes = self.volume.iter().map(|value| parse_flag("--volume", value, |text| mounts::volume(text, &cwd)));
-        let long = self.mount.iter().map(|value| parse_flag("--mount", value, |text| mounts::parse_mount(text, &cwd)));
-        let others = self.tmpfs.iter().chain(&self.volumes_from).cloned().map(Ok);
-        let all: Vec<Mount> = volumes.chain(long).chain(others).collect::<Result<_>>()?;
-        for (index, mount) in all.iter().enumerate().filter(|(_, mount)| !mount.target.is_empty()) {
-            if all[..index].iter().any(|other| other.target.trim_end_matches('/') == mount.target.trim_end_matches('/'))
-            {
-                let reason = "duplicate mount point: two mounts have this target".into();
-                return Err(Error::Flag { flag: "--mount", value: mount.target.clone(), reason });
-            }
-        }
-        Ok(all)
-    }
-
-    fn environment(&self) -> Result<std::collections::BTreeMap<String, String>> {
-        let mut items = flags::env_files(&self.env_file)?;
-        items.extend(self.env.iter().cloned());
-        flags::environment(&items, |key| std::env::var(key).ok()).map_err(|error| Error::Flag {
-            flag: "--env",
-            value: self.env.join(" "),
-            reason: error.to_string(),
-        })
-    }
-
-    fn spec(self) -> Result<ContainerSpec> {
-        let mounts = self.mounts()?;
-        let env = self.environment()?;
-        let unset_env = flags::unset_variables(&self.env, |key| std::env::var(key).ok());
-        let healthcheck = self.healthcheck();
-        let exposed = self.expose.iter().map(|value| parse_flag("--expose", value, flags::exposed));
-        let exposed = exposed.collect::<Result<Vec<_>>>()?.concat();
-        let limits = self.isolation.limits(self.limits.limits());
-        let reservations =
-            Reservations { memory: self.limits.memory_reservation.unwrap_or(0), ..Reservations::default() };
-        let mut image_and_command = self.image_and_command.into_iter();
-        let image = image_and_command.next().unwrap_or_default();
-        let command: Vec<String> = image_and_command.collect();
-        let entrypoint = self.entrypoint.map(|program| if program.is_empty() { Vec::new() } else { vec![program] });
-        let (mut devices, mut device_requests) = (Vec::new(), self.gpus);
-        for device in self.device {
-            match device {
-                flags::DeviceFlag::Path(device) => devices.push(device),
-                flags::DeviceFlag::Request(request) => device_requests.push(request),
-            }
-        }
-        let mut spec = ContainerSpec {
-            image,
-            entrypoint,
-            command: (!command.is_empty()).then_some(command),
-            env,
-            unset_env,
-            working_dir: self.workdir,
-            user: self.user,
-            group_add: self.group_add,
-            hostname: self.hostname,
-            domainname: self.domainname,
-            labels: flags::all_labels(&self.label_file, &self.label)?,
-            annotations: flags::labels(&self.annotation),
-            tty: self.tty,
-            open_stdin: self.interactive,
-            stop_signal: self.stop_signal,
-            stop_grace_period: self.stop_timeout.map(flags::grace_period),
-            read_only: self.read_only,
-            privileged: self.privileged,
-            cap_add: self.cap_add,
-            cap_drop: self.cap_drop,
-            mounts,
-            secrets: Vec::new(),
-            configs: Vec::new(),
-            healthcheck,
-            extra_hosts: self.add_host,
-            dns: self.dns,
-            dns_search: self.dns_search,
-            dns_options: self.dns_option,
-            sysctls: flags::labels(&self.sysctl),
-            ulimits: self.ulimit.into_iter().collect(),
-            // As in Docker, 0 selects the default size. It must not mean unlimited, because a container could then fill
-            // the node's memory.
-            shm_size: self.shm_size.filter(|size| *size > 0),
-            devices,
-            device_requests,
-            resources: Resources { limits, reservations },
-            oom_score_adj: self.oom_score_adj,
-            restart: self.restart.unwrap_or_default(),
-            log: crate::opts::log_driver::config(self.log_driver.as_deref(), &self.log_opt)?,
-            exposed,
-            init: self.init,
-            ..ContainerSpec::default()
-        };
-        self.isolation.apply(&mut spec)?;
-        Ok(spec)
-    }
-
-    fn healthcheck(&self) -> Option<Healthcheck> {
-        let test = match &self.health_cmd {
-            _ if self.no_healthcheck => Some(HealthTest::Disabled),
-            Some(command) => Some(HealthTest::Shell(command.clone())),
-            None => None,
-        };
-        let check = Healthcheck {
-            test,
-            interval: self.health_interval,
-            timeout: self.health_timeout,
-            retries: self.health_retries,
-            start_period: self.health_start_period,
-            start_interval: self.health_start_interval,
-        };
-        (check != Healthcheck::default()).then_some(check)
-    }
-}
-
-fn parse_flag<T>(flag: &'static str, value: &str, parser: impl Fn(&str) -> Result<T, ValueError>) -> Result<T> {
-    parser(value).map_err(|error| Error::Flag {
-        flag,
-        value: value.chars().take(200).collect(),
-        reason: error.to_string(),
-    })
-}
-
 /// Creates a container and prints its ID.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
-    let (cidfile, pull) = (args.streams.cidfile.clone(), args.pull.clone());
+    let (cidfile, pull) = (args.streams.id_file(), args.pull.clone());
     let request = args.request(false)?;
     let mut cidfile = cidfile.map(Cidfile::create).transpose()?;
     let mut client = Client::connect_or_start(host).await?;

@@ -1,6 +1,7 @@
 //! Resource limit flags shared by `run`, `create` and `update`.
 
 use clap::Args;
+use docker_types::types::Resources;
 use model::{BlockIo, Limits};
 
 use crate::opts::{ValueError, flags};
@@ -50,8 +51,28 @@ pub struct LimitArgs {
 }
 
 impl LimitArgs {
-    /// Returns the limits set by flags. All other limits are unset.
-    pub fn limits(&self) -> Limits {
+    /// Returns the resources of a new container.
+    pub fn resources(self) -> Resources {
+        Resources {
+            memory: self.memory.unwrap_or_default(),
+            memory_reservation: self.memory_reservation.unwrap_or_default(),
+            memory_swap: self.memory_swap.unwrap_or_default(),
+            nano_cpus: self.cpus.unwrap_or_default(),
+            cpu_shares: self.cpu_shares.unwrap_or_default(),
+            cpu_period: self.cpu_period.unwrap_or_default(),
+            cpu_quota: self.cpu_quota.unwrap_or_default(),
+            cpu_realtime_period: self.cpu_rt_period.unwrap_or_default(),
+            cpu_realtime_runtime: self.cpu_rt_runtime.unwrap_or_default(),
+            cpuset_cpus: self.cpuset_cpus.unwrap_or_default(),
+            cpuset_mems: self.cpuset_mems.unwrap_or_default(),
+            blkio_weight: self.blkio_weight.unwrap_or_default(),
+            pids_limit: self.pids_limit,
+            ..Resources::default()
+        }
+    }
+
+    /// Returns the limits that `update` changes. Here 0 removes a limit, which Docker's request cannot express.
+    pub fn changes(&self) -> Limits {
         Limits {
             nano_cpus: self.cpus,
             cpu_shares: self.cpu_shares,

@@ -19,6 +19,7 @@ pub mod prune;
 pub mod ps;
 pub mod remove;
 pub mod rename;
+mod request;
 pub mod restart;
 pub mod run;
 mod security_flags;

@@ -34,15 +34,20 @@ pub struct StreamArgs {
     pub attach: Vec<String>,
     /// Write the container ID to the file, which must not exist
     #[arg(long, value_name = "FILE")]
-    pub cidfile: Option<std::path::PathBuf>,
+    pub cidfile: Option<String>,
 }
 
 impl StreamArgs {
+    /// Returns the path of `--cidfile`, unless it is empty.
+    pub fn id_file(&self) -> Option<std::path::PathBuf> {
+        self.cidfile.as_ref().filter(|path| !path.is_empty()).map(Into::into)
+    }
+
     /// Returns the streams to attach and the container ID file. With `detached`, no stream is attached.
     pub fn attach_config(&self, interactive: bool, detached: bool) -> AttachConfig {
         let attaches = |stream: &str| !detached && self.attach.iter().any(|name| name.eq_ignore_ascii_case(stream));
         let all = !detached && self.attach.is_empty();
-        let id_file = self.cidfile.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        let id_file = self.cidfile.clone().unwrap_or_default();
         AttachConfig {
             stdin: !detached && interactive || attaches("stdin"),
             stdout: all || attaches("stdout"),
@@ -74,7 +79,7 @@ pub async fn run(host: &DaemonTarget, args: RunArgs) -> Result<()> {
         // Docker exits with 1 here, not with 125.
         terminal::require_tty().map_err(|error| error.with_exit_code(1))?;
     }
-    let cidfile = streams.cidfile.clone();
+    let cidfile = streams.id_file();
     let pull = args.create.pull.clone();
     let request = args.create.request(args.detach)?;
     let auto_remove = request.auto_remove;

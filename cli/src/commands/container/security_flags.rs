@@ -2,10 +2,7 @@
 //! in [`super::create`].
 
 use clap::Args;
-use model::{
-    BlockIo, CgroupnsMode, DeviceRate, IpcMode, Limits, NamespaceMode, PidMode, SeccompProfile, SecurityOptions,
-    SystemdMode,
-};
+use docker_types::types::{HostConfig, Resources, ThrottleDevice, WeightDevice};
 
 use crate::error::{Error, Result};
 use crate::opts::{ValueError, flags};
@@ -15,22 +12,22 @@ use crate::opts::{ValueError, flags};
 pub struct IsolationArgs {
     /// PID namespace to use: host or container:NAME
     #[arg(long, value_name = "MODE")]
-    pid: Option<PidMode>,
+    pid: Option<String>,
     /// IPC mode to use: none, private, shareable, host, or container:NAME
     #[arg(long, value_name = "MODE")]
-    ipc: Option<IpcMode>,
+    ipc: Option<String>,
     /// UTS namespace to use: host
     #[arg(long, value_name = "MODE")]
-    uts: Option<NamespaceMode>,
+    uts: Option<String>,
     /// User namespace to use: host
-    #[arg(long, value_name = "MODE")]
-    userns: Option<NamespaceMode>,
+    #[arg(long, value_name = "MODE", value_parser = ["host", ""], hide_possible_values = true)]
+    userns: Option<String>,
     /// Cgroup namespace to use: host or private
     #[arg(long, value_name = "MODE")]
-    cgroupns: Option<CgroupnsMode>,
+    cgroupns: Option<String>,
     /// Prepare the container for systemd: true (if the command is systemd; the default), false or always
     #[arg(long, value_name = "MODE")]
-    systemd: Option<SystemdMode>,
+    systemd: Option<String>,
     /// Optional parent cgroup for the container
     #[arg(long, value_name = "PATH")]
     cgroup_parent: Option<String>,
@@ -45,107 +42,97 @@ pub struct IsolationArgs {
     #[arg(long, value_name = "NAME")]
     runtime: Option<String>,
     /// Tune container memory swappiness (0 to 100)
-    #[arg(long, value_name = "NUMBER", value_parser = swappiness, allow_hyphen_values = true)]
-    memory_swappiness: Option<Swappiness>,
+    #[arg(long, value_name = "NUMBER", allow_hyphen_values = true)]
+    memory_swappiness: Option<i64>,
     /// Disable the OOM killer
     #[arg(long)]
     oom_kill_disable: bool,
     /// Block IO weight (relative device weight): PATH:WEIGHT
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
-    blkio_weight_device: Vec<DeviceRate>,
+    blkio_weight_device: Vec<ThrottleDevice>,
     /// Limit read rate (bytes per second) from a device: PATH:BYTES
     #[arg(long, value_name = "DEVICE", value_parser = bytes)]
-    device_read_bps: Vec<DeviceRate>,
+    device_read_bps: Vec<ThrottleDevice>,
     /// Limit write rate (bytes per second) to a device: PATH:BYTES
     #[arg(long, value_name = "DEVICE", value_parser = bytes)]
-    device_write_bps: Vec<DeviceRate>,
+    device_write_bps: Vec<ThrottleDevice>,
     /// Limit read rate (IO per second) from a device: PATH:NUMBER
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
-    device_read_iops: Vec<DeviceRate>,
+    device_read_iops: Vec<ThrottleDevice>,
     /// Limit write rate (IO per second) to a device: PATH:NUMBER
     #[arg(long, value_name = "DEVICE", value_parser = operations)]
-    device_write_iops: Vec<DeviceRate>,
+    device_write_iops: Vec<ThrottleDevice>,
 }
 
-/// A `--memory-swappiness` value. `None` stands for Docker's -1, which keeps the kernel default.
-#[derive(Debug, Clone, Copy)]
-struct Swappiness(Option<u64>);
-
-fn swappiness(text: &str) -> Result<Swappiness, ValueError> {
-    match text.parse::<i64>() {
-        Ok(-1) => Ok(Swappiness(None)),
-        Ok(number @ 0..=100) => Ok(Swappiness(u64::try_from(number).ok())),
-        _ => Err("expected 0 to 100, or -1 for the kernel default".into()),
-    }
-}
-
-fn device_rate(text: &str, rate: impl Fn(&str) -> Result<u64, ValueError>) -> Result<DeviceRate, ValueError> {
+fn device_rate(text: &str, rate: impl Fn(&str) -> Result<u64, ValueError>) -> Result<ThrottleDevice, ValueError> {
     let (path, number) = text.rsplit_once(':').ok_or("expected PATH:NUMBER")?;
     if !path.starts_with("/dev/") {
         return Err(format!("{path:?} is not the path of a device, such as /dev/sda").into());
     }
-    Ok(DeviceRate { path: path.into(), rate: rate(number)? })
+    Ok(ThrottleDevice { path: path.into(), rate: rate(number)? })
 }
 
-fn bytes(text: &str) -> Result<DeviceRate, ValueError> {
+fn bytes(text: &str) -> Result<ThrottleDevice, ValueError> {
     device_rate(text, flags::bytes)
 }
 
-fn operations(text: &str) -> Result<DeviceRate, ValueError> {
+fn operations(text: &str) -> Result<ThrottleDevice, ValueError> {
     device_rate(text, |number| number.parse().map_err(|_| format!("{number:?} is not a number").into()))
 }
 
 impl IsolationArgs {
-    /// Extends `common` with the limits that can only be set when a container is created.
-    pub fn limits(&self, common: Limits) -> Limits {
-        Limits {
-            memory_swappiness: self.memory_swappiness.and_then(|Swappiness(number)| number),
+    /// Adds these flags to `host`.
+    pub fn apply(self, host: HostConfig) -> Result<HostConfig> {
+        let weight = |device: ThrottleDevice| WeightDevice { path: device.path, weight: device.rate };
+        let resources = Resources {
+            cgroup_parent: self.cgroup_parent.unwrap_or_default(),
+            device_cgroup_rules: Some(self.device_cgroup_rule),
+            memory_swappiness: self.memory_swappiness,
             oom_kill_disable: self.oom_kill_disable,
-            block_io: BlockIo {
-                weight_devices: self.blkio_weight_device.clone(),
-                read_bps: self.device_read_bps.clone(),
-                write_bps: self.device_write_bps.clone(),
-                read_iops: self.device_read_iops.clone(),
-                write_iops: self.device_write_iops.clone(),
-                ..common.block_io
-            },
-            ..common
-        }
-    }
+            blkio_weight_device: Some(self.blkio_weight_device.into_iter().map(weight).collect()),
+            blkio_device_read_bps: Some(self.device_read_bps),
+            blkio_device_write_bps: Some(self.device_write_bps),
+            blkio_device_read_iops: Some(self.device_read_iops),
+            blkio_device_write_iops: Some(self.device_write_iops),
+            ..host.resources
+        };
 
-    /// Applies the namespace, security and runtime flags to `spec`.
-    pub fn apply(self, spec: &mut model::ContainerSpec) -> Result<()> {
-        spec.security = self.security()?;
-        spec.pid = self.pid.unwrap_or_default();
-        spec.ipc = self.ipc.unwrap_or_default();
-        spec.uts = self.uts.unwrap_or_default();
-        spec.userns = self.userns.unwrap_or_default();
-        spec.cgroupns = self.cgroupns.unwrap_or_default();
-        spec.systemd = self.systemd.unwrap_or_default();
-        spec.cgroup_parent = self.cgroup_parent.filter(|parent| !parent.is_empty());
-        spec.device_cgroup_rules = self.device_cgroup_rule;
-        spec.runtime = self.runtime.filter(|name| !name.is_empty());
-        Ok(())
-    }
+        // Docker's CLI sends this option as two empty lists.
+        let is_unconfined = |option: &String| option == "systempaths=unconfined";
+        let paths = self.security_opt.iter().any(is_unconfined).then(Vec::new);
+        let options = flags::list(self.security_opt).map(|options| {
+            options.into_iter().filter(|option| !is_unconfined(option)).map(with_seccomp_profile).collect()
+        });
 
-    fn security(&self) -> Result<SecurityOptions> {
-        let mut security = SecurityOptions::default();
-        for option in &self.security_opt {
-            let read = |path: &str| std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"));
-            security.add(option, read).map_err(|reason| Error::Flag {
-                flag: "--security-opt",
-                value: option.clone(),
-                reason: reason.to_string(),
-            })?;
-        }
-        if let SeccompProfile::Custom(profile) = &security.seccomp
-            && let Err(error) = serde_json::from_str::<serde_json::Value>(profile)
-        {
-            let reason = format!("the seccomp profile is not JSON: {error}");
-            return Err(Error::Flag { flag: "--security-opt", value: self.security_opt.join(" "), reason });
-        }
-        Ok(security)
+        Ok(HostConfig {
+            pid_mode: self.pid.unwrap_or_default(),
+            ipc_mode: self.ipc.unwrap_or_default(),
+            uts_mode: self.uts.unwrap_or_default(),
+            userns_mode: self.userns.unwrap_or_default(),
+            cgroupns_mode: self.cgroupns.unwrap_or_default(),
+            systemd: self.systemd.unwrap_or_default(),
+            runtime: self.runtime.unwrap_or_default(),
+            security_opt: Option::<Result<_>>::transpose(options)?,
+            masked_paths: paths.clone(),
+            readonly_paths: paths,
+            resources,
+            ..host
+        })
     }
+}
+
+/// Replaces the path in a `seccomp=FILE` option with the file's content.
+fn with_seccomp_profile(option: String) -> Result<String> {
+    let path = match option.split_once(['=', ':']) {
+        Some(("seccomp", path)) if !matches!(path, "" | "builtin" | "default" | "unconfined") => path,
+        _ => return Ok(option),
+    };
+
+    let invalid = |reason| Error::Flag { flag: "--security-opt", value: option.clone(), reason };
+    let text = std::fs::read_to_string(path).map_err(|error| invalid(format!("{path}: {error}")))?;
+    let profile: serde_json::Value =
+        serde_json::from_str(&text).map_err(|error| invalid(format!("the seccomp profile is not JSON: {error}")))?;
+    Ok(format!("seccomp={profile}"))
 }
 
 #[cfg(test)]
@@ -153,12 +140,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_device_rates_and_swappiness() {
-        assert_eq!(bytes("/dev/sda:1mb"), Ok(DeviceRate { path: "/dev/sda".into(), rate: 1 << 20 }));
-        assert_eq!(operations("/dev/sda:100"), Ok(DeviceRate { path: "/dev/sda".into(), rate: 100 }));
+    fn parses_device_rates() {
+        assert_eq!(bytes("/dev/sda:1mb"), Ok(ThrottleDevice { path: "/dev/sda".into(), rate: 1 << 20 }));
+        assert_eq!(operations("/dev/sda:100"), Ok(ThrottleDevice { path: "/dev/sda".into(), rate: 100 }));
         for bad in ["/dev/sda", "sda:1", "/dev/sda:x", ":1"] {
             assert!(bytes(bad).is_err() && operations(bad).is_err(), "{bad}");
         }
-        assert!(swappiness("101").is_err() && swappiness("-2").is_err() && swappiness("-1").is_ok());
     }
 }

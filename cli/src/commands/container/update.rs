@@ -2,7 +2,9 @@
 
 use api::node::UpdateContainerRequest;
 use clap::Args;
-use model::{Limits, RestartPolicy};
+use docker_types::parse;
+use docker_types::types::RestartPolicy;
+use model::Limits;
 
 use super::batch::for_each_container;
 use super::limits::LimitArgs;
@@ -25,7 +27,9 @@ pub struct UpdateArgs {
 
 /// Updates the resource limits and restart policy of containers. A value of 0 removes a limit.
 pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
-    let (limits, memory_reservation) = (args.limits.limits(), args.limits.memory_reservation);
+    let (limits, memory_reservation) = (args.limits.changes(), args.limits.memory_reservation);
+    let restart =
+        args.restart.as_ref().filter(|policy| !policy.name.is_empty()).map(parse::restart_policy).transpose()?;
     if limits == Limits::default() && memory_reservation.is_none() && args.restart.is_none() {
         return Err(Error::Unsupported {
             what: "an update without changes".into(),
@@ -37,7 +41,7 @@ pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
             container: container.id,
             limits: Some(limits.clone().into()),
             memory_reservation,
-            restart: args.restart.clone().map(Into::into),
+            restart: restart.clone().map(Into::into),
         };
         let reply = client.node.update_container(request).await?.into_inner();
         reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));

@@ -1,14 +1,14 @@
 //! `orca network connect`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
 use api::network::ConnectRequest;
-use model::AttachmentSpec;
+use docker_types::parse;
+use docker_types::types::{EndpointIpamConfig, EndpointSettings};
 
 use super::flag_error;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::opts::attachment::{self, driver_options};
+use crate::opts::flags;
+use crate::output::options::warn;
 
 /// Arguments of `orca network connect`.
 #[derive(Debug, clap::Args)]
@@ -21,13 +21,13 @@ pub struct ConnectArgs {
     link: Vec<String>,
     /// IPv4 address (e.g., 172.30.100.104)
     #[arg(long, value_name = "ADDRESS")]
-    ip: Option<Ipv4Addr>,
+    ip: Option<String>,
     /// IPv6 address (e.g., 2001:db8::33)
     #[arg(long, value_name = "ADDRESS")]
-    ip6: Option<Ipv6Addr>,
+    ip6: Option<String>,
     /// Add a link-local address for the container
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
-    link_local_ip: Vec<IpAddr>,
+    link_local_ip: Vec<String>,
     /// Highest gw-priority provides the default gateway; on a tie, the network connected first does
     #[arg(long, default_value_t = 0, allow_negative_numbers = true, value_name = "NUMBER")]
     gw_priority: i64,
@@ -45,27 +45,24 @@ pub async fn connect(host: &DaemonTarget, args: ConnectArgs) -> Result<()> {
     let given = args.driver_opt.join(",");
     // As in Docker, an option that contains commas must be quoted.
     let fields = if given.is_empty() { Ok(Vec::new()) } else { model::csv::fields(&given) };
-    let options = fields.map_err(|error| error.to_string());
-    let options = options.and_then(|fields| driver_options(&fields).map_err(|error| error.to_string()));
-    let options = options.map_err(|reason| flag_error("--driver-opt", &given, &reason))?;
-    for address in &args.link_local_ip {
-        model::check_link_local(*address)
-            .map_err(|reason| flag_error("--link-local-ip", &address.to_string(), &reason.to_string()))?;
-    }
-    let attachment = AttachmentSpec {
-        network: args.network,
-        aliases: args.alias,
-        links: attachment::parse_links(&args.link)
-            .map_err(|error| flag_error("--link", &args.link.join(" "), &error.to_string()))?,
-        ipv4_address: args.ip.map(Into::into),
-        ipv6_address: args.ip6.map(Into::into),
-        mac_address: None,
-        interface_name: options.interface_name,
-        sysctls: options.sysctls,
-        link_local: args.link_local_ip,
-        gateway_priority: args.gw_priority,
-        local: false,
+    let options = fields.map_err(|error| flag_error("--driver-opt", &given, &error.to_string()))?;
+    let settings = EndpointSettings {
+        ipam_config: Some(EndpointIpamConfig {
+            ipv4_address: args.ip,
+            ipv6_address: args.ip6,
+            link_local_ips: args.link_local_ip,
+        }),
+        links: Some(args.link),
+        aliases: Some(args.alias),
+        driver_opts: Some(flags::labels(&options)),
+        gw_priority: args.gw_priority,
+        ..EndpointSettings::default()
     };
+
+    let mut warnings = Vec::new();
+    let attachment = parse::endpoint(&args.network, settings, &mut warnings)?;
+    warnings.iter().for_each(|warning| warn(warning));
+
     let mut client = Client::connect(host).await?;
     let request = ConnectRequest { container: args.container, attachment: Some(attachment.into()) };
     client.networks.connect_network(request).await?;

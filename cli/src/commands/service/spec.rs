@@ -4,14 +4,7 @@ use model::{ContainerSpec, HealthTest, Healthcheck, RestartCondition, ServiceSpe
 
 use super::args::{CommonFlags, CreateArgs, RollbackFlags, UpdateFlags};
 use crate::error::{Error, Result};
-use crate::opts::{ValueError, flags, mounts, service_flags};
-
-/// Returns a closure that converts a [`ValueError`] into the error for an invalid value of `flag`. The message shows at
-/// most 200 characters of the value.
-pub fn invalid(flag: &'static str, value: &str) -> impl FnOnce(ValueError) -> Error {
-    let value = value.chars().take(200).collect();
-    move |error| Error::Flag { flag, value, reason: error.to_string() }
-}
+use crate::opts::{flags, invalid, mounts, service_flags};
 
 fn set_if_given<T>(current: &mut T, change: Option<T>) {
     if let Some(change) = change {

@@ -8,9 +8,8 @@ use model::{
 };
 
 use super::args::{Argv, CommonFlags};
-use super::spec::invalid;
 use crate::error::{Error, Result};
-use crate::opts::{ValueError, flags, mounts, service_flags};
+use crate::opts::{ValueError, flags, invalid, mounts, service_flags};
 
 /// Arguments of `orca service update`.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]

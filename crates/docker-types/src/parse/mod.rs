@@ -3,6 +3,7 @@
 mod container;
 pub mod detach_keys;
 mod fields;
+mod mount_flag;
 mod mount_object;
 pub mod mounts;
 pub mod service;
@@ -11,9 +12,10 @@ pub mod task_spec;
 mod value_error;
 mod values;
 
-pub use container::{commit_config, container_body, container_create, container_update};
+pub use container::{commit_config, container_body, container_create, container_update, restart_policy};
 pub use fields::{endpoint, environment, healthcheck, ulimits};
+pub use mount_flag::mount_flag;
 pub use mount_object::mount;
 pub use mounts::check_driver;
 pub use value_error::ValueError;
-pub use values::{bytes, exposed, extra_host, grace_period, parse_links, ports, split_protocol, ulimit};
+pub use values::{bytes, exposed, extra_host, grace_period, key_value, parse_links, ports, split_protocol, ulimit};

@@ -33,6 +33,7 @@ fn convert(mount: Mount) -> Result<model::Mount, ValueError> {
         "volume" => volume(non_zero(mount.source), mount.volume_options)?,
         "tmpfs" => tmpfs(&mount.tmpfs_options)?,
         "image" => MountSource::Image { image: mount.source, id: None, subpath: non_zero(mount.image_options.subpath) },
+        "cluster" => return Err("cluster volumes require CSI plugins, which Orca does not support".into()),
         _ => return Err("mount type unknown: expected bind, volume, tmpfs or image".into()),
     };
     Ok(model::Mount { target: checked_target(&mount.target)?, read_only: mount.read_only, source })

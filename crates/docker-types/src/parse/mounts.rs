@@ -17,7 +17,7 @@ pub fn volume(value: &str, working_directory: &Path) -> Result<Mount, ValueError
         _ => return Err("expected [SOURCE:]TARGET[:OPTIONS]".into()),
     };
     let source = match source {
-        Some(path) if path.starts_with(['/', '.', '~']) => bind(working_directory, path, true)?,
+        Some(path) if path.starts_with(['/', '.', '~']) => bind(absolute(working_directory, path)?),
         name => volume_by_name(name)?,
     };
     let mut mount = Mount { target: checked_target(target)?, read_only: false, source };
@@ -37,11 +37,22 @@ pub(super) fn checked_target(target: &str) -> Result<String, ValueError> {
     Ok(target.into())
 }
 
-fn bind(working_directory: &Path, path: &str, create: bool) -> Result<MountSource, ValueError> {
-    let path = working_directory.join(path);
-    let path = path.to_str().ok_or("the path is not UTF-8")?.to_owned();
-    let (propagation, recursive) = (Propagation::Rprivate, Recursive::Enabled);
-    Ok(MountSource::Bind { path, create, propagation, recursive, relabel: None })
+/// Resolves a host path against the client's working directory, without reading the file system.
+pub fn absolute(working_directory: &Path, path: &str) -> Result<String, ValueError> {
+    if path.starts_with('/') {
+        return Ok(path.to_owned());
+    }
+    Ok(model::clean_container_path(working_directory.join(path).to_str().ok_or("the path is not UTF-8")?))
+}
+
+fn bind(path: String) -> MountSource {
+    MountSource::Bind {
+        path,
+        create: true,
+        propagation: Propagation::Rprivate,
+        recursive: Recursive::Enabled,
+        relabel: None,
+    }
 }
 
 pub(super) fn volume_by_name(name: Option<&str>) -> Result<MountSource, ValueError> {
@@ -97,7 +108,7 @@ pub fn tmpfs(value: &str) -> Result<Mount, ValueError> {
     Ok(Mount { target, read_only, source: MountSource::Tmpfs { size, mode, options: extra, long_syntax: false } })
 }
 
-fn octal(digits: &str) -> Result<u32, ValueError> {
+pub(super) fn octal(digits: &str) -> Result<u32, ValueError> {
     let mode = u32::from_str_radix(digits, 8).ok().filter(|mode| *mode <= 0o7777);
     mode.ok_or_else(|| format!("mode {digits:?} is not octal").into())
 }
@@ -117,127 +128,9 @@ pub fn volumes_from(value: &str) -> Result<Mount, ValueError> {
     Ok(Mount { target: String::new(), read_only, source })
 }
 
-/// The fields of a `--mount` value.
-#[derive(Debug, Default)]
-struct MountFields {
-    kind: String,
-    source: String,
-    target: String,
-    read_only: bool,
-    options: Vec<(String, String)>,
-}
-
-/// Parses a `--mount` value such as `type=bind,source=/host,target=/path,readonly`. Fields are comma-separated and
-/// quoted as in CSV.
+/// Parses a `--mount` value and converts it to the model.
 pub fn parse_mount(value: &str, working_directory: &Path) -> Result<Mount, ValueError> {
-    let mut fields = MountFields { kind: "volume".into(), ..MountFields::default() };
-    for field in model::csv::fields(value).map_err(|error| error.to_string())? {
-        let (key, value) = field.split_once('=').unwrap_or((&field, ""));
-        let has_value = field.contains('=');
-        match key.to_ascii_lowercase().as_str() {
-            "type" => fields.kind = value.to_ascii_lowercase(),
-            "source" | "src" => fields.source = value.into(),
-            "target" | "dst" | "destination" => fields.target = value.into(),
-            "readonly" | "ro" => fields.read_only = parse_bool(key, value, has_value)?,
-            // Validate and ignore this hint for Docker Desktop. On Linux, every mount is consistent.
-            "consistency" => match value {
-                "consistent" | "cached" | "delegated" | "default" => {}
-                _ => {
-                    return Err(format!(
-                        "invalid consistency {value:?}: expected consistent, cached, delegated or default"
-                    )
-                    .into());
-                }
-            },
-            "bind-nonrecursive" => {
-                let recursive = if parse_bool(key, value, has_value)? { "disabled" } else { "enabled" };
-                fields.options.push(("bind-recursive".into(), recursive.into()));
-            }
-            "volume-nocopy" => fields.options.push((key.into(), parse_bool(key, value, has_value)?.to_string())),
-            "bind-propagation" | "bind-recursive" | "volume-subpath" | "volume-label" | "volume-driver"
-            | "volume-opt" | "image-subpath" | "tmpfs-size" | "tmpfs-mode"
-                if has_value =>
-            {
-                fields.options.push((key.to_ascii_lowercase(), value.into()));
-            }
-            _ if !has_value => return Err(format!("invalid field {key:?} must be a key=value pair").into()),
-            _ => return Err(format!("unexpected key {key:?} in {field:?}").into()),
-        }
-    }
-    fields.mount(working_directory)
-}
-
-fn parse_bool(key: &str, value: &str, has_value: bool) -> Result<bool, ValueError> {
-    match value {
-        _ if !has_value => Ok(true),
-        "1" | "true" | "True" | "TRUE" | "t" | "T" => Ok(true),
-        "0" | "false" | "False" | "FALSE" | "f" | "F" => Ok(false),
-        _ => Err(format!("invalid value for {key}: {value:?}").into()),
-    }
-}
-
-impl MountFields {
-    fn mount(self, working_directory: &Path) -> Result<Mount, ValueError> {
-        let Self { kind, source, target, read_only, options } = self;
-        if let Some((key, _)) = options.iter().find(|(key, _)| !key.starts_with(&format!("{kind}-"))) {
-            return Err(format!(
-                "cannot mix '{}-*' options with mount type {kind:?}",
-                key.split('-').next().unwrap_or(key)
-            )
-            .into());
-        }
-        if target.is_empty() {
-            return Err("target is required".into());
-        }
-        let needs_source = matches!(kind.as_str(), "bind" | "image");
-        if needs_source && source.is_empty() {
-            return Err(format!("source is required for type={kind}").into());
-        }
-        let source = match kind.as_str() {
-            "bind" => bind_source(bind(working_directory, &source, false)?, &options)?,
-            "volume" => {
-                volume_source(volume_by_name(Some(source.as_str()).filter(|name| !name.is_empty()))?, &options)?
-            }
-            "tmpfs" if !source.is_empty() => return Err("source must not be set for type=tmpfs".into()),
-            "tmpfs" => tmpfs_source(&options)?,
-            "image" => image_source(source, &options),
-            "cluster" => return Err("cluster volumes require CSI plugins, which Orca does not support".into()),
-            "npipe" => return Err("named pipes are for Windows containers".into()),
-            _ => return Err(format!("invalid mount type {kind:?}: expected bind, volume, tmpfs or image").into()),
-        };
-        Ok(Mount { target: checked_target(&target)?, read_only, source })
-    }
-}
-
-fn bind_source(mut source: MountSource, options: &[(String, String)]) -> Result<MountSource, ValueError> {
-    if let MountSource::Bind { propagation: how, recursive, .. } = &mut source {
-        for (key, value) in options {
-            match key.as_str() {
-                "bind-propagation" => {
-                    *how =
-                        Propagation::from_name(value).ok_or_else(|| format!("invalid mount propagation {value:?}"))?;
-                }
-                _ => *recursive = Recursive::parse(value).map_err(|error| error.to_string())?,
-            }
-        }
-    }
-    Ok(source)
-}
-
-fn volume_source(mut source: MountSource, options: &[(String, String)]) -> Result<MountSource, ValueError> {
-    if let MountSource::Volume { no_copy, subpath, spec, .. } = &mut source {
-        for (key, value) in options {
-            let (name, text) = value.split_once('=').unwrap_or((value, ""));
-            match key.as_str() {
-                "volume-nocopy" => *no_copy = value == "true",
-                "volume-subpath" => *subpath = Some(value.clone()),
-                "volume-label" => drop(spec.labels.insert(name.into(), text.into())),
-                "volume-opt" => drop(spec.driver_opts.insert(name.into(), text.into())),
-                _ => check_driver(value)?,
-            }
-        }
-    }
-    Ok(source)
+    super::mount(super::mount_flag(value, working_directory)?)
 }
 
 /// Validates the driver name given to `--volume-driver`, `volume-driver=` or `volume create --driver`. Only `local` is
@@ -251,22 +144,6 @@ pub fn check_driver(name: &str) -> Result<(), ValueError> {
     ).into())
 }
 
-fn tmpfs_source(options: &[(String, String)]) -> Result<MountSource, ValueError> {
-    let (mut size, mut mode) = (None, None);
-    for (key, value) in options {
-        match key.as_str() {
-            "tmpfs-size" => size = Some(bytes(value)?),
-            _ => mode = Some(octal(value)?),
-        }
-    }
-    Ok(MountSource::Tmpfs { size, mode, options: Vec::new(), long_syntax: true })
-}
-
-fn image_source(image: String, options: &[(String, String)]) -> MountSource {
-    let subpath = options.iter().find(|(key, _)| key == "image-subpath").map(|(_, value)| value.clone());
-    MountSource::Image { image, id: None, subpath }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -277,7 +154,7 @@ mod tests {
         let bind = volume("./data:/data:ro,z,rslave,cached", here).unwrap();
         assert!(bind.read_only);
         let MountSource::Bind { path, propagation, relabel, .. } = bind.source else { panic!() };
-        assert_eq!((path.as_str(), propagation, relabel), ("/work/./data", Propagation::Rslave, Some(Relabel::Shared)));
+        assert_eq!((path.as_str(), propagation, relabel), ("/work/data", Propagation::Rslave, Some(Relabel::Shared)));
         assert!(matches!(volume("data:/data", here).unwrap().source, MountSource::Volume { name: Some(_), .. }));
         assert!(matches!(volume("/data", here).unwrap().source, MountSource::Volume { name: None, .. }));
         for bad in ["a:b", "a:/b:z:c", "a:/", "a:/b:zz", "-x:/b", "a:/b:rshared"] {

@@ -57,7 +57,25 @@ pub(super) fn container(task: &TaskSpec, warnings: &mut Vec<String>) -> Result<m
         resources: resources(&task.resources, warnings),
         restart: restart_policy(&task.restart_policy)?,
         log: log(task.log_driver.clone().unwrap_or_default())?,
-        ..model::ContainerSpec::default()
+        // Docker's services lack these settings.
+        domainname: None,
+        shm_size: None,
+        cgroup_parent: None,
+        runtime: None,
+        privileged: false,
+        devices: Vec::new(),
+        device_requests: Vec::new(),
+        device_cgroup_rules: Vec::new(),
+        exposed: Vec::new(),
+        post_start: Vec::new(),
+        pre_stop: Vec::new(),
+        annotations: Default::default(),
+        pid: Default::default(),
+        ipc: Default::default(),
+        uts: Default::default(),
+        userns: Default::default(),
+        cgroupns: Default::default(),
+        systemd: Default::default(),
     })
 }
 

@@ -74,6 +74,12 @@ fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, ValueError> {
     }
 }
 
+/// Splits `KEY[=VALUE]`. A bare key has an empty value.
+pub fn key_value(item: &str) -> (String, String) {
+    let (key, value) = item.split_once('=').unwrap_or((item, ""));
+    (key.to_owned(), value.to_owned())
+}
+
 /// Parses a size such as `512m`, `1.5g` or `1024` into bytes. As in Docker, the units are powers of 1,024.
 pub fn bytes(text: &str) -> Result<u64, ValueError> {
     model::size::parse(text.trim())

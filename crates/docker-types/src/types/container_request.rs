@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::map::string_or_list;
-use super::{Empty, EndpointSettings, HealthConfig, HostConfig, is_default};
+use super::{Empty, EndpointSettings, HealthConfig, HostConfig, OrderedMap, is_default};
 
 /// The settings of a new container, before they are merged with those of its image.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -52,7 +52,7 @@ pub struct ContainerCreate {
 #[serde(rename_all = "PascalCase", default)]
 pub struct NetworkingConfig {
     /// Endpoints by network name or ID.
-    pub endpoints_config: BTreeMap<String, EndpointSettings>,
+    pub endpoints_config: OrderedMap<EndpointSettings>,
 }
 
 /// The parts of a create request whose spelling the model does not keep. Stored in [`model::AttachConfig::verbatim`].

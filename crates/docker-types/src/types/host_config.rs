@@ -68,6 +68,9 @@ pub struct HostConfig {
     pub mounts: Vec<Mount>,
     #[serde(skip_serializing_if = "is_default")]
     pub init: bool,
+    /// An Orca extension: the value of `--systemd`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub systemd: String,
     pub masked_paths: Option<Vec<String>>,
     pub readonly_paths: Option<Vec<String>>,
 }

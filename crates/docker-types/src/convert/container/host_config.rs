@@ -56,6 +56,7 @@ pub fn host_config(container: &Container, spec: &ContainerSpec) -> HostConfig {
         resources: resources(spec),
         mounts: spec.mounts.iter().filter(|mount| needs_long_syntax(mount)).map(mount).collect(),
         init: spec.init,
+        systemd: String::new(),
         masked_paths: restricts_paths.then(|| strings(&model::MASKED_PATHS)),
         readonly_paths: restricts_paths.then(|| strings(&model::READ_ONLY_PATHS)),
     }

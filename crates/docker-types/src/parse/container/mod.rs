@@ -1,21 +1,22 @@
 //! Converts the requests that create, update and commit a container. Pure.
 
-mod host_config;
 mod network;
 mod resources;
+mod spec;
 #[cfg(test)]
 mod tests;
 
 use api::node::{CreateContainerRequest, UpdateContainerRequest};
-use model::{AttachConfig, ContainerSpec, RestartCondition};
+use model::{AttachConfig, RestartCondition};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::fields::{environment, healthcheck, non_zero};
+use super::fields::non_zero;
 use super::value_error::{ValueError, invalid};
-use super::values::grace_period;
 use crate::json::{InvalidField, from_value};
 use crate::types::{ContainerCreate, HostConfig, Resources, VerbatimContainer};
+
+pub use resources::restart as restart_policy;
 
 /// Reads the body of a create request, including the resources that are embedded in `HostConfig`.
 ///
@@ -46,7 +47,7 @@ pub fn container_create(
     let (attach, network) = (attach_config(&body)?, network::mode(&body, warnings)?);
     let ports = network::published(&body.host_config.port_bindings)?;
     let (auto_remove, publish_all) = (body.host_config.auto_remove, body.host_config.publish_all_ports);
-    let spec = spec(body, warnings)?;
+    let spec = spec::spec(body, warnings)?;
     if auto_remove && spec.restart.condition != RestartCondition::No {
         return Err("can't create 'AutoRemove' container with restart policy".into());
     }
@@ -57,40 +58,14 @@ pub fn container_create(
         auto_remove,
         publish_all,
         attach_config: Some(attach.into()),
-        ..CreateContainerRequest::default()
-    })
-}
-
-fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<ContainerSpec, ValueError> {
-    let has_shell = body.shell.is_some_and(|shell| !shell.is_empty());
-    warnings.extend(resources::discarded(&[("OnBuild", !body.on_build.is_empty()), ("Shell", has_shell)]));
-    let mounts = host_config::all_mounts(&body.host_config, body.volumes.keys())?;
-    host_config::check_volume_driver(&body.host_config.volume_driver, &mounts, warnings)?;
-    let (env, unset_env) = environment(&body.env)?;
-    Ok(ContainerSpec {
-        image: non_zero(body.image).ok_or("no image specified: set Image")?,
-        entrypoint: body.entrypoint.map(|args| if args == [""] { Vec::new() } else { args }),
-        command: body.cmd.and_then(non_zero),
-        env,
-        unset_env,
-        working_dir: non_zero(body.working_dir),
-        user: non_zero(body.user),
-        hostname: non_zero(body.hostname),
-        domainname: non_zero(body.domainname),
-        labels: body.labels,
-        tty: body.tty,
-        open_stdin: body.open_stdin,
-        stop_signal: non_zero(body.stop_signal),
-        stop_grace_period: body.stop_timeout.map(grace_period),
-        healthcheck: healthcheck(body.healthcheck)?,
-        exposed: network::exposed(body.exposed_ports.keys())?,
-        mounts,
-        ..host_config::spec(body.host_config, warnings)?
+        name: None,
+        secrets: Vec::new(),
+        configs: Vec::new(),
     })
 }
 
 fn attach_config(body: &ContainerCreate) -> Result<AttachConfig, ValueError> {
-    let endpoints = body.networking_config.endpoints_config.iter();
+    let endpoints = body.networking_config.endpoints_config.0.iter();
     let verbatim = VerbatimContainer {
         host_config: body.host_config.clone(),
         env_names: body.env.iter().filter_map(|entry| entry.split('=').next()).map(str::to_owned).collect(),

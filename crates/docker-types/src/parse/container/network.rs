@@ -23,7 +23,7 @@ pub fn mode(body: &ContainerCreate, warnings: &mut Vec<String>) -> Result<Networ
     }
     let primary = name(&body.host_config.network_mode);
     let bare = AttachmentSpec { network: primary.into(), ..AttachmentSpec::default() };
-    let endpoints = body.networking_config.endpoints_config.iter();
+    let endpoints = body.networking_config.endpoints_config.0.iter();
     let specs = endpoints.map(|(network, settings)| endpoint(name(network), settings.clone(), warnings));
     let mut specs = specs.collect::<Result<Vec<_>, _>>()?;
     if specs.is_empty() {

@@ -79,6 +79,10 @@ pub fn device_request(request: DeviceRequest, warnings: &mut Vec<String>) -> mod
     }
 }
 
+/// Converts the restart policy of a container.
+///
+/// # Errors
+/// Fails if the name is unknown, or has a retry count that only `on-failure` can have.
 pub fn restart(policy: &RestartPolicy) -> Result<model::RestartPolicy, ValueError> {
     let condition = match policy.name.as_str() {
         "" => return Ok(model::RestartPolicy::default()),

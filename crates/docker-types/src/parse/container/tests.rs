@@ -1,6 +1,8 @@
 use api::node::{Container, Image};
 use model::NetworkMode;
 
+use model::ContainerSpec;
+
 use super::*;
 use crate::convert::container_inspect;
 

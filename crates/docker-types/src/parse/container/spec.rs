@@ -1,4 +1,4 @@
-//! Converts the `HostConfig` of a new container. Pure.
+//! Converts the settings of a new container, except for its networks and ports. Pure.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,22 +6,49 @@ use std::path::Path;
 use model::{ContainerSpec, LogDriver, Mount, MountSource, Reservations, SecurityOptions, clean_container_path};
 use serde::de::IgnoredAny;
 
+use super::network;
 use super::resources::{self, device, device_request};
-use crate::parse::fields::{non_zero, optional, ulimits};
+use crate::parse::fields::{environment, healthcheck, non_zero, optional, ulimits};
 use crate::parse::value_error::{ValueError, invalid};
-use crate::parse::{extra_host, mount, mounts};
-use crate::types::{HostConfig, LogConfig};
+use crate::parse::{extra_host, grace_period, mount, mounts};
+use crate::types::{ContainerCreate, HostConfig, LogConfig};
 
-/// Returns a spec with the settings of `host`, except for mounts, networks and ports.
-pub fn spec(host: HostConfig, warnings: &mut Vec<String>) -> Result<ContainerSpec, ValueError> {
+/// Converts a request to a spec. Every field is listed, so that a new one cannot be forgotten.
+pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<ContainerSpec, ValueError> {
+    let host = body.host_config;
+    let has_shell = body.shell.is_some_and(|shell| !shell.is_empty());
+    warnings.extend(resources::discarded(&[("OnBuild", !body.on_build.is_empty()), ("Shell", has_shell)]));
     check_supported(&host)?;
+
+    let mounts = all_mounts(&host, body.volumes.keys())?;
+    check_volume_driver(&host.volume_driver, &mounts, warnings)?;
+    let (env, unset_env) = environment(&body.env)?;
+
     // Docker ignores Podman's modes, such as `keep-id`.
     let userns = optional("user namespace mode", &host.userns_mode);
     warnings.extend(resources::discarded(&[("Cgroup", !host.cgroup.is_empty()), ("UsernsMode", userns.is_err())]));
     let (security, given) = (security(&host, warnings)?, host.resources);
     let reservations = Reservations { memory: given.memory_reservation, ..Reservations::default() };
     let extra_hosts = host.extra_hosts.iter().flatten().map(|entry| extra_host(entry));
+
     Ok(ContainerSpec {
+        image: non_zero(body.image).ok_or("invalid reference format: no image specified")?,
+        entrypoint: body.entrypoint.map(|args| if args == [""] { Vec::new() } else { args }),
+        command: body.cmd.and_then(non_zero),
+        env,
+        unset_env,
+        working_dir: non_zero(body.working_dir),
+        user: non_zero(body.user),
+        hostname: non_zero(body.hostname),
+        domainname: non_zero(body.domainname),
+        labels: body.labels,
+        tty: body.tty,
+        open_stdin: body.open_stdin,
+        stop_signal: non_zero(body.stop_signal),
+        stop_grace_period: body.stop_timeout.map(grace_period),
+        healthcheck: healthcheck(body.healthcheck)?,
+        exposed: network::exposed(body.exposed_ports.keys())?,
+        mounts,
         group_add: host.group_add.unwrap_or_default(),
         annotations: host.annotations,
         read_only: host.readonly_rootfs,
@@ -51,7 +78,11 @@ pub fn spec(host: HostConfig, warnings: &mut Vec<String>) -> Result<ContainerSpe
         restart: resources::restart(&host.restart_policy)?,
         log: log(host.log_config)?,
         init: host.init,
-        ..ContainerSpec::default()
+        systemd: optional("systemd mode", &host.systemd)?.unwrap_or_default(),
+        secrets: Vec::new(),
+        configs: Vec::new(),
+        post_start: Vec::new(),
+        pre_stop: Vec::new(),
     })
 }
 
@@ -66,7 +97,7 @@ fn check_supported(host: &HostConfig) -> Result<(), ValueError> {
 }
 
 /// Rejects a volume plugin if the request has volumes, whose data would be stored in the wrong place.
-pub fn check_volume_driver(driver: &str, all: &[Mount], warnings: &mut Vec<String>) -> Result<(), ValueError> {
+fn check_volume_driver(driver: &str, all: &[Mount], warnings: &mut Vec<String>) -> Result<(), ValueError> {
     let Err(error) = mounts::check_driver(driver) else { return Ok(()) };
     if all.iter().any(|mount| matches!(mount.source, MountSource::Volume { .. })) {
         return Err(error);
@@ -115,7 +146,7 @@ fn security(host: &HostConfig, warnings: &mut Vec<String>) -> Result<SecurityOpt
 }
 
 /// Returns the mounts of `host`, and an anonymous volume for each of `volumes` at which nothing else is mounted.
-pub fn all_mounts<'a>(host: &HostConfig, volumes: impl Iterator<Item = &'a String>) -> Result<Vec<Mount>, ValueError> {
+fn all_mounts<'a>(host: &HostConfig, volumes: impl Iterator<Item = &'a String>) -> Result<Vec<Mount>, ValueError> {
     let binds =
         host.binds.iter().flatten().map(|text| bind(text).map_err(invalid(&format!("volume specification: '{text}'"))));
     let tmpfs = host.tmpfs.0.iter().map(|(target, options)| mounts::tmpfs(&format!("{target}:{options}")));

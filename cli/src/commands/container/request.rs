@@ -1,0 +1,301 @@
+//! Fills Docker's create request from the flags of `run` and `create`, as Docker's CLI does. The converter of the
+//! Engine API then gives the request its meaning.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use api::node::CreateContainerRequest;
+use docker_types::parse;
+use docker_types::types::{
+    ContainerCreate, Empty, HealthConfig, HostConfig, LogConfig, PortBinding, PortMap, Resources, Ulimit,
+};
+
+use super::create::CreateArgs;
+use crate::error::{Error, Result};
+use crate::opts::flags::{self, DeviceFlag, list};
+use crate::opts::{invalid, mounts};
+
+impl CreateArgs {
+    /// Builds the create request, and prints its warnings. Set `detached` if the client will not attach.
+    pub fn request(mut self, detached: bool) -> Result<CreateContainerRequest> {
+        let name = self.name.take();
+        let mut warnings = Vec::new();
+        let request = parse::container_create(self.body(detached)?, &mut warnings)?;
+
+        warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
+        Ok(CreateContainerRequest { name, ..request })
+    }
+
+    fn body(self, detached: bool) -> Result<ContainerCreate> {
+        let attach = self.streams.attach_config(self.interactive, detached);
+        let (network_mode, networking_config) =
+            self.networks.config().map_err(invalid("--network", &self.networks.network.join(" ")))?;
+
+        let port_bindings = port_bindings(&self.publish)?;
+        let mut exposed = Vec::from_iter(port_bindings.0.keys().cloned());
+        for value in &self.expose {
+            exposed.extend(flags::exposed(value).map_err(invalid("--expose", value))?);
+        }
+
+        Ok(ContainerCreate {
+            image: self.image_and_command.first().cloned().unwrap_or_default(),
+            cmd: list(self.image_and_command.iter().skip(1).cloned().collect()),
+            entrypoint: self.entrypoint.clone().map(|program| vec![program]),
+            env: self.environment()?,
+            hostname: self.hostname.clone().unwrap_or_default(),
+            domainname: self.domainname.clone().unwrap_or_default(),
+            user: self.user.clone().unwrap_or_default(),
+            working_dir: self.workdir.clone().unwrap_or_default(),
+            labels: flags::all_labels(&self.label_file, &self.label)?,
+            attach_stdin: attach.stdin,
+            attach_stdout: attach.stdout,
+            attach_stderr: attach.stderr,
+            tty: self.tty,
+            open_stdin: self.interactive,
+            stdin_once: self.interactive && attach.stdin,
+            exposed_ports: set(exposed),
+            volumes: set(self.volume.iter().filter(|value| is_anonymous(value)).cloned()),
+            healthcheck: self.healthcheck(),
+            stop_signal: self.stop_signal.clone().unwrap_or_default(),
+            stop_timeout: self.stop_timeout,
+            networking_config,
+            host_config: HostConfig {
+                network_mode,
+                port_bindings,
+                container_id_file: attach.id_file,
+                ..self.host_config()?
+            },
+            ..ContainerCreate::default()
+        })
+    }
+
+    fn host_config(self) -> Result<HostConfig> {
+        let cwd = std::env::current_dir().map_err(|source| Error::File { action: "find", path: ".".into(), source })?;
+        let mounts = self.mount.iter().map(|value| parse::mount_flag(value, &cwd).map_err(invalid("--mount", value)));
+        let tmpfs = self.tmpfs.iter().map(|value| value.split_once(':').unwrap_or((value, "")));
+        let log_config = self.log_config()?;
+
+        let ulimit = |(name, limit): (String, model::Ulimit)| Ulimit { name, soft: limit.soft, hard: limit.hard };
+        let mut resources = Resources {
+            ulimits: Some(self.ulimit.into_iter().map(ulimit).collect()),
+            device_requests: Some(self.gpus),
+            ..self.limits.resources()
+        };
+        for device in self.device {
+            match device {
+                DeviceFlag::Path(device) => resources.devices.get_or_insert_default().push(device),
+                DeviceFlag::Request(request) => resources.device_requests.get_or_insert_default().push(request),
+            }
+        }
+
+        self.isolation.apply(HostConfig {
+            binds: list(binds(&self.volume, &cwd)?),
+            mounts: mounts.collect::<Result<_>>()?,
+            tmpfs: tmpfs.map(|(target, options)| (target.to_owned(), options.to_owned())).collect(),
+            volumes_from: list(self.volumes_from),
+            volume_driver: self.volume_driver.unwrap_or_default(),
+            log_config,
+            restart_policy: self.restart.unwrap_or_default(),
+            auto_remove: self.rm,
+            annotations: flags::labels(&self.annotation),
+            cap_add: list(capabilities(&self.cap_add)),
+            cap_drop: list(capabilities(&self.cap_drop)),
+            dns: list(self.dns),
+            dns_options: Some(self.dns_option),
+            dns_search: Some(self.dns_search),
+            extra_hosts: list(self.add_host.iter().map(|entry| host_entry(entry)).collect()),
+            group_add: list(self.group_add),
+            links: list(self.link),
+            oom_score_adj: self.oom_score_adj.unwrap_or_default(),
+            privileged: self.privileged,
+            publish_all_ports: self.publish_all,
+            readonly_rootfs: self.read_only,
+            shm_size: self.shm_size.unwrap_or_default(),
+            sysctls: flags::labels(&self.sysctl),
+            init: self.init,
+            resources,
+            ..HostConfig::default()
+        })
+    }
+
+    /// Returns the entries of `--env-file` and `--env`. A name that has no value here is dropped from a file, but kept
+    /// from a flag, where it unsets the variable.
+    fn environment(&self) -> Result<Vec<String>> {
+        let resolve = |entry: &String| match entry.contains('=') {
+            true => Some(entry.clone()),
+            false => std::env::var(entry).ok().map(|value| format!("{entry}={value}")),
+        };
+
+        let given = self.env.iter().map(|entry| resolve(entry).unwrap_or_else(|| entry.clone()));
+        Ok(flags::env_files(&self.env_file)?.iter().filter_map(resolve).chain(given).collect())
+    }
+
+    fn healthcheck(&self) -> HealthConfig {
+        let nanos = |duration: Option<Duration>| duration.map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
+        HealthConfig {
+            test: match self.health_cmd.as_deref() {
+                _ if self.no_healthcheck => vec!["NONE".into()],
+                None | Some("") => Vec::new(),
+                Some(command) => vec!["CMD-SHELL".into(), command.into()],
+            },
+            interval: nanos(self.health_interval),
+            timeout: nanos(self.health_timeout),
+            start_period: nanos(self.health_start_period),
+            start_interval: nanos(self.health_start_interval),
+            retries: self.health_retries,
+        }
+    }
+
+    fn log_config(&self) -> Result<LogConfig> {
+        let kind = self.log_driver.clone().unwrap_or_default();
+        if kind == "none" && !self.log_opt.is_empty() {
+            return Err(invalid("--log-opt", &self.log_opt.join(" "))("the logging driver none has no options".into()));
+        }
+        Ok(LogConfig { kind, config: flags::labels(&self.log_opt) })
+    }
+}
+
+fn set(keys: impl IntoIterator<Item = String>) -> BTreeMap<String, Empty> {
+    keys.into_iter().map(|key| (key, Empty {})).collect()
+}
+
+fn is_anonymous(volume: &str) -> bool {
+    volume.starts_with('/') && !volume.contains(':')
+}
+
+/// Returns the values of `--volume` that have a source, once each, with relative paths resolved against `cwd`.
+fn binds(volumes: &[String], cwd: &Path) -> Result<Vec<String>> {
+    let resolve = |value: &String| match value.split_once(':').filter(|_| value.starts_with('.')) {
+        Some((path, rest)) => {
+            Ok(format!("{}:{rest}", mounts::absolute(cwd, path).map_err(invalid("--volume", value))?))
+        }
+        None => Ok(value.clone()),
+    };
+
+    let mut seen = BTreeSet::new();
+    volumes.iter().filter(|value| !is_anonymous(value) && seen.insert(*value)).map(resolve).collect()
+}
+
+fn port_bindings(values: &[String]) -> Result<PortMap> {
+    let mut bindings = PortMap::default();
+    for port in flags::all_ports(values)? {
+        let range = port.choose_from.map(|range| format!("{}-{}", range.first, range.last));
+        let binding = PortBinding {
+            host_ip: port.host_ip.map(|address| address.to_string()).unwrap_or_default(),
+            host_port: port.published.map(|number| number.to_string()).or(range).unwrap_or_default(),
+        };
+        let key = format!("{}/{}", port.target, port.protocol);
+        bindings.0.entry(key).or_default().get_or_insert_default().push(binding);
+    }
+    Ok(bindings)
+}
+
+/// Returns the names sorted, and in the form `CAP_NAME`.
+fn capabilities(names: &[String]) -> Vec<String> {
+    let full = |name: String| if name == "ALL" || name.starts_with("CAP_") { name } else { format!("CAP_{name}") };
+    BTreeSet::from_iter(names.iter().map(|name| full(name.to_ascii_uppercase()))).into_iter().collect()
+}
+
+/// Writes an `--add-host` value as `HOST:ADDRESS`, without brackets.
+fn host_entry(value: &str) -> String {
+    value.replacen('=', ":", 1).replace(['[', ']'], "")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use model::{AttachmentSpec, ContainerSpec, NetworkMode};
+
+    use super::*;
+
+    #[derive(Parser)]
+    #[command(disable_help_flag = true)]
+    struct TestCli {
+        #[command(flatten)]
+        args: CreateArgs,
+    }
+
+    fn request(flags: &str) -> Result<CreateContainerRequest> {
+        let words = ["create"].into_iter().chain(flags.split_whitespace()).chain(["busybox"]);
+        TestCli::try_parse_from(words).unwrap().args.request(false)
+    }
+
+    fn spec(flags: &str) -> ContainerSpec {
+        request(flags).unwrap().spec.unwrap().try_into().unwrap()
+    }
+
+    fn network(flags: &str) -> NetworkMode {
+        request(flags).unwrap().network.unwrap().try_into().unwrap()
+    }
+
+    #[test]
+    fn empty_value_is_the_same_as_no_flag() {
+        for flag in "user hostname workdir stop-signal log-driver mac-address cidfile ip health-cmd".split(' ') {
+            assert_eq!(request(&format!("--{flag}=")).unwrap(), request("").unwrap(), "{flag}");
+        }
+    }
+
+    #[test]
+    fn repeated_flags_are_merged() {
+        for (given, same) in [
+            ("-v data:/a -v data:/a", "-v data:/a"),
+            ("-v /a -v data:/a", "-v data:/a"),
+            ("-v /a --tmpfs /a --tmpfs /a", "--tmpfs /a"),
+            ("-e NOBODYS=x -e NOBODYS", "-e NOBODYS"),
+            ("--cpus 1/2", "--cpus 0.5"),
+        ] {
+            assert_eq!(spec(given), spec(same), "{given}");
+        }
+    }
+
+    #[test]
+    fn networks_keep_their_order_and_options() {
+        let options = "ip=10.7.0.9,alias=a,alias=b,mac-address=02:42:00:00:00:09,gw-priority=1,\
+            driver-opt=com.docker.network.endpoint.ifname=lan,link-local-ip=169.254.7.8";
+        let flags =
+            format!("--net c --net b --net a --net name=front,{options} --net-alias db --link /cache:/web/store");
+
+        let named = |network: &str| AttachmentSpec { network: network.into(), ..AttachmentSpec::default() };
+        let front = AttachmentSpec {
+            aliases: vec!["a".into(), "b".into()],
+            ipv4_address: Some("10.7.0.9".parse().unwrap()),
+            mac_address: Some("02:42:00:00:00:09".parse().unwrap()),
+            interface_name: Some("lan".into()),
+            link_local: vec!["169.254.7.8".parse().unwrap()],
+            gateway_priority: 1,
+            ..named("front")
+        };
+        let first = AttachmentSpec {
+            aliases: vec!["db".into()],
+            links: [("store".into(), "cache".into())].into(),
+            ..named("c")
+        };
+        assert_eq!(network(&flags).attachments(), [front, first, named("b"), named("a")]);
+        assert_eq!(network("").attachments(), [named("bridge")]);
+        assert_eq!(network("--net none"), NetworkMode::None);
+    }
+
+    #[test]
+    fn invalid_flags_are_rejected() {
+        for (flags, expected) in [
+            ("--net a --net host", "cannot be combined"),
+            ("--net a --net container:web", "cannot be combined"),
+            ("--net a --net a", "twice"),
+            ("--net host --net-alias a", "user-defined networks"),
+            ("--net container:", "expected container:"),
+            ("--net name=a,ip=10.7.0.9 --ip 10.7.0.9", "ip is specified twice"),
+            ("--net ip=10.7.0.9", "missing network name"),
+            ("--net name=a,colour=red", "colour"),
+            ("--net name=a,ip=::1", "IPv4 address"),
+            ("--net name=a,link-local-ip=10.0.0.1", "not link-local"),
+            ("--net name=a,mac-address=ff:ff:ff:ff:ff:ff", "invalid MAC address"),
+            ("--link :x", "expected CONTAINER"),
+            ("--memory-swappiness 101", "0-100"),
+            ("-v one:/a -v two:/a", "Duplicate mount point"),
+        ] {
+            let error = request(flags).unwrap_err().to_string();
+            assert!(error.contains(expected), "{flags}: {error}");
+        }
+    }
+}
