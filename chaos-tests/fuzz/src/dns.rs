@@ -28,7 +28,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     Tables { zones: [(network, zone)].into(), clients: [(CONTAINER, client)].into() }
 });
 
-/// Handles `data` as a DNS query over UDP and TCP, and checks each response with an independent parser.
+/// Handles `data` as a DNS query over UDP and TCP, and checks that each response is well-formed and fits.
 pub fn run(data: &[u8]) {
     for (transport, limit) in [(Transport::Udp, MAX_DATAGRAM), (Transport::Tcp, usize::from(u16::MAX))] {
         let Reply::Send(bytes) = reply(&TABLES, CONTAINER, data, transport, data.len()) else { continue };

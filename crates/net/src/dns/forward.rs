@@ -7,12 +7,14 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::time::Duration;
 
+use hickory_proto::op::{Header, MessageType, Query, ResponseCode};
+use hickory_proto::serialize::binary::BinDecodable;
 use rustix::net::netdevice::name_to_index;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
 use tokio::time::timeout;
 
-use super::message::Rcode;
+use super::message::HEADER_LEN;
 use super::reply::Transport;
 use super::upstream_socket::SocketOpener;
 use crate::resolve::Upstream;
@@ -73,8 +75,8 @@ fn with_zone(mut server: SocketAddr, zone: Option<&str>, socket: &OwnedFd) -> io
 
 /// Returns whether the response code is SERVFAIL or REFUSED.
 fn is_failure(response: &[u8]) -> bool {
-    let code = response.get(3).map(|flags| u16::from(flags & 0x0f));
-    [Rcode::ServFail, Rcode::Refused].iter().any(|failure| code == Some(*failure as u16))
+    Header::from_bytes(response)
+        .is_ok_and(|header| matches!(header.response_code, ResponseCode::ServFail | ResponseCode::Refused))
 }
 
 async fn query_udp(socket: OwnedFd, server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
@@ -109,27 +111,14 @@ async fn query_tcp(socket: OwnedFd, server: SocketAddr, query: &[u8]) -> io::Res
 /// Returns whether `response` has the ID of `query` and repeats its question section. A response without a question
 /// section also matches, because some error responses omit it.
 fn is_response_to(response: &[u8], query: &[u8]) -> bool {
-    let (Some(a), Some(q)) = (response.get(..12), query.get(..12)) else { return false };
-    if a[..ID_LEN] != q[..ID_LEN] || a[2] & 0x80 == 0 {
+    let Ok(header) = Header::from_bytes(response) else { return false };
+    if !query.starts_with(&header.id.to_be_bytes()) || header.message_type != MessageType::Response {
         return false;
     }
-    let same = |(a, q): (&u8, &u8)| a.eq_ignore_ascii_case(q);
-    a[4..6] == [0, 0]
-        || question_section(response)
-            .zip(question_section(query))
-            .is_some_and(|(a, q)| a.len() == q.len() && a.iter().zip(q).all(same))
-}
 
-/// Returns the bytes of the first question in a DNS message: name, type and class.
-fn question_section(message: &[u8]) -> Option<&[u8]> {
-    let mut at = 12;
-    loop {
-        match *message.get(at)? {
-            0 => return message.get(12..at + 5),
-            length if length < 64 => at += 1 + usize::from(length),
-            _ => return None,
-        }
-    }
+    // Names are compared without regard to case.
+    let question = |message: &[u8]| Query::from_bytes(message.get(HEADER_LEN..)?).ok();
+    header.counts.queries == 0 || question(response).is_some_and(|repeated| Some(repeated) == question(query))
 }
 
 #[cfg(test)]
@@ -137,13 +126,13 @@ mod tests {
     use super::*;
 
     /// Starts a DNS server that responds to one query with `code`, followed by `padding` zero bytes.
-    fn server(code: Rcode, padding: usize) -> Upstream {
+    fn server(code: ResponseCode, padding: usize) -> Upstream {
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
         std::thread::spawn(move || {
             let mut message = [0; 512];
             let (length, from) = socket.recv_from(&mut message).unwrap();
-            (message[2], message[3]) = (0x81, code as u8);
+            (message[2], message[3]) = (0x81, code.low());
             socket.send_to(&[&message[..length], &vec![0; padding]].concat(), from).unwrap();
         });
         Upstream { address, zone: None, from_host: true }
@@ -157,22 +146,25 @@ mod tests {
         let forward = |servers: &[Upstream]| {
             runtime.block_on(query_upstream(&opener, Path::new("/"), servers, query, Transport::Udp))
         };
-        let response_code = |codes: &[Rcode]| {
+        let response_code = |codes: &[ResponseCode]| {
             let servers: Vec<Upstream> = codes.iter().map(|code| server(*code, 0)).collect();
             forward(&servers).map(|response| response[3])
         };
-        assert_eq!(response_code(&[Rcode::Refused, Rcode::ServFail, Rcode::NoError]), Some(Rcode::NoError as u8));
         assert_eq!(
-            response_code(&[Rcode::NxDomain, Rcode::NoError]),
-            Some(Rcode::NxDomain as u8),
+            response_code(&[ResponseCode::Refused, ResponseCode::ServFail, ResponseCode::NoError]),
+            Some(ResponseCode::NoError.low())
+        );
+        assert_eq!(
+            response_code(&[ResponseCode::NXDomain, ResponseCode::NoError]),
+            Some(ResponseCode::NXDomain.low()),
             "NXDOMAIN is a final response"
         );
         assert_eq!(
-            response_code(&[Rcode::ServFail, Rcode::Refused]),
-            Some(Rcode::Refused as u8),
+            response_code(&[ResponseCode::ServFail, ResponseCode::Refused]),
+            Some(ResponseCode::Refused.low()),
             "the last response is returned if all servers fail"
         );
-        let long = forward(&[server(Rcode::NoError, 9_000)]);
+        let long = forward(&[server(ResponseCode::NoError, 9_000)]);
         assert_eq!(long.unwrap().len(), query.len() + 9_000);
     }
 }

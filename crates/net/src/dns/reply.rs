@@ -1,8 +1,10 @@
 //! Turns a DNS query into an encoded response, or into the decision to forward it.
 
+use hickory_proto::op::ResponseCode;
+use hickory_proto::rr::RecordType;
 use model::ContainerId;
 
-use super::message::{self, Rcode, Record, error_response};
+use super::message::{self, Answer, error_response};
 use crate::resolve::{LookupResult, QueryType, Tables, lookup};
 
 /// The action to take for a DNS query.
@@ -30,25 +32,25 @@ pub enum Transport {
 pub fn reply(tables: &Tables, client: ContainerId, bytes: &[u8], transport: Transport, rotation: usize) -> Reply {
     let question = match message::read(bytes) {
         Ok(question) => question,
-        Err(Some(code)) => return Reply::Send(error_response(bytes, code)),
+        Err(Some(response)) => return Reply::Send(response),
         Err(None) => return Reply::Ignore,
     };
-    let kind = match question.kind {
-        message::A => QueryType::A,
-        message::AAAA => QueryType::Aaaa,
-        message::PTR => QueryType::Ptr,
-        message::SRV => QueryType::Srv,
-        message::MX => QueryType::Mx,
-        message::ANY => QueryType::Any,
+    let kind = match question.query.query_type {
+        RecordType::A => QueryType::A,
+        RecordType::AAAA => QueryType::Aaaa,
+        RecordType::PTR => QueryType::Ptr,
+        RecordType::SRV => QueryType::Srv,
+        RecordType::MX => QueryType::Mx,
+        RecordType::ANY => QueryType::Any,
         _ => QueryType::Other,
     };
-    let (code, records) = match lookup(tables, client, &question.name, kind, rotation) {
+    let (code, records) = match lookup(tables, client, &question.name(), kind, rotation) {
         LookupResult::Forward => return Reply::Forward,
-        LookupResult::Refused => return Reply::Send(error_response(bytes, Rcode::Refused)),
-        LookupResult::NxDomain => (Rcode::NxDomain, Vec::new()),
-        LookupResult::Addresses(list) => (Rcode::NoError, list.into_iter().map(Record::Address).collect()),
-        LookupResult::SrvTargets(list) => (Rcode::NoError, list.into_iter().map(Record::Service).collect()),
-        LookupResult::Name(name) => (Rcode::NoError, vec![Record::Name(name)]),
+        LookupResult::Refused => return Reply::Send(error_response(&question.header, ResponseCode::Refused)),
+        LookupResult::NxDomain => (ResponseCode::NXDomain, Vec::new()),
+        LookupResult::Addresses(list) => (ResponseCode::NoError, list.into_iter().map(Answer::Address).collect()),
+        LookupResult::SrvTargets(list) => (ResponseCode::NoError, list.into_iter().map(Answer::Service).collect()),
+        LookupResult::Name(name) => (ResponseCode::NoError, vec![Answer::Name(name)]),
     };
     Reply::Send(question.respond(code, &records, transport == Transport::Tcp))
 }
@@ -58,8 +60,8 @@ mod tests {
     use std::collections::BTreeSet;
     use std::net::IpAddr;
 
-    use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-    use hickory_proto::rr::{Name, RData, RecordType};
+    use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
+    use hickory_proto::rr::{Name, RData};
     use model::NetworkId;
     use proptest::prelude::*;
 
@@ -97,7 +99,7 @@ mod tests {
         encode_query(name, RecordType::A, edns.map(|size| (size, 0)))
     }
 
-    /// Resolves a query and parses the response with hickory, an independent DNS implementation.
+    /// Resolves a query and parses the response.
     fn parsed_response(bytes: &[u8], addresses: u8, transport: Transport) -> Message {
         match reply(&tables(addresses), ME, bytes, transport, 0) {
             Reply::Send(bytes) => Message::from_vec(&bytes).unwrap(),

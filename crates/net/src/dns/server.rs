@@ -181,7 +181,8 @@ impl ContainerDns {
 mod tests {
     use std::net::SocketAddr;
 
-    use super::super::message::Rcode;
+    use hickory_proto::op::ResponseCode;
+
     use super::*;
     use crate::resolve::Tables;
 
@@ -230,7 +231,7 @@ mod tests {
         message[2] |= 0x80;
         upstream.send_to(&message[..length], from).await.unwrap();
         victim.recv(&mut message).await.unwrap();
-        assert_eq!(message[3] & 0x0f, Rcode::NoError as u8);
+        assert_eq!(message[3] & 0x0f, ResponseCode::NoError.low());
 
         let mut held = Vec::new();
         for _ in 0..RESERVED_CONNECTIONS {
