@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{Edits, yaml};
+use super::Edits;
 
 /// The maximum number of devices in a CDI file, and of edits of each kind (such as mounts) for a container. Real
 /// hardware stays far below this limit.
@@ -13,11 +13,14 @@ const CLASS_ANNOTATION: &str = "org.mobyproject.buildkit.device.class";
 /// The reason why a CDI file could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
-    /// The file is not valid JSON, or its JSON or YAML content does not match the CDI schema.
+    /// The file is not valid JSON, or does not match the CDI schema.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
+    /// The YAML content does not match the CDI schema.
     #[error(transparent)]
-    Yaml(#[from] yaml::YamlError),
+    Yaml(#[from] yaml_serde::Error),
+    #[error("not valid YAML, or has anchors, aliases or tags, which are not supported: {0}")]
+    YamlSyntax(yaml_serde::Error),
     #[error("unsupported cdiVersion {0:?}: expected 0.3 to 1.1")]
     Version(String),
     #[error("too many devices: found {0}, the maximum is {MAX_ENTRIES}")]
@@ -87,6 +90,15 @@ fn name<'de, D: serde::Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     }
 }
 
+/// Deserializes permission bits. Go's YAML library reads `0640` as an octal number, but in YAML 1.2 it is a string.
+fn file_mode<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u32>, D::Error> {
+    let value = serde_json::Value::deserialize(from)?;
+    match value.as_str().and_then(|text| text.strip_prefix('0')) {
+        Some(digits) => u32::from_str_radix(digits, 8).map(Some).map_err(serde::de::Error::custom),
+        None => serde_json::from_value(value).map_err(serde::de::Error::custom),
+    }
+}
+
 /// The changes that a CDI specification makes to a container.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -117,6 +129,7 @@ pub struct DeviceNode {
     /// The minor device number.
     pub minor: Option<i64>,
     /// The permission bits of the device node.
+    #[serde(deserialize_with = "file_mode")]
     pub file_mode: Option<u32>,
     /// The cgroup permissions: any combination of `r`, `w` and `m`.
     pub permissions: Option<String>,
@@ -181,11 +194,12 @@ impl Document {
     /// # Errors
     /// Fails if the file is malformed, has an unsupported version, or has too many devices.
     pub fn parse(path: &str, text: &str) -> Result<Self, ParseError> {
-        let value = match path.ends_with(".json") {
-            true => serde_json::from_str(text)?,
-            false => yaml::parse(text)?,
+        let document: Self = if path.ends_with(".json") {
+            serde_json::from_value(serde_json::from_str(text)?)?
+        } else {
+            parse_yaml(text)?
         };
-        let document: Self = serde_json::from_value(value)?;
+
         match document.cdi_version.split_once('.') {
             Some(("0" | "1", _)) => {}
             _ => return Err(ParseError::Version(document.cdi_version)),
@@ -195,6 +209,20 @@ impl Document {
         }
         Ok(document)
     }
+}
+
+/// Parses the first YAML document in `text`. Rejects anchors, aliases and tags, which vendor tools do not generate.
+fn parse_yaml(text: &str) -> Result<Document, ParseError> {
+    fn first_document(text: &str) -> yaml_serde::Deserializer<'_> {
+        yaml_serde::Deserializer::from_str(text).next().unwrap_or_else(|| yaml_serde::Deserializer::from_str(""))
+    }
+
+    // The library cannot disable aliases, and does not limit the size that they expand to. YAML allows `@` in scalars
+    // and comments but not at the start of a token, so this copy parses only if it has no anchor, alias or tag.
+    let masked = text.replace(['&', '*', '!'], "@");
+    yaml_serde::Value::deserialize(first_document(&masked)).map_err(ParseError::YamlSyntax)?;
+
+    Ok(Document::deserialize(first_document(text))?)
 }
 
 impl ContainerEdits {

@@ -2,12 +2,11 @@
 //!
 //! See <https://github.com/cncf-tags/container-device-interface/blob/main/SPEC.md>.
 //!
-//! - [`Document`]: one specification file, in JSON or YAML ([`yaml`])
+//! - [`Document`]: one specification file, in JSON or YAML
 //! - [`Registry`]: all specification files on a node
 //! - [`Edits`]: the container changes that device requests resolve to
 
 mod document;
-mod yaml;
 
 use std::collections::BTreeMap;
 

@@ -119,3 +119,32 @@ fn invalid_cdi_files_report_the_reason() {
         assert!(Document::parse("x.json", text).is_err(), "{text}");
     }
 }
+
+#[test]
+fn yaml_file_modes_may_be_octal_or_hexadecimal() {
+    for mode in ["432", "0660", "0o660", "0x1b0"] {
+        let text = GPU.replace("permissions: rw", &format!("fileMode: {mode}"));
+        let edits = registry(&[(0, "/a.yaml", &text)]).edits(&[gpu(0, &["1"])]).unwrap();
+
+        assert_eq!(edits.devices[0].file_mode, Some(0o660), "{mode}");
+    }
+}
+
+#[test]
+fn yaml_aliases_tags_and_duplicate_keys_are_rejected() {
+    let parse = |annotations: &str| Document::parse("a.yaml", &format!("{GPU}annotations: {annotations}"));
+    parse("{a: b*c & d!, e: '*', f: true, g: ~} # &h").unwrap();
+
+    let deep = format!("{{a: {}{}}}", "[".repeat(200), "]".repeat(200));
+    for bad in ["{a: &x 1}", "{a: *x}", "{a: !t 1}", "{a: 1, a: 2}", "{{}: 1}", "[", &deep] {
+        assert!(parse(bad).is_err(), "{bad}");
+    }
+    assert!(Document::parse("a.yaml", "").is_err());
+}
+
+proptest::proptest! {
+    #[test]
+    fn arbitrary_yaml_does_not_panic(text in "[\\[\\]{}:,a0&*!\" \n-]{0,60}") {
+        let _ = Document::parse("a.yaml", &text);
+    }
+}

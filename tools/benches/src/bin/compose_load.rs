@@ -59,13 +59,8 @@ fn main() {
         assert_eq!(project.services.len(), SERVICES + 1);
     });
     let parse = best_time(|| {
-        let mut parser = saphyr_parser::Parser::new_from_str(&files.0);
-        let mut events = 0;
-        while let Some(event) = parser.next_event() {
-            event.unwrap();
-            events += 1;
-        }
-        assert!(events > SERVICES);
+        let value: yaml_serde::Value = yaml_serde::from_str(&files.0).unwrap();
+        assert_eq!(value["services"].as_mapping().unwrap().len(), SERVICES + 1);
     });
     let ms = |time: Duration| (time.as_secs_f64() * 1e5).round() / 1e2;
     let line = serde_json::json!({
