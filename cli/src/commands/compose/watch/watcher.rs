@@ -1,36 +1,39 @@
-//! A recursive file watcher built on inotify(7).
+//! A recursive file watcher built on the `notify` crate.
 //!
 //! The watcher keeps a list of the existing files. This lets it report the contents of a removed directory, and find
-//! missed changes by rescanning after the kernel's event queue overflows.
+//! missed changes by rescanning after an event queue overflows.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ffi::OsStr;
-use std::mem::MaybeUninit;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::Bound;
-use std::os::fd::OwnedFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 
-use rustix::fs::inotify::{self, CreateFlags, ReadFlags, Reader, WatchFlags};
-use rustix::io::Errno;
+use notify::event::{ModifyKind, RenameMode};
+use notify::{
+    Config, ErrorKind, Event, EventKind, EventKindMask, RecommendedWatcher, RecursiveMode, WatchPathConfig, Watcher,
+};
 
 use crate::error::{Error, Result};
 
-/// The size of the buffer for reading inotify events, in bytes.
-const BUFFER_BYTES: usize = 64 << 10;
+/// The number of unhandled events at which the queue overflows.
+const MAX_QUEUED_EVENTS: usize = 4096;
 
 /// A predicate that returns `true` for the directories whose contents should be watched.
 pub type DirFilter = Box<dyn Fn(&Path) -> bool + Send>;
 
 /// Watches a set of files and directory trees for changes.
 pub struct FileWatcher {
-    inotify: OwnedFd,
+    backend: RecommendedWatcher,
+    events: mpsc::Receiver<notify::Result<Event>>,
+    /// Whether an event was dropped because `events` was full.
+    overflowed: Arc<AtomicBool>,
     roots: Vec<PathBuf>,
     filter: DirFilter,
-    /// Maps each inotify watch descriptor to the paths of its directory. A directory can have several paths if a root
-    /// is a symlink.
-    watches: HashMap<i32, BTreeSet<PathBuf>>,
+    /// The watched directories. Each has its own watch, because a recursive watch would include ignored directories.
+    watches: BTreeSet<PathBuf>,
     known: BTreeMap<PathBuf, FileStamp>,
 }
 
@@ -43,21 +46,35 @@ struct FileStamp {
     modified: (i64, i64),
 }
 
-/// An inotify event.
-struct InotifyEvent {
-    watch: i32,
-    flags: ReadFlags,
-    name: Option<PathBuf>,
-}
-
 impl FileWatcher {
     /// Starts watching these files and directories, which need not exist yet. Descends only into directories that
     /// `filter` accepts.
     pub fn new(roots: BTreeSet<PathBuf>, filter: DirFilter) -> Result<Self> {
-        let inotify =
-            inotify::init(CreateFlags::CLOEXEC).map_err(|error| watch_error("watch files under", "/", error))?;
+        let (sender, events) = mpsc::sync_channel(MAX_QUEUED_EVENTS);
+        let overflowed = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&overflowed);
+        // The handler must not block, because its thread also adds the watches.
+        let handler = move |event: notify::Result<Event>| {
+            if let Err(mpsc::TrySendError::Full(event)) = sender.try_send(event) {
+                flag.store(true, Ordering::SeqCst);
+                // Wake the receiver if it emptied the queue before the flag was set.
+                let _ = sender.try_send(event);
+            }
+        };
+
+        let config = Config::default().with_event_kinds(EventKindMask::CORE | EventKindMask::ACCESS_CLOSE);
+        let backend = RecommendedWatcher::new(handler, config).map_err(backend_error)?;
+
         let roots: Vec<PathBuf> = roots.into_iter().collect();
-        let mut tree = Self { inotify, roots: roots.clone(), filter, watches: HashMap::new(), known: BTreeMap::new() };
+        let mut tree = Self {
+            backend,
+            events,
+            overflowed,
+            roots: roots.clone(),
+            filter,
+            watches: BTreeSet::new(),
+            known: BTreeMap::new(),
+        };
         let mut present = BTreeSet::new();
         for root in &roots {
             tree.watch_root(root, &mut present)?;
@@ -73,71 +90,43 @@ impl FileWatcher {
 
     /// Blocks until events arrive, and returns the paths that were created, modified or deleted.
     pub fn changes(&mut self) -> Result<BTreeSet<PathBuf>> {
+        let mut events = vec![self.events.recv().map_err(|error| backend_error(error.into()))?];
+        events.extend(self.events.try_iter().take(MAX_QUEUED_EVENTS));
+
         let mut changed = BTreeSet::new();
-        for received in self.read()? {
-            self.handle_event(&received, &mut changed)?;
+        let mut missed_events = self.overflowed.swap(false, Ordering::SeqCst);
+        for event in events {
+            let event = event.map_err(backend_error)?;
+            missed_events |= event.need_rescan();
+            for path in &event.paths {
+                self.on_path_event(path, event.kind, &mut changed)?;
+            }
+        }
+
+        if missed_events {
+            self.rescan(&mut changed)?;
         }
         Ok(changed)
     }
 
-    fn read(&self) -> Result<Vec<InotifyEvent>> {
-        let mut buffer = vec![MaybeUninit::uninit(); BUFFER_BYTES];
-        let mut reader = Reader::new(&self.inotify, &mut buffer);
-        let mut received = Vec::new();
-        loop {
-            match reader.next() {
-                Ok(event) => received.push(InotifyEvent {
-                    watch: event.wd(),
-                    flags: event.events(),
-                    name: event.file_name().map(|name| PathBuf::from(OsStr::from_bytes(name.to_bytes()))),
-                }),
-                Err(Errno::INTR) => continue,
-                Err(error) => return Err(watch_error("watch files under", "/", error)),
+    /// Handles an event for a watched directory or a path in it.
+    fn on_path_event(&mut self, path: &Path, kind: EventKind, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
+        match kind {
+            // Each side of a rename also has a separate event.
+            EventKind::Modify(ModifyKind::Name(RenameMode::Both)) => return Ok(()),
+            EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(RenameMode::From)) => {
+                self.remove_subtree(path, changed);
             }
-            if reader.is_buffer_empty() {
-                return Ok(received);
-            }
+            _ => {}
         }
-    }
 
-    fn handle_event(&mut self, received: &InotifyEvent, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
-        if received.flags.contains(ReadFlags::QUEUE_OVERFLOW) {
-            return self.rescan(changed);
-        }
-        let dirs: Vec<PathBuf> = self.watches.get(&received.watch).into_iter().flatten().cloned().collect();
-        if received.flags.contains(ReadFlags::IGNORED) {
-            self.watches.remove(&received.watch);
-        }
-        let gone = ReadFlags::DELETE_SELF | ReadFlags::MOVE_SELF | ReadFlags::IGNORED | ReadFlags::UNMOUNT;
-        for dir in dirs {
-            match &received.name {
-                Some(name) => self.on_path_event(&dir.join(name), received.flags, changed)?,
-                None if received.flags.intersects(gone) => self.on_dir_removed(&dir, changed)?,
-                None => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// Handles an event for a path in a watched directory.
-    fn on_path_event(&mut self, path: &Path, event_flags: ReadFlags, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
-        let affected_roots: Vec<PathBuf> = self.roots.iter().filter(|root| root.starts_with(path)).cloned().collect();
-        if event_flags.intersects(ReadFlags::DELETE | ReadFlags::MOVED_FROM) {
-            self.remove_subtree(path, changed);
-        } else if self.is_below_a_root(path) {
+        // Scan a removed path too, because it may exist again.
+        if self.is_below_a_root(path) {
             self.scan(path, changed)?;
             changed.insert(path.to_owned());
         }
-        for root in affected_roots {
-            self.watch_root(&root, changed)?;
-        }
-        Ok(())
-    }
 
-    /// Handles a watched directory that was deleted, moved or unmounted.
-    fn on_dir_removed(&mut self, dir: &Path, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
-        let affected_roots: Vec<PathBuf> = self.roots.iter().filter(|root| root.starts_with(dir)).cloned().collect();
-        self.remove_subtree(dir, changed);
+        let affected_roots: Vec<PathBuf> = self.roots.iter().filter(|root| root.starts_with(path)).cloned().collect();
         for root in affected_roots {
             self.watch_root(&root, changed)?;
         }
@@ -156,7 +145,7 @@ impl FileWatcher {
     /// or replaced.
     fn watch_root(&mut self, root: &Path, changed: &mut BTreeSet<PathBuf>) -> Result<()> {
         for above in root.ancestors().skip(1) {
-            if self.watch(above, WatchFlags::empty())? {
+            if above.is_dir() && self.watch(above, true)? {
                 break;
             }
         }
@@ -183,8 +172,7 @@ impl FileWatcher {
                 continue;
             }
             // Add the watch before reading the directory, so that files created in the meantime produce events.
-            let flags = if is_root { WatchFlags::empty() } else { WatchFlags::DONT_FOLLOW };
-            if self.watch(&path, flags)?
+            if self.watch(&path, is_root)?
                 && let Ok(entries) = std::fs::read_dir(&path)
             {
                 todo.extend(entries.flatten().map(|entry| entry.path()));
@@ -194,27 +182,24 @@ impl FileWatcher {
     }
 
     /// Watches one directory. Returns `false` if it no longer exists or is not readable.
-    fn watch(&mut self, dir: &Path, flags: WatchFlags) -> Result<bool> {
-        let events = WatchFlags::CREATE
-            | WatchFlags::DELETE
-            | WatchFlags::MOVE
-            | WatchFlags::MODIFY
-            | WatchFlags::CLOSE_WRITE
-            | WatchFlags::ATTRIB
-            | WatchFlags::DELETE_SELF
-            | WatchFlags::MOVE_SELF
-            | WatchFlags::ONLYDIR;
-        match inotify::add_watch(&self.inotify, dir, events | flags) {
-            Ok(watch) => {
-                self.watches.entry(watch).or_default().insert(dir.to_owned());
+    fn watch(&mut self, dir: &Path, follow_symlink: bool) -> Result<bool> {
+        let config = WatchPathConfig::new(RecursiveMode::NonRecursive).with_dereference_symlinks(follow_symlink);
+        match self.backend.watch_with(dir, config).map_err(|error| error.kind) {
+            Ok(()) => {
+                self.watches.insert(dir.to_owned());
                 Ok(true)
             }
-            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::ACCESS) => Ok(false),
+            Err(ErrorKind::PathNotFound) => Ok(false),
+            Err(ErrorKind::Io(error))
+                if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::EACCES)) =>
+            {
+                Ok(false)
+            }
             Err(error) => Err(watch_error("watch", dir, error)),
         }
     }
 
-    /// Adds `path` and everything under it to `changed`, forgets those paths, and removes their inotify watches.
+    /// Adds `path` and everything under it to `changed`, forgets those paths, and removes their watches.
     fn remove_subtree(&mut self, path: &Path, changed: &mut BTreeSet<PathBuf>) {
         let from = (Bound::Included(path.to_owned()), Bound::Unbounded);
         let gone: Vec<PathBuf> = self
@@ -228,15 +213,11 @@ impl FileWatcher {
             self.known.remove(&path);
             changed.insert(path);
         }
-        let inotify = &self.inotify;
-        self.watches.retain(|watch, dirs| {
-            dirs.retain(|dir| !dir.starts_with(path));
-            if dirs.is_empty() {
-                // The kernel has already removed the watch if the directory was deleted.
-                let _ = inotify::remove_watch(inotify, *watch);
-            }
-            !dirs.is_empty()
-        });
+
+        for dir in self.watches.extract_if(.., |dir| dir.starts_with(path)) {
+            // The watch is already gone if the directory was deleted.
+            let _ = self.backend.unwatch(&dir);
+        }
     }
 
     /// Rescans all roots to find the changes that were lost in a queue overflow.
@@ -270,16 +251,21 @@ impl FileStamp {
     }
 }
 
-fn watch_error(action: &'static str, path: impl AsRef<Path>, error: Errno) -> Error {
+fn backend_error(error: notify::Error) -> Error {
+    watch_error("watch files under", "/", error.kind)
+}
+
+fn watch_error(action: &'static str, path: impl AsRef<Path>, error: ErrorKind) -> Error {
     let path = path.as_ref().to_owned();
     let source = match error {
-        Errno::NOSPC => std::io::Error::other(
+        ErrorKind::MaxFilesWatch => io::Error::other(
             "the inotify watch limit is reached: raise it with sysctl fs.inotify.max_user_watches, or exclude more directories with `ignore` or .dockerignore",
         ),
-        Errno::MFILE => std::io::Error::other(
+        ErrorKind::Io(error) if error.raw_os_error() == Some(libc::EMFILE) => io::Error::other(
             "the inotify instance limit is reached: raise it with sysctl fs.inotify.max_user_instances",
         ),
-        error => error.into(),
+        ErrorKind::Io(error) => error,
+        kind => io::Error::other(notify::Error::new(kind)),
     };
     Error::File { action, path, source }
 }
