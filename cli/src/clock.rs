@@ -5,7 +5,7 @@ use model::time_spec::{self, TimeZone};
 
 use crate::error::Error;
 
-pub use docker_api::clock::now;
+pub use client::clock::now;
 
 /// Formats a time as in Docker's listings: `2026-11-24 12:38:20 +0000 UTC`.
 pub fn docker_time(at: Timestamp) -> String {

@@ -185,10 +185,22 @@ impl From<docker_types::select::LookupError> for Error {
     }
 }
 
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Self {
+        match error {
+            client::Error::Request(status) => status.into(),
+            client::Error::Api(error) => Self::Connect(error),
+            client::Error::Lookup(error) => error.into(),
+            other => Self::NotConverged(other.to_string()),
+        }
+    }
+}
+
 impl From<compose::Error> for Error {
     fn from(error: compose::Error) -> Self {
         match error {
             compose::Error::Request(status) => status.into(),
+            compose::Error::Client(error) => error.into(),
             compose::Error::Api(error) => Self::Connect(error),
             other => Self::NotConverged(other.to_string()),
         }

@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-use docker_api::log_mux::LogSource;
-pub use docker_api::log_mux::{LiveStream, LogEvent, LogMux, StartTimes};
+use client::log_mux::LogSource;
+pub use client::log_mux::{LiveStream, LogEvent, LogMux, StartTimes};
 
 use crate::client::Client;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::control::ListTasksRequest;
-use compose::routes::RouteTable;
+use client::routes::RouteTable;
 use explain::why::{Explainer, routes};
 use explain::{ClusterState, pulls};
 use model::{Service, ServiceId, Task, Timestamp};
@@ -12,7 +12,7 @@ use crate::client::{Client, DaemonTarget, services};
 use crate::clock;
 use crate::commands::system;
 use crate::error::{Error, Result};
-use crate::output::{format, reporter};
+use crate::output::format;
 
 /// Arguments of `orca why`.
 #[derive(Debug, clap::Args)]
@@ -90,7 +90,7 @@ async fn print_services(client: &mut Client, state: &mut ClusterState, services:
         let tasks: Vec<&Task> = state.tasks_of(service.id).filter(|task| task.is_live()).collect();
         let mut explanation = explainer(client, state, &tasks).await.service(service, &tasks);
         if !service.spec.routes.is_empty() {
-            let table = RouteTable::fetch(&reporter::session(client), vec![service.spec.name.clone()]).await?;
+            let table = RouteTable::fetch(client, vec![service.spec.name.clone()]).await?;
             explanation.notes = routes::explain(&table, clock::now());
         }
         format::write(&explanation.to_string())?;

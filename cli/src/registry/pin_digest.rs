@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
-use docker_api::objects::pinned_image::{PinnedImage, is_pinned_form_of};
-use docker_api::objects::private_images::{has_mixed_architectures, private_images};
+use client::pinned_image::{PinnedImage, is_pinned_form_of};
+use client::private_images::{has_mixed_architectures, private_images};
 use futures::{StreamExt, TryStreamExt};
 use image::Reference;
 use model::ServiceSpec;

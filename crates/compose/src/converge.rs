@@ -1,9 +1,8 @@
 //! Decides whether the containers of a service have reached a state, given a snapshot of the project. The messages are
 //! Compose's. Pure.
 
+use client::projects::ProjectState;
 use model::{ContainerPhase, Health, HealthTest, Service, Task, TaskState};
-
-use crate::state::ProjectState;
 
 /// The number of restarts after which a container that keeps crashing counts as unhealthy. Compose checks twice a
 /// second, so it notices a restarting container once the restart delay is about that long.

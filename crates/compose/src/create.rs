@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use api::control::plan_request::Change;
 use api::control::{ApplyStackRequest, PlanAction, Recreate};
 use api::node::Container;
+use client::projects::{ProjectState, containers};
 use compose_spec::Project;
 use model::compose_label::CONFIG_HASH;
 use model::{NetworkSpec, ServiceSpec, Stack, Task, Timestamp, VolumeSpec};
@@ -21,11 +22,10 @@ use crate::orphans::{OrphanPolicy, Orphans};
 use crate::plan::{DryRunStep, Plan};
 use crate::progress::{Baseline, Progress};
 use crate::routes::{check_conflicts, locate_rejection};
-use crate::session::Session;
+use crate::session::{Session, check_not_a_stack};
 use crate::startup::Startup;
-use crate::state::{ProjectState, StateWatch};
 use crate::volumes::VolumeChanges;
-use crate::{containers, down, dry_run, external, inherited_mounts, local_node, name_conflict, shared, stale_images};
+use crate::{down, dry_run, external, inherited_mounts, local_node, name_conflict, shared, stale_images};
 
 /// A loaded project, and the settings from its files that a [`Stack`] does not hold.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ pub async fn create<H: Hooks>(
     networks.check_replacements(session, app.project).await?;
     hooks.ensure_images(&service_keys(&stack)).await?;
     let lifecycle = Lifecycle { session, project: &app.project.name, timeout: options.recreate.timeout };
-    let (mut view, mut containers) = ProjectState::with_containers(session, lifecycle.project).await?;
+    let (mut view, mut containers) = session.state_with_containers(lifecycle.project).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let volumes = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?;
     let mut foreign =
@@ -136,9 +136,9 @@ pub async fn create<H: Hooks>(
         .flat_map(|spec| outdated_surplus(spec, &containers, &stale))
         .collect();
     if is_recreated || !surplus.is_empty() {
-        down::remove_replicas(session, lifecycle.project, &surplus).await?;
+        session.remove_replicas(lifecycle.project, &surplus).await?;
         surplus.iter().for_each(|container| session.reporter().done("Container", &container.name, "Removed"));
-        (view, containers) = ProjectState::with_containers(session, lifecycle.project).await?;
+        (view, containers) = session.state_with_containers(lifecycle.project).await?;
     }
     let mut request = options.request(&stack, &containers, &stale, kept_replicas);
     if options.orphans == OrphanPolicy::Warn {
@@ -170,7 +170,7 @@ pub async fn dry_run<H: Hooks>(
     let project = app.project;
     let PreparedRequest { before, implicit, request, .. } = prepare(session, hooks, app, stack, options).await?;
     session.report_dry_run(before);
-    let (view, containers) = ProjectState::with_containers(session, &project.name).await?;
+    let (view, containers) = session.state_with_containers(&project.name).await?;
     let orphans = Orphans::find(project, &view, &containers).apply_policy(session, &view, options.orphans);
     down::dry_run_containers(Lifecycle::new(session, &project.name), &view, &orphans.services, &orphans.one_offs)
         .await?;
@@ -190,7 +190,7 @@ pub async fn prepare<H: Hooks>(
 ) -> Result<PreparedRequest, H::Error> {
     let NetworkChanges { missing: networks, diverged } = bind_to_node(session, &app, &mut stack, options).await?;
     let PendingImages { to_pull: pulled, to_build: built } = hooks.pending_images(&service_keys(&stack)).await?;
-    let (view, mut containers) = ProjectState::with_containers(session, &stack.name).await?;
+    let (view, mut containers) = session.state_with_containers(&stack.name).await?;
     shared::check_owners(app.project, &stack, &containers)?;
     let (recreated, implicit) = VolumeChanges::find(session, app.project, &stack, &app.unused_volumes).await?.dry_run();
     let foreign =
@@ -226,7 +226,8 @@ async fn bind_to_node(
     options: &CreateOptions<'_>,
 ) -> Result<NetworkChanges> {
     // If the name is that of a stack, fail before anything else.
-    StateWatch::open(session, &stack.name).await?.next().await?.check_not_a_stack(&stack.name)?;
+    let deployed = session.watch(&stack.name).await?.next().await?;
+    check_not_a_stack(&deployed, &stack.name)?;
     name_conflict::check(session, app.project, app.is_remote).await?;
     local_node::pin(session, stack).await?;
     stack.networks.extend(app.unused_networks.iter().cloned());
@@ -294,7 +295,7 @@ async fn submit(
     // A dependent with `restart: true` stays stopped until its new dependency meets the condition.
     if !dependents.is_empty() {
         lifecycle.stop_tasks(&dependents, &mut progress).await?;
-        view = ProjectState::current(session, &stack.name).await?;
+        view = session.state(&stack.name).await?;
     }
     let (baseline, startup) = (Baseline::new(&view, &keys), Startup::new(graph, &view));
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();

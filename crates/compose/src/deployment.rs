@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use client::projects::removal;
 use model::{Dependency, Stack, Timestamp};
 
 use crate::converge::{WaitCondition, WaitStatus, evaluate};
 use crate::error::Result;
 use crate::lifecycle::Lifecycle;
 use crate::progress::{Baseline, Progress};
+use crate::routes;
 use crate::session::Session;
 use crate::startup::Startup;
-use crate::{down, routes};
 
 /// A stack that has been submitted to the managers. Call [`wait_until_created`](Self::wait_until_created), and then
 /// optionally [`start`](Self::start).
@@ -46,7 +47,7 @@ impl Deployment {
             keys.iter().map(status).collect()
         });
         created.await?;
-        down::wait_until_unlisted(session, &self.stack.name, &self.removed).await
+        Ok(removal::wait_until_unlisted(session.connection(), &self.stack.name, &self.removed).await?)
     }
 
     /// Makes [`start`](Self::start) also wait for the `depends_on` conditions of a service that is not started.

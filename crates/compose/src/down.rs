@@ -1,35 +1,31 @@
 //! Stops containers and removes them, together with the resources of their project.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
+use api::control::RemoveStackRequest;
 use api::control::plan_request::Change;
-use api::control::{ControlTasksRequest, IntentAction, RemoveStackRequest};
 use api::node::{
     Container, ListVolumesRequest, RemoveContainerRequest, RemoveImageRequest, RemoveVolumeRequest,
-    StopContainerRequest, WaitCondition, WaitContainerRequest,
+    StopContainerRequest,
 };
+use client::projects::{ProjectState, removal};
 use futures::future::try_join_all;
 use model::compose_label::PROJECT;
 use tonic::{Code, Status};
 
 use crate::converge::WaitStatus;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::graph::ServiceGraph;
 use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
 use crate::progress::{Baseline, Progress};
 use crate::session::Session;
-use crate::state::ProjectState;
-use crate::{containers, dry_run, networks};
-
-/// How long to wait for a stopped container to be removed. Deleting its files can be slow.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::{dry_run, networks};
 
 /// The data that `down` removes after the containers.
 #[derive(Debug, Default)]
 pub struct Data {
-    /// The anonymous volumes, as returned by [`anonymous_volumes`].
+    /// The anonymous volumes, as returned by [`removal::anonymous_volumes`].
     pub anonymous_volumes: Vec<String>,
     pub named_volumes: Vec<String>,
     pub images: BTreeSet<String>,
@@ -44,7 +40,7 @@ impl Data {
             session.reporter().working("Network", &network, "Removing");
             report_removal(session, "Network", &network, networks::remove_one(session, &network, false).await)?;
         }
-        remove_anonymous(session, self.anonymous_volumes).await?;
+        removal::remove_anonymous(session.connection(), self.anonymous_volumes).await?;
         for volume in self.named_volumes {
             session.reporter().working("Volume", &volume, "Removing");
             let request = RemoveVolumeRequest { volume: volume.clone(), force: false };
@@ -172,88 +168,7 @@ pub async fn wait_until_gone(
     let services: Vec<String> = keys.iter().filter_map(|key| Some(before.service(key)?.id.to_string())).collect();
     let is_removed =
         |container: &Container| container.task.as_ref().is_some_and(|task| services.contains(&task.service));
-    wait_while_listed(lifecycle.session, lifecycle.project, is_removed).await
-}
-
-/// Removes individual containers of a project's services, and waits until they are gone. Running containers are stopped
-/// first. Each service is scaled down accordingly, so its containers return only with the next `up`.
-pub async fn remove_replicas(session: &Session, project: &str, replicas: &[&Container]) -> Result<()> {
-    let tasks: Vec<String> =
-        replicas.iter().filter_map(|container| Some(container.task.as_ref()?.task.clone())).collect();
-    if tasks.is_empty() {
-        return Ok(());
-    }
-    let request = ControlTasksRequest { tasks: tasks.clone(), action: IntentAction::Remove.into() };
-    let since = session.control().control_tasks(request).await?.into_inner().version;
-    let services: Vec<&str> = replicas.iter().map(|container| containers::service(container)).collect();
-    let gone = Lifecycle::new(session, project).wait(since, |view| {
-        let has_task = view.tasks.iter().any(|task| tasks.contains(&task.id.to_string()));
-        let has_service = view.services.iter().any(|it| it.removing && services.contains(&it.spec.owner()));
-        if has_task || has_service { WaitStatus::Pending } else { WaitStatus::Reached }
-    });
-    gone.await?;
-    let ids: Vec<String> = replicas.iter().map(|container| container.id.clone()).collect();
-    wait_until_unlisted(session, project, &ids).await
-}
-
-/// Waits until the node no longer lists the containers with these IDs.
-pub(crate) async fn wait_until_unlisted(session: &Session, project: &str, ids: &[String]) -> Result<()> {
-    if ids.is_empty() {
-        return Ok(());
-    }
-    wait_while_listed(session, project, |container| ids.contains(&container.id)).await
-}
-
-/// Waits until the node lists no container that `is_removed` accepts. A task disappears when its process exits, but the
-/// container's files and volumes are released slightly later.
-async fn wait_while_listed(session: &Session, project: &str, is_removed: impl Fn(&Container) -> bool) -> Result<()> {
-    let deadline = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
-    loop {
-        let listed = containers::list(session, project, &[], true).await?;
-        let left: Vec<Container> = listed.into_iter().filter(&is_removed).collect();
-        if left.is_empty() {
-            return Ok(());
-        }
-        if tokio::time::Instant::now() >= deadline {
-            let names = left.into_iter().map(|container| container.name).collect::<Vec<_>>().join(", ");
-            return Err(Error::NotConverged(format!(
-                "containers {names} have stopped but are not removed yet; see the daemon's log"
-            )));
-        }
-        tokio::time::timeout_at(deadline, wait_for_removal(session, left)).await.unwrap_or(Ok(()))?;
-    }
-}
-
-/// Waits until the node has removed, or has failed to remove, each of these containers.
-async fn wait_for_removal(session: &Session, containers: Vec<Container>) -> Result<()> {
-    for container in containers {
-        let request = WaitContainerRequest { container: container.id, condition: WaitCondition::Removed.into() };
-        match session.node().wait_container(request).await {
-            Err(status) if status.code() != Code::NotFound => return Err(status.into()),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Returns the anonymous volumes of these containers. Call this before removing the containers.
-pub async fn anonymous_volumes(session: &Session, containers: &[&Container]) -> Result<Vec<String>> {
-    let ids: BTreeSet<&str> = containers.iter().map(|container| container.id.as_str()).collect();
-    let volumes = session.node().list_volumes(ListVolumesRequest::default()).await?.into_inner().volumes;
-    let anonymous = volumes.into_iter().filter(|volume| volume.anonymous);
-    let anonymous = anonymous.filter(|volume| volume.used_by.iter().any(|user| ids.contains(user.as_str())));
-    Ok(anonymous.map(|volume| volume.name).collect())
-}
-
-/// Removes the anonymous volumes of deleted containers. As with `rm -v`, volumes that other containers use are kept.
-pub async fn remove_anonymous(session: &Session, volumes: Vec<String>) -> Result<()> {
-    for volume in volumes {
-        match session.node().remove_volume(RemoveVolumeRequest { volume, force: true }).await {
-            Err(status) if status.code() != Code::FailedPrecondition => return Err(status.into()),
-            _ => {}
-        }
-    }
-    Ok(())
+    Ok(removal::wait_while_listed(lifecycle.session.connection(), lifecycle.project, is_removed).await?)
 }
 
 /// Returns the names of the existing volumes that `down --volumes` removes: those that `file` declares, except external

@@ -1,6 +1,5 @@
 //! The error type of the workflows.
 
-use api::client::retry::RetryError;
 use tonic::Status;
 
 /// A failed workflow, with a message for the user.
@@ -12,9 +11,9 @@ pub enum Error {
     /// The connection to the daemon was lost, or a response could not be decoded.
     #[error(transparent)]
     Api(#[from] api::Error),
-    /// The connection was lost during a wait. The managers continue the operation.
-    #[error("{0}. {notice}", notice = DETACHED_NOTICE)]
-    Detached(#[source] api::Error),
+    /// A client operation failed for another reason.
+    #[error(transparent)]
+    Client(client::Error),
     /// The daemon reported a malformed ID for its own node.
     #[error("the daemon cannot report its node ID: {0}")]
     NodeId(#[source] model::ParseIdError),
@@ -31,26 +30,12 @@ pub enum Error {
     NotConverged(String),
 }
 
-/// The notice printed when the client stops waiting. The managers keep starting new containers in dependency order, but
-/// do not restart existing stopped containers.
-pub const DETACHED_NOTICE: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
-
-impl Error {
-    /// Adds a notice to a connection error, saying that the operation continues in the background. Other errors are
-    /// returned unchanged.
-    pub fn with_detached_notice(self) -> Self {
-        match self {
-            Self::Api(error) => Self::Detached(error),
-            other => other,
-        }
-    }
-}
-
-impl From<RetryError> for Error {
-    fn from(error: RetryError) -> Self {
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Self {
         match error {
-            RetryError::Permanent(status) => Self::Request(status),
-            RetryError::TimedOut(error) => Self::Api(error),
+            client::Error::Request(status) => Self::Request(status),
+            client::Error::Api(error) => Self::Api(error),
+            other => Self::Client(other),
         }
     }
 }

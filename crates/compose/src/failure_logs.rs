@@ -3,8 +3,8 @@
 
 use api::node::{Container, LogsRequest};
 use api::types::{ContainerPhase, Health};
+use client::projects::containers;
 
-use crate::containers;
 use crate::session::Session;
 
 /// The number of log lines shown per container.
@@ -13,7 +13,7 @@ const TAIL_LINES: usize = 3;
 /// Appends the last log lines of the containers that `reason` mentions. If the logs cannot be fetched, returns `reason`
 /// unchanged.
 pub async fn append_logs(session: &Session, project: &str, reason: String) -> String {
-    let containers = containers::list(session, project, &[], true).await.unwrap_or_default();
+    let containers = containers::list(session.connection(), project, &[], true).await.unwrap_or_default();
     let mut text = reason.clone();
     for container in containers.iter().filter(|container| is_mentioned(container, &reason)) {
         let state = container.status.clone().unwrap_or_default();

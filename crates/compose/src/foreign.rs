@@ -7,11 +7,12 @@ use api::node::{
     Container, RemoveContainerRequest, RenameContainerRequest, RestartContainerRequest, StartContainerRequest,
     StopContainerRequest, UpdateContainerRequest,
 };
+use client::projects::ProjectState;
+use client::projects::containers::{is_foreign, service};
 use futures::future::try_join_all;
 use model::compose_label::DEPENDS_ON;
 use model::{Dependency, DependencyCondition, Mount, MountSource, Stack, VolumeSpec};
 
-use crate::containers::{is_foreign, service};
 use crate::down;
 use crate::error::{Error, Result};
 use crate::graph::ServiceGraph;
@@ -19,7 +20,6 @@ use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
 use crate::progress::Progress;
 use crate::session::Session;
-use crate::state::ProjectState;
 
 /// An operation on [`ForeignReplicas`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

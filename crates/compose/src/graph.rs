@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::projects::ProjectState;
 use compose_spec::Project;
 use model::{Dependency, ServiceSpec};
-
-use crate::state::ProjectState;
 
 /// A set of services and their `depends_on` edges. A `pre_start` step is a separate service, and is selected together
 /// with the service that owns it.

@@ -4,12 +4,12 @@
 //! `buildContainerMountOptions` in Docker Compose. The anonymous volumes of a replica that Docker Compose has created
 //! are kept in the same way.
 
+use client::projects::ProjectState;
 use model::{Mount, MountSource, Stack};
 
 use crate::foreign::ForeignReplicas;
 use crate::hooks::Hooks;
 use crate::session::Session;
-use crate::state::ProjectState;
 
 /// Copies such mounts from the deployed services and the `foreign` replicas into `stack`. Warns about each that is not
 /// an anonymous volume.

@@ -8,14 +8,12 @@
 //! - [`down`], [`orphans`]: remove services and their resources
 //! - [`foreign`]: handle the containers that Docker Compose has created
 //! - [`networks`]: create and remove a project's local networks
-//! - [`routes`]: check HTTP routes and read their status
+//! - [`routes`]: check HTTP routes and report their status
 //! - [`ServiceGraph`]: select services and order them by their dependencies
 //! - [`dry_run`]: plan changes without making them
-//! - [`StateWatch`], [`containers`]: read a project's state
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-pub mod containers;
 mod converge;
 pub mod create;
 mod deployment;
@@ -42,15 +40,13 @@ mod session;
 mod shared;
 mod stale_images;
 mod startup;
-mod state;
 mod volumes;
 
 pub use deployment::Deployment;
-pub use error::{DETACHED_NOTICE, Error, Result};
+pub use error::{Error, Result};
 pub use graph::ServiceGraph;
 pub use hooks::{Hooks, PendingImages};
 pub use plan::{DryRunStep, Plan};
 pub use progress::Progress;
 pub use reporter::{Reporter, StepDisplay, StepStatus};
 pub use session::Session;
-pub use state::{ProjectState, StateWatch};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::control::plan_request::Change;
 use api::control::{ControlTasksRequest, IntentAction, PauseScheduleRequest};
 use api::node::{KillContainerRequest, StopContainerRequest};
+use client::projects::ProjectState;
 use futures::future::join_all;
 use model::{ContainerPhase, Service, Task, TaskState};
 use tonic::{Code, Status};
@@ -16,7 +17,6 @@ use crate::graph::ServiceGraph;
 use crate::progress::Progress;
 use crate::session::Session;
 use crate::startup::{self, Startup};
-use crate::state::{ProjectState, StateWatch};
 use crate::{dry_run, failure_logs};
 
 /// Runs the commands that change whether the containers of a project run.
@@ -51,9 +51,9 @@ impl<'a> Lifecycle<'a> {
     /// Sends the requests of `startup` until all its services have started. Snapshots before the state version `since`
     /// are ignored.
     pub(crate) async fn run_startup(self, mut startup: Startup, mut since: u64, progress: &mut Progress) -> Result<()> {
-        let mut watch = StateWatch::open(self.session, self.project).await.map_err(Error::with_detached_notice)?;
+        let mut watch = self.session.watch(self.project).await.map_err(client::Error::with_detached_notice)?;
         while !startup.is_done() {
-            let view = watch.next().await.map_err(Error::with_detached_notice)?;
+            let view = watch.next().await.map_err(client::Error::with_detached_notice)?;
             if view.version < since {
                 continue;
             }
@@ -72,7 +72,7 @@ impl<'a> Lifecycle<'a> {
             since = since.max(self.request(&requests.start, IntentAction::Start).await?);
             since = since.max(self.request(&requests.restart, IntentAction::Restart).await?);
             // An open watch would send nothing if another client has already made the same request.
-            watch = StateWatch::open(self.session, self.project).await.map_err(Error::with_detached_notice)?;
+            watch = self.session.watch(self.project).await.map_err(client::Error::with_detached_notice)?;
         }
         Ok(())
     }
@@ -101,11 +101,11 @@ impl<'a> Lifecycle<'a> {
     /// Calls `check` with each snapshot from the state version `since` on, until the result is no longer pending.
     ///
     /// # Errors
-    /// Returns [`Error::NotConverged`] if `check` fails, and [`Error::Detached`] if the managers stay unavailable.
+    /// Returns [`Error::NotConverged`] if `check` fails, and [`client::Error::Detached`] if the managers stay unavailable.
     pub(crate) async fn wait(self, since: u64, mut check: impl FnMut(&ProjectState) -> WaitStatus) -> Result<()> {
-        let mut watch = StateWatch::open(self.session, self.project).await.map_err(Error::with_detached_notice)?;
+        let mut watch = self.session.watch(self.project).await.map_err(client::Error::with_detached_notice)?;
         loop {
-            let view = watch.next().await.map_err(Error::with_detached_notice)?;
+            let view = watch.next().await.map_err(client::Error::with_detached_notice)?;
             match if view.version < since { WaitStatus::Pending } else { check(&view) } {
                 WaitStatus::Pending => {}
                 WaitStatus::Reached => return Ok(()),
@@ -121,7 +121,7 @@ impl<'a> Lifecycle<'a> {
     /// Stops the named services of `graph`, or all of them if none is named, each after its dependents have stopped.
     pub async fn stop(self, graph: &ServiceGraph, named: &[String], progress: &mut Progress) -> Result<()> {
         for level in stop_order(graph, named) {
-            let view = StateWatch::open(self.session, self.project).await?.next().await?;
+            let view = self.session.watch(self.project).await?.next().await?;
             self.pause_schedules(&view, &level, progress).await?;
             let services = level.iter().filter_map(|key| view.service(key)).filter(|service| !service.is_scheduled());
             let tasks: Vec<Task> =

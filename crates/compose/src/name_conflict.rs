@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use api::node::Container;
+use client::projects::containers;
 use compose_spec::Project;
 use model::compose_label;
 
-use crate::containers;
 use crate::error::Result;
 use crate::session::Session;
 
@@ -18,7 +18,9 @@ pub async fn check(session: &Session, project: &Project, is_remote: bool) -> Res
     if !project.named_by_directory || is_remote {
         return Ok(());
     }
-    if let Some(other) = conflicting_directory(&containers::list(session, name, &[], false).await?, directory) {
+    if let Some(other) =
+        conflicting_directory(&containers::list(session.connection(), name, &[], false).await?, directory)
+    {
         session.reporter().warn(&format!(
             "a project named {name} is already running from {other}, and this command applies to it; to keep the two apart, set `name:` in the Compose file or use -p NAME"
         ));

@@ -10,18 +10,17 @@ use api::control::{CreateNetworkRequest, RemoveNetworkRequest};
 use api::network::{CheckRequest, CreateRequest, ListRequest, Network, RemoveRequest};
 use api::node::Container;
 use api::types::LocalNetwork;
+use client::projects::containers;
 use compose_spec::{Project, ResourceKind};
 use model::compose_label::{CONFIG_HASH, PROJECT};
 use model::{IpSubnet, NetworkMode, NetworkSpec, Stack, Task};
 use tonic::Status;
 
-use crate::containers;
 use crate::error::{Error, Result};
 use crate::findings::{at_attribute, at_resource};
 use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;
-use crate::state::ProjectState;
 
 const OVERLAY: &str = "overlay";
 /// How long to wait for the list of the swarm's networks. Projects must also work without a leader.
@@ -285,7 +284,7 @@ async fn cluster_subnets(session: &Session) -> BTreeMap<String, String> {
 
 async fn remove_diverged(lifecycle: Lifecycle<'_>, name: &str) -> Result<()> {
     let session = lifecycle.session;
-    let view = ProjectState::current(session, lifecycle.project).await?;
+    let view = session.state(lifecycle.project).await?;
     let is_user = |task: &&Task| task.spec.network.attachments().iter().any(|on| on.local && on.network == name);
     let users: Vec<Task> = view.tasks.iter().filter(|task| task.is_live()).filter(is_user).cloned().collect();
     lifecycle.stop_tasks(&users, &mut Progress::new(session)).await?;

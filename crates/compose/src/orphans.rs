@@ -3,14 +3,14 @@
 
 use api::node::Container;
 use api::types::ContainerPhase;
+use client::projects::{ProjectState, containers};
 use compose_spec::Project;
 
+use crate::down;
 use crate::error::Result;
 use crate::lifecycle::Lifecycle;
 use crate::progress::Progress;
 use crate::session::Session;
-use crate::state::ProjectState;
-use crate::{containers, down};
 
 /// How to handle the orphans of a project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::projects::ProjectState;
 use model::{ServiceId, Task, TaskId, TaskState};
 
 use crate::reporter::{StepDisplay, StepStatus};
 use crate::session::Session;
-use crate::state::ProjectState;
 
 /// The progress display of one command. It shows each step of a container only once.
 pub struct Progress {

@@ -1,90 +1,16 @@
-//! Checks HTTP routes before a deployment, and reads their status.
-
-use std::collections::BTreeMap;
-use std::sync::Arc;
+//! Checks HTTP routes before a deployment, and reports their status.
 
 use api::control::plan_request::Change;
-use api::control::{
-    ApplyStackRequest, ListRoutesRequest, ListRoutesResponse, PlanRequest, ProxyFailure, RouteBackend, ServiceRoutes,
-};
+use api::control::{ApplyStackRequest, ListRoutesRequest, PlanRequest};
 use api::node::PreflightRequest;
 use api::rejected_setting::RejectedSetting;
+use client::routes::RouteTable;
 use compose_spec::Project;
-use model::proxy::ProxyPorts;
-use model::{CertificateStatus, ROUTES_ATTRIBUTE, RouteSpec, ServiceSpec, Setting};
+use model::{ROUTES_ATTRIBUTE, ServiceSpec, Setting};
 
 use crate::error::{Error, Result};
 use crate::findings::at_attribute;
 use crate::session::Session;
-
-/// Routes, sorted by host and path, and the nodes whose proxy does not serve them.
-#[derive(Debug, Default)]
-pub struct RouteTable {
-    pub routes: Vec<RouteStatus>,
-    pub failures: Vec<ProxyFailure>,
-}
-
-/// A route and its current state.
-#[derive(Debug, Default)]
-pub struct RouteStatus {
-    pub spec: RouteSpec,
-    pub url: String,
-    pub service: String,
-    /// The stack or project. Empty if the service has none.
-    pub stack: String,
-    pub backends: Arc<[RouteBackend]>,
-    /// `None` if the route does not use TLS.
-    pub certificate: Option<CertificateStatus>,
-}
-
-impl RouteStatus {
-    /// Returns the number of tasks that can receive requests.
-    pub fn ready_backends(&self) -> usize {
-        self.backends.iter().filter(|backend| backend.ready).count()
-    }
-}
-
-impl TryFrom<ListRoutesResponse> for RouteTable {
-    type Error = api::Error;
-
-    fn try_from(reply: ListRoutesResponse) -> std::result::Result<Self, api::Error> {
-        let ListRoutesResponse { services, ports, certificates, failures } = reply;
-        let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
-        let mut table = Self { routes: Vec::new(), failures };
-        for ServiceRoutes { name, stack, routes, backends } in services {
-            let backends: Arc<[RouteBackend]> = backends.into();
-            for spec in routes {
-                let spec = RouteSpec::try_from(spec)?;
-                let certificate = certificates.get(&spec.host).cloned().map(TryInto::try_into).transpose()?;
-                let (url, service, stack, backends) = (spec.url(ports), name.clone(), stack.clone(), backends.clone());
-                table.routes.push(RouteStatus { spec, url, service, stack, backends, certificate });
-            }
-        }
-        table.routes.sort_by(|a, b| (&a.spec.host, &a.spec.path).cmp(&(&b.spec.host, &b.spec.path)));
-        Ok(table)
-    }
-}
-
-impl RouteTable {
-    /// Fetches the routes of the services with these full names, or all routes if there are no names.
-    pub async fn fetch(session: &Session, services: Vec<String>) -> Result<Self> {
-        let request = ListRoutesRequest { services, wait_for_proxies: false };
-        Ok(session.control().list_routes(request).await?.into_inner().try_into()?)
-    }
-
-    /// Describes each certificate and proxy that has failed, as a phrase that follows the word "the".
-    pub fn problems(&self) -> Vec<String> {
-        let certificates: BTreeMap<&String, &CertificateStatus> =
-            self.routes.iter().filter_map(|it| Some((&it.spec.host, it.certificate.as_ref()?))).collect();
-        let failed = certificates.into_iter().filter(|(_, status)| !status.error.is_empty());
-        let failed = failed.map(|(host, status)| match status.expires_at.is_set() {
-            true => format!("certificate for {host} needs attention: {}", status.error),
-            false => format!("certificate for {host} is missing: {}", status.error),
-        });
-        let proxies = self.failures.iter().map(|it| format!("proxy on node {} has failed: {}", it.node, it.reason));
-        failed.chain(proxies).collect()
-    }
-}
 
 /// Checks that the proxy can listen on the connected node, if any of the swarm services has a route. Only an admin may
 /// run a node's checks, so this passes for other users.
@@ -135,7 +61,7 @@ pub async fn report_urls(session: &Session, services: Vec<String>) {
     if services.is_empty() {
         return;
     }
-    let table = match RouteTable::fetch(session, services).await {
+    let table = match RouteTable::fetch(session.connection(), services).await {
         Ok(table) => table,
         Err(error) => return session.reporter().warn(&format!("cannot list the routes: {error}")),
     };

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use api::node::Container;
+use client::projects::containers;
 use compose_spec::Project;
 use model::Stack;
 
-use crate::containers;
 use crate::error::{Error, Result};
 
 /// Returns what the service `key` shares, in Compose's wording, each with the service that owns it.

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::node::Container;
+use client::projects::containers;
 use model::{ContainerSpec, MountSource, Stack};
 
-use crate::containers;
 use crate::hooks::Hooks;
 
 /// Returns the IDs of the stack's containers whose image, or an image that they mount, is no longer the image of that

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::projects::ProjectState;
 use model::{ContainerPhase, Dependency, DependencyCondition, Service, Task, TaskId, TaskState, Timestamp};
 
 use crate::converge::{WaitCondition, WaitStatus, evaluate, start_error};
 use crate::graph::ServiceGraph;
 use crate::progress::Progress;
-use crate::state::ProjectState;
 
 /// The start or restart of a set of services.
 #[derive(Debug)]

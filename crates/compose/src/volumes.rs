@@ -16,7 +16,6 @@ use crate::lifecycle::Lifecycle;
 use crate::plan::DryRunStep;
 use crate::progress::Progress;
 use crate::session::Session;
-use crate::state::ProjectState;
 
 /// The volumes that must be created, and the existing volumes whose definition has changed.
 #[derive(Debug, Default)]
@@ -134,7 +133,7 @@ async fn remove(lifecycle: Lifecycle<'_>, stack: &Stack, name: &str) -> Result<(
             users.push(service.key().to_owned());
         }
     }
-    let view = ProjectState::current(session, &stack.name).await?;
+    let view = session.state(&stack.name).await?;
     down::remove_services(lifecycle, &view, &users, &mut Progress::new(session)).await?;
     session.node().remove_volume(RemoveVolumeRequest { volume: name.to_owned(), force: false }).await?;
     session.reporter().done("Volume", name, "Removed");

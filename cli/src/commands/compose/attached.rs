@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::node::{GetNodeRequest, LogsRequest};
+use client::projects::{ProjectState, StateWatch};
 use compose::lifecycle::Lifecycle;
-use compose::{Progress, ProjectState, ServiceGraph, Session, StateWatch};
+use compose::{Progress, ServiceGraph, Session};
 use model::{ContainerId, LogDriver, Service, ServiceSpec, Stack, Task, Timestamp};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -193,9 +194,7 @@ impl AttachedApp {
     }
 
     async fn watch(&self) -> Result<StateWatch> {
-        Ok(StateWatch::open_for_logs(&self.session, &self.project)
-            .await
-            .map_err(compose::Error::with_detached_notice)?)
+        Ok(self.session.watch_for_logs(&self.project).await.map_err(client::Error::with_detached_notice)?)
     }
 
     /// Returns the current tasks of the application's services among `selected`, and of their `pre_start` steps.
@@ -377,7 +376,7 @@ pub async fn unlogged_services(
 }
 
 async fn next(watch: &mut StateWatch) -> Result<ProjectState> {
-    Ok(watch.next().await.map_err(compose::Error::with_detached_notice)?)
+    Ok(watch.next().await.map_err(client::Error::with_detached_notice)?)
 }
 
 fn logs_request(container: ContainerId, since: Timestamp) -> LogsRequest {

@@ -1,7 +1,8 @@
 //! `orca compose cp`.
 
 use clap::Args;
-use compose::{DryRunStep, containers};
+use client::projects::containers;
+use compose::DryRunStep;
 
 use super::project::ProjectArgs;
 use super::select;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use api::node::{Container, ListImagesRequest};
 use clap::{Args, ValueEnum};
+use client::projects::{ProjectState, containers, removal};
+use compose::Progress;
 use compose::down::{self, Data};
 use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
 use compose::orphans::Orphans;
-use compose::{Progress, ProjectState, containers};
 use model::compose_label;
 
 use super::project::ProjectArgs;
@@ -71,7 +72,7 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
     }
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
-    let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
+    let (view, containers) = session.state_with_containers(&target.name).await?;
     let (services, one_offs) = containers_to_remove(&target, &view, &containers, args.remove_orphans);
     let foreign = ForeignReplicas::select(&containers, |key| {
         let is_orphan = file.is_some_and(|file| file.project.any_service(key).is_none());
@@ -83,7 +84,7 @@ pub async fn down(host: &DaemonTarget, project: &ProjectArgs, args: DownArgs) ->
         let is_removed =
             |it: &&Container| !containers::is_one_off(it) && services.iter().any(|key| key == containers::service(it));
         let removed: Vec<&Container> = containers.iter().filter(is_removed).chain(&foreign.0).collect();
-        data.anonymous_volumes = down::anonymous_volumes(&session, &removed).await?;
+        data.anonymous_volumes = removal::anonymous_volumes(session.connection(), &removed).await?;
         data.named_volumes = down::named_volumes(&session, &target.name, file.map(|file| &file.project)).await?;
     }
     if let Some(which) = args.rmi {

@@ -1,6 +1,6 @@
 //! Handles Ctrl-C while a command waits for the managers.
 
-use compose::DETACHED_NOTICE;
+use client::DETACHED_NOTICE;
 
 use crate::error::{Error, Result};
 

@@ -2,14 +2,14 @@
 
 use api::node::KillContainerRequest;
 use clap::Args;
-use compose::containers;
+use client::projects::containers;
 
 use super::project::ProjectArgs;
 use super::select;
 use super::target::Target;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
-use crate::output::{progress, reporter};
+use crate::output::progress;
 
 /// Arguments of `orca compose kill`.
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub struct KillArgs {
 pub async fn kill(host: &DaemonTarget, project: &ProjectArgs, args: KillArgs) -> Result<()> {
     let target = Target::new(project, &args.services)?;
     let mut client = Client::connect(host).await?;
-    let mut containers = containers::list(&reporter::session(&client), &target.name, &target.named, false).await?;
+    let mut containers = containers::list(&client, &target.name, &target.named, false).await?;
     containers.retain(|container| args.remove_orphans || target.enables(containers::service(container)));
     if containers.is_empty() {
         eprintln!("No container to kill");

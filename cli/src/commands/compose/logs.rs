@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::node::{Container, LogsRequest};
 use api::swarm::GetSwarmRequest;
 use clap::Args;
-use compose::{ProjectState, StateWatch, containers};
+use client::projects::{ProjectState, StateWatch, containers};
 use docker_types::convert::summary;
 use model::{ContainerPhase, ContainerStatus, Task, Timestamp};
 
@@ -122,7 +122,7 @@ async fn open_watch(client: &mut Client, project: &str, follow: bool) -> Option<
     if !follow {
         return None;
     }
-    let watch = StateWatch::open(&reporter::session(client), project).await.map_err(Error::from);
+    let watch = reporter::session(client).watch(project).await.map_err(Error::from);
     watch.inspect_err(warn_watch_failed).ok()
 }
 

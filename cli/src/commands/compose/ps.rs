@@ -2,7 +2,7 @@
 
 use api::node::Container;
 use clap::Args;
-use compose::containers::{self, is_one_off, service};
+use client::projects::containers::{self, is_one_off, service};
 use docker_types::convert::summary;
 use docker_types::filters::Filters;
 use model::Timestamp;
@@ -17,7 +17,6 @@ use crate::commands::container::ps::row;
 use crate::docker_config::listing_format;
 use crate::error::Result;
 use crate::output::format::{self, Format, Listing};
-use crate::output::reporter;
 
 /// Arguments of `orca compose ps`.
 #[derive(Debug, Args)]
@@ -66,9 +65,9 @@ pub async fn ps(host: &DaemonTarget, project: &ProjectArgs, args: PsArgs) -> Res
     }
     filters.check_values("status", STATES)?;
     let target = Target::new(project, &args.only)?;
-    let session = reporter::session(&*Client::connect(host).await?);
+    let client = Client::connect(host).await?;
     let all = args.all || filters.has("status");
-    let mut containers = containers::list(&session, &target.name, &target.named, all).await?;
+    let mut containers = containers::list(&client, &target.name, &target.named, all).await?;
     containers.retain(|container| {
         let state = container.status.as_ref().map_or("created", summary::state);
         (all || !is_one_off(container)) && filters.any("status", |wanted| wanted == state)

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::Args;
-use compose::ProjectState;
 use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
 
@@ -31,7 +30,7 @@ pub async fn restart(host: &DaemonTarget, project: &ProjectArgs, args: RestartAr
     let session = reporter::session(&*Client::connect(host).await?);
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
-    let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
+    let (view, containers) = session.state_with_containers(&target.name).await?;
     let graph = target.graph(&view).restart_edges();
     target.require_named(&graph)?;
     let graph = if no_deps { graph.only(&target.named) } else { graph.with_dependents(&target.named) };

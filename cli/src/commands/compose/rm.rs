@@ -2,9 +2,10 @@
 
 use api::node::Container;
 use clap::Args;
+use client::projects::{containers, removal};
 use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
-use compose::{DryRunStep, Progress, ProjectState, containers, down};
+use compose::{DryRunStep, Progress};
 use docker_types::convert::summary;
 
 use super::project::ProjectArgs;
@@ -34,7 +35,7 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     let target = Target::new(project, &args.services)?;
     let session = reporter::session(&*Client::connect(host).await?);
     if args.stop {
-        let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
+        let (view, containers) = session.state_with_containers(&target.name).await?;
         let (lifecycle, graph) = (Lifecycle::new(&session, &target.name), target.graph(&view));
         ForeignReplicas::select(&containers, |key| target.selects(key))
             .apply(lifecycle, Action::Stop, host.dry_run)
@@ -57,7 +58,8 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
         eprintln!("No stopped containers");
         return Ok(());
     }
-    let anonymous = if args.volumes { down::anonymous_volumes(&session, &stopped).await? } else { Vec::new() };
+    let anonymous =
+        if args.volumes { removal::anonymous_volumes(session.connection(), &stopped).await? } else { Vec::new() };
     if host.dry_run {
         dry_run::print(names.into_iter().map(|name| DryRunStep::new("Container", name, "Removed")));
         dry_run::print(anonymous.into_iter().map(|volume| DryRunStep::new("Volume", volume, "Removed")));
@@ -74,7 +76,7 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
         .apply(Lifecycle::new(&session, &target.name), Action::Remove, false)
         .await?;
     stopped.iter().for_each(|it| progress::report("Container", &it.name, "Removing", false));
-    down::remove_replicas(&session, &target.name, &stopped).await?;
+    session.remove_replicas(&target.name, &stopped).await?;
     stopped.iter().for_each(|it| progress::done("Container", &it.name, "Removed"));
-    Ok(down::remove_anonymous(&session, anonymous).await?)
+    Ok(removal::remove_anonymous(session.connection(), anonymous).await?)
 }

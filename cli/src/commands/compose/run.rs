@@ -129,8 +129,7 @@ pub async fn run(host: &DaemonTarget, project: &ProjectArgs, args: RunArgs) -> R
     }
     let depends_on = service.depends_on.clone();
     let mut client = Client::connect_or_start(host).await?;
-    if !compose::containers::list(&reporter::session(&client), &loaded.project.name, requested, false).await?.is_empty()
-    {
+    if !client::projects::containers::list(&client, &loaded.project.name, requested, false).await?.is_empty() {
         clear_static_addresses(&mut service.network);
     }
     let request = create_request(&args, &loaded, service, contents, tty)?;

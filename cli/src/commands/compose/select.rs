@@ -2,12 +2,13 @@
 
 use api::node::Container;
 use clap::Args;
-use compose::{DryRunStep, containers};
+use client::projects::containers;
+use compose::DryRunStep;
 
 use super::project::ProjectArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
-use crate::output::{dry_run, progress, reporter};
+use crate::output::{dry_run, progress};
 
 /// Arguments of commands that take only a list of services.
 #[derive(Debug, Args)]
@@ -34,7 +35,7 @@ pub async fn containers_of_services(
     only: &[String],
     all: bool,
 ) -> Result<Vec<Container>> {
-    let found = containers::list(&reporter::session(client), &project.name()?, only, all).await?;
+    let found = containers::list(client, &project.name()?, only, all).await?;
     let is_missing = |name: &&String| !found.iter().any(|container| containers::service(container) == name.as_str());
     project.require_services(only.iter().filter(is_missing))?;
     Ok(found)

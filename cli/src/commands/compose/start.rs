@@ -1,7 +1,6 @@
 //! `orca compose start`.
 
 use clap::Args;
-use compose::ProjectState;
 use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::{Lifecycle, with_wait_timeout};
 
@@ -28,7 +27,7 @@ pub struct StartArgs {
 pub async fn start(host: &DaemonTarget, project: &ProjectArgs, args: StartArgs) -> Result<()> {
     let target = Target::new(project, &args.services)?;
     let session = reporter::session(&*Client::connect(host).await?);
-    let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
+    let (view, containers) = session.state_with_containers(&target.name).await?;
     let graph = target.graph(&view);
     let needed = graph.clone().with_dependencies(&target.named);
     let lifecycle = Lifecycle::new(&session, &target.name);

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
+use compose::Progress;
 use compose::foreign::{Action, ForeignReplicas};
 use compose::lifecycle::Lifecycle;
-use compose::{Progress, ProjectState};
 
 use super::project::ProjectArgs;
 use super::provider::{self, ProviderAction};
@@ -31,7 +31,7 @@ pub async fn stop(host: &DaemonTarget, project: &ProjectArgs, args: StopArgs) ->
     let session = reporter::session(&*Client::connect(host).await?);
     let lifecycle =
         Lifecycle { session: &session, project: &target.name, timeout: args.timeout.map(Duration::from_secs) };
-    let (view, containers) = ProjectState::with_containers(&session, &target.name).await?;
+    let (view, containers) = session.state_with_containers(&target.name).await?;
     let graph = target.graph(&view);
     ForeignReplicas::select(&containers, |key| target.selects(key))
         .apply(lifecycle, Action::Stop, host.dry_run)

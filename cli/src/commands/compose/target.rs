@@ -1,7 +1,8 @@
 //! Determines the project and the services that a command on existing containers operates on.
 
 use api::node::Container;
-use compose::{ProjectState, ServiceGraph, Session, containers};
+use client::projects::{ProjectState, containers};
+use compose::{ServiceGraph, Session};
 
 use super::project::{LoadedProject, ProjectArgs};
 use crate::error::{Error, Result};
@@ -68,7 +69,7 @@ impl Target {
     /// Returns the containers of the named services, or else of the enabled services, sorted by name. Omits one-off
     /// containers, and includes stopped containers only if `all` is set.
     pub async fn replicas(&self, session: &Session, all: bool) -> Result<Vec<Container>> {
-        let mut found = containers::list(session, &self.name, &self.named, all).await?;
+        let mut found = containers::list(session.connection(), &self.name, &self.named, all).await?;
         found.retain(|container| self.enables(containers::service(container)) && !containers::is_one_off(container));
         Ok(found)
     }

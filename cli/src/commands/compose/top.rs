@@ -1,6 +1,6 @@
 //! `orca compose top`.
 
-use compose::containers;
+use client::projects::containers;
 use model::compose_label::CONTAINER_NUMBER;
 
 use super::project::ProjectArgs;
@@ -8,12 +8,12 @@ use super::select::ServiceNames;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::top;
 use crate::error::Result;
-use crate::output::{format, reporter, table};
+use crate::output::{format, table};
 
 /// Prints the processes running in the containers of services.
 pub async fn top(host: &DaemonTarget, project: &ProjectArgs, args: ServiceNames) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let containers = containers::list(&reporter::session(&client), &project.name()?, &args.services, false).await?;
+    let containers = containers::list(&client, &project.name()?, &args.services, false).await?;
     let mut all: Vec<Vec<String>> = Vec::new();
     for container in containers {
         let prefix = vec![

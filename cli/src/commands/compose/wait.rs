@@ -2,14 +2,14 @@
 
 use api::node::{WaitCondition, WaitContainerRequest};
 use clap::Args;
-use compose::containers;
+use client::projects::containers;
 
 use super::down;
 use super::project::ProjectArgs;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::attach;
 use crate::error::{Error, Result};
-use crate::output::{format, reporter};
+use crate::output::format;
 
 /// Arguments of `orca compose wait`.
 #[derive(Debug, Args)]
@@ -25,7 +25,7 @@ pub struct WaitArgs {
 /// Waits for the services' containers to exit. The command exits with the exit code of the last container that exited.
 pub async fn wait(host: &DaemonTarget, project: &ProjectArgs, args: WaitArgs) -> Result<()> {
     let (name, client) = (project.name()?, Client::connect(host).await?);
-    let mut containers = containers::list(&reporter::session(&client), &name, &args.services, false).await?;
+    let mut containers = containers::list(&client, &name, &args.services, false).await?;
     containers.retain(|container| !containers::is_step(container));
     if containers.is_empty() {
         let services = args.services.join(", ");

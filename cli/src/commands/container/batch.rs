@@ -66,5 +66,5 @@ pub async fn report_results<'a>(verb: &str, results: impl Stream<Item = (&'a Str
 
 /// Inspects a container by name or ID, without computing its size.
 pub async fn inspect(client: &mut Client, name: &str) -> Result<Container> {
-    Ok(docker_api::objects::containers::inspect(client, name).await?)
+    Ok(client::containers::inspect(client, name).await?)
 }

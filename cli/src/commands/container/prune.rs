@@ -1,7 +1,7 @@
 //! The `orca container prune` command.
 
 use clap::Args;
-use docker_api::objects::containers::{self, PruneFilter};
+use client::containers::{self, PruneFilter};
 
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;

@@ -2,7 +2,7 @@
 
 use api::node::Container;
 use clap::Args;
-use docker_api::objects::containers::{FILTER_KEYS, Selection, list, replace_moved_images};
+use client::containers::{FILTER_KEYS, Selection, list, replace_moved_images};
 use docker_types::convert::summary;
 use docker_types::filters::Filters;
 use model::Timestamp;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use clap::Args;
-use compose::containers::project_of_replica;
-use docker_api::objects::containers::compose_owned;
+use client::containers::compose_owned;
+use client::projects::containers::project_of_replica;
 use docker_types::convert::summary::is_up;
 use futures::stream::{self, StreamExt};
 

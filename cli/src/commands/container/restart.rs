@@ -1,6 +1,6 @@
 //! `orca container restart`.
 
-use docker_api::objects::containers::lifecycle::{self, StopOptions};
+use client::containers::lifecycle::{self, StopOptions};
 
 use super::batch::for_each_container;
 use super::stop::StopArgs;

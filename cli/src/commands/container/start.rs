@@ -2,7 +2,7 @@
 
 use api::node::AttachStart;
 use clap::Args;
-use docker_api::objects::containers::lifecycle;
+use client::containers::lifecycle;
 use docker_types::convert::summary::is_up;
 
 use super::attach::{self, DetachKeysArgs};

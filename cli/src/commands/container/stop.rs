@@ -1,7 +1,7 @@
 //! `orca container stop`.
 
 use clap::Args;
-use docker_api::objects::containers::lifecycle::{self, StopOptions};
+use client::containers::lifecycle::{self, StopOptions};
 
 use super::batch::{MAX_CONCURRENT, for_each_container};
 use crate::client::DaemonTarget;

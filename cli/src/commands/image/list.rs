@@ -2,7 +2,7 @@
 
 use api::node::{Image, ListImagesRequest};
 use clap::{Args, Subcommand};
-use docker_api::objects::images::{FILTERS, select};
+use client::images::{FILTERS, select};
 use docker_types::filters::Filters;
 use model::Timestamp;
 use model::glob;

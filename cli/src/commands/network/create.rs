@@ -1,7 +1,7 @@
 //! `orca network create`.
 
 use api::network::{CreateRequest, CreateResponse};
-use docker_api::objects::networks;
+use client::networks;
 
 use super::flag_error;
 use crate::client::{Client, DaemonTarget};

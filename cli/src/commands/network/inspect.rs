@@ -1,6 +1,6 @@
 //! `orca network inspect`.
 
-use docker_api::objects::networks;
+use client::networks;
 use docker_types::convert;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use api::network::{InspectRequest, Network};
 use api::types::{LocalNetwork, ServiceEndpoint};
-use docker_api::objects::networks::{self, NetworkFilter};
+use client::networks::{self, NetworkFilter};
 use docker_types::convert::{has_ip_family, network_scope};
 use docker_types::filters::Filters;
 use model::Timestamp;

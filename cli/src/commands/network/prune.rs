@@ -1,7 +1,7 @@
 //! `orca network prune`.
 
 use api::network::PruneRequest;
-use docker_api::objects::networks;
+use client::networks;
 
 use super::warn;
 use crate::client::{Client, DaemonTarget};

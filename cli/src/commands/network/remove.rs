@@ -1,6 +1,6 @@
 //! `orca network rm`.
 
-use docker_api::objects::networks;
+use client::networks;
 use tonic::Code;
 
 use crate::client::{Client, DaemonTarget};

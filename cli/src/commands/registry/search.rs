@@ -1,7 +1,7 @@
 //! `orca search`.
 
 use clap::Args;
-use docker_api::objects::images::SearchFilter;
+use client::images::SearchFilter;
 use docker_types::filters::Filters;
 use registry::{InsecureRegistry, SearchResult};
 use serde_json::json;

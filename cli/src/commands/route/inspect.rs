@@ -1,6 +1,6 @@
 //! `orca route inspect`.
 
-use compose::routes::{RouteStatus, RouteTable};
+use client::routes::{RouteStatus, RouteTable};
 use model::{RouteSpec, Timestamp};
 use serde_json::{Value as Json, json};
 

@@ -1,6 +1,6 @@
 //! `orca route ls`.
 
-use compose::routes::RouteStatus;
+use client::routes::RouteStatus;
 use docker_types::filters::Filters;
 use model::{CertificateStatus, Timestamp};
 use serde_json::json;

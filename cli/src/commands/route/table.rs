@@ -1,16 +1,16 @@
 //! The routes that the connected node serves.
 
-use compose::routes::RouteTable;
+use client::routes::RouteTable;
 
 use crate::client::Client;
 use crate::error::Result;
-use crate::output::{options, reporter};
+use crate::output::options;
 
 /// Returns the routes of the swarm and of the node's projects. Without the swarm's managers, returns only the latter.
 pub async fn fetch(client: &Client) -> Result<RouteTable> {
-    let swarm = RouteTable::fetch(&reporter::session(client), Vec::new()).await;
+    let swarm = RouteTable::fetch(client, Vec::new()).await;
     let Some(projects) = client.project_manager().await? else { return Ok(swarm?) };
-    let mut own = RouteTable::fetch(&reporter::session(&projects), Vec::new()).await?;
+    let mut own = RouteTable::fetch(&projects, Vec::new()).await?;
 
     let mut table = match swarm {
         Err(error) if !own.routes.is_empty() => {

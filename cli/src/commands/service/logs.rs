@@ -6,8 +6,8 @@ use api::control::ListTasksRequest;
 use api::node::LogsRequest;
 use api::swarm::GetSwarmRequest;
 use api::tunnel::MAX_TUNNELS;
-use compose::{ProjectState, StateWatch};
-use docker_api::log_mux::StartedTask;
+use client::log_mux::StartedTask;
+use client::projects::{ProjectState, StateWatch};
 use model::{Node, NodeId, Service, ServiceId, Task, TaskId};
 
 use super::combine_errors;
@@ -56,7 +56,7 @@ pub async fn logs(host: &DaemonTarget, args: Args) -> Result<()> {
     let request = LogsRequest { details: args.details, ..args.flags.request(String::new())? };
     let mut client = crate::client::services::connect_to_owner(host, &args.service).await?;
     let (service, task) = resolve_target(&mut client, &args.service).await?;
-    let mut watch = StateWatch::services(&reporter::session(&client), vec![service.to_string()]).await?;
+    let mut watch = reporter::session(&client).watch_services(vec![service.to_string()]).await?;
     let mut deadline = std::pin::pin!(wait_until(request.until));
     let mut printer = LogPrinter::new(client, args.prefix, request, task).await?;
     let view = watch.next().await?;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use api::control::{RebalanceRequest, RebalanceResponse};
-use compose::StateWatch;
 
 use super::wait::{WaitFlags, change_failed};
 use crate::client::services::{find, list_all};
@@ -51,7 +50,7 @@ pub async fn rebalance(host: &DaemonTarget, args: Args) -> Result<()> {
 async fn wait_for_rebalance(client: &mut Client, services: Vec<String>, args: &Args) -> Result<()> {
     let status_command = format!("orca service ps {}", services.join(" "));
     let settled = async {
-        let mut watch = StateWatch::services(&reporter::session(client), services).await?;
+        let mut watch = reporter::session(client).watch_services(services).await?;
         while watch.next().await?.services.iter().any(|service| service.rebalances) {}
         Ok(None)
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::control::{RunJobRequest, RunJobResponse};
-use compose::{ProjectState, StateWatch};
+use client::projects::ProjectState;
 use explain::schedule;
 use model::{RunState, RunStatus, Service, Task, TaskState};
 
@@ -50,7 +50,7 @@ pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
 
 /// Prints the logs of the run, and the reasons why it waits. Returns its result.
 async fn follow(client: &Client, job: &Service, started: &RunJobResponse) -> Result<RunStatus> {
-    let mut watch = StateWatch::services(&reporter::session(client), vec![job.id.to_string()]).await?;
+    let mut watch = reporter::session(client).watch_services(vec![job.id.to_string()]).await?;
     let mut printer = LogPrinter::following(client.clone(), job.spec.mode.slots() == Some(1)).await?;
     let mut reported = BTreeSet::new();
     loop {

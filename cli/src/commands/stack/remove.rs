@@ -1,8 +1,8 @@
 //! `orca stack rm`.
 
 use api::control::{ListConfigsRequest, ListSecretsRequest, RemoveStackRequest};
+use compose::Progress;
 use compose::lifecycle::Lifecycle;
-use compose::{Progress, StateWatch};
 
 use crate::client::{Client, DaemonTarget, services};
 use crate::error::{Error, Result};
@@ -28,7 +28,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         }
         let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
         let session = reporter::session(&client);
-        let before = StateWatch::open(&session, &stack).await?.next().await?;
+        let before = session.watch(&stack).await?.next().await?;
         let request = RemoveStackRequest { stack: stack.clone(), services: Vec::new() };
         let since = client.control.remove_stack(request).await?.into_inner().version;
         for service in &services {

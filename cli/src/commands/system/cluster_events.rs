@@ -7,8 +7,8 @@ use std::time::Duration;
 use api::node::EventsRequest;
 use api::swarm::GetSwarmRequest;
 use api::tunnel::MAX_TUNNELS;
-pub use docker_api::swarm_events::StreamItem;
-use docker_api::swarm_events::follow_managers;
+pub use client::swarm_events::StreamItem;
+use client::swarm_events::follow_managers;
 use model::event::Filters;
 use tokio::sync::mpsc;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::image::BuildCacheEntry;
 use api::node::{Container, Image, ListContainersRequest, ListImagesRequest, ListVolumesRequest, Volume};
 use clap::Args;
-use docker_api::objects::layers::Layers;
+use client::layers::Layers;
 use docker_types::convert::summary;
 use model::Timestamp;
 use serde_json::{Value as Json, json};

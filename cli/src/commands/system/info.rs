@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use api::image::GetRegistriesRequest;
 use api::node::GetNodeRequest;
 use clap::Args;
-use docker_api::objects;
+use client::system::swarm_info;
 use docker_types::convert;
 use docker_types::types::ClientInfo;
 use serde_json::{Value as Json, json};
@@ -31,7 +31,7 @@ pub async fn info(host: &DaemonTarget, args: InfoArgs) -> Result<()> {
     let node = client.node.get_node(GetNodeRequest {}).await?.into_inner();
     let now = clock::now();
     let settings = client.images.get_registries(GetRegistriesRequest {}).await?.into_inner();
-    let mut info = convert::system_info(&node, &settings, objects::system::swarm_info(&mut client).await?, now);
+    let mut info = convert::system_info(&node, &settings, swarm_info(&mut client).await?, now);
     let version = env!("CARGO_PKG_VERSION").into();
     info.client_info = Some(ClientInfo { version, context: host.context.clone(), ..ClientInfo::default() });
     let object = json!(info);

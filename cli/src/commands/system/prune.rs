@@ -1,7 +1,7 @@
 //! `orca system prune`.
 
 use clap::Args;
-use docker_api::objects::containers::PruneFilter;
+use client::containers::PruneFilter;
 
 use crate::client::{Client, DaemonTarget};
 use crate::commands::{build, container, image, network, volume};

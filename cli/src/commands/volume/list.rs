@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::node::{ListVolumesRequest, Volume};
 use clap::Args;
-use docker_api::objects::volumes::{FILTERS, matches};
+use client::volumes::{FILTERS, matches};
 use docker_types::filters::Filters;
 use serde_json::{Value as Json, json};
 use template::Value;

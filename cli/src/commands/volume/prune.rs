@@ -2,7 +2,7 @@
 
 use api::node::PruneVolumesRequest;
 use clap::Args;
-use docker_api::objects::volumes;
+use client::volumes;
 use docker_types::filters::Filters;
 
 use crate::client::{Client, DaemonTarget};

@@ -108,7 +108,8 @@ pub async fn confirm(State(app): State<App>, Json(confirmation): Json<Confirmati
         match proposal.operation.execute(confirmation.request.client(&app)).await {
             Ok(()) => return Ok(Json(Accepted {})),
             Err(compose::Error::Request(status)) if status.code() == tonic::Code::Aborted && may_retry => retries += 1,
-            Err(error) => return Err(error.into()),
+            Err(compose::Error::Request(status)) => return Err(status.into()),
+            Err(error) => return Err(ApiError::internal(error)),
         }
     }
 }

@@ -8,8 +8,9 @@ use api::control::{
     CancelVolumeMoveRequest, MoveVolumeRequest, PlanRequest, PlanResponse, RollbackStackRequest, RunJobRequest,
     UpdateNodeRequest, UpdateServiceRequest,
 };
+use client::projects::ProjectState;
 use compose::lifecycle::{Lifecycle, restart_request};
-use compose::{ProjectState, ServiceGraph, Session};
+use compose::{ServiceGraph, Session};
 use tokio::time::timeout;
 use tonic::Status;
 

@@ -2,7 +2,8 @@
 
 use api::client::Connection;
 use api::control::{ListServicesRequest, RunJobRequest, UpdateServiceRequest};
-use compose::{ProjectState, ServiceGraph, Session};
+use client::projects::ProjectState;
+use compose::ServiceGraph;
 use model::{OverlapPolicy, RunState, Service, ServiceSpec};
 use serde::Serialize;
 
@@ -116,7 +117,7 @@ pub async fn restart(app: &App, service: &Service) -> Result<Proposal> {
     let Some(project) = stack_of(service).filter(|_| !service.spec.uses_rolling_updates()) else {
         return Ok(force_update(service));
     };
-    let state = ProjectState::current(&Session::silent(app.client().for_projects()), &project).await?;
+    let state = ProjectState::current(&app.client().for_projects(), &project).await?;
     let key = service.spec.key();
     let graph = ServiceGraph::deployed(&state).restart_edges().with_dependents(&[key.to_owned()]);
     let restarted: Vec<_> = graph.keys(&[]).iter().filter_map(|key| state.service(key)).map(revision_of).collect();

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use api::control::{ClusterUpdate, ListRoutesResponse, ProxyFailure, ServiceRoutes};
-use compose::routes::RouteTable;
+use client::routes::RouteTable;
 use explain::ClusterState;
 use model::{CertificateStatus, Network, NetworkId, NodeId, ParseIdError, Service, Timestamp};
 use tonic::Status;

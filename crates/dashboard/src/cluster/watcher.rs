@@ -51,7 +51,7 @@ impl Watcher {
     fn publish(&self, change: impl FnOnce(&mut Snapshot)) {
         self.snapshots.send_modify(|snapshot| {
             let snapshot = Arc::make_mut(snapshot);
-            snapshot.set_time(docker_api::clock::now());
+            snapshot.set_time(client::clock::now());
             change(snapshot);
         });
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use api::client::{retry, status_message};
 use api::node::{LogBatch, LogsRequest};
-use docker_api::clock;
-use docker_api::log_mux::{Line, LineSplitter, LogSource};
+use client::clock;
+use client::log_mux::{Line, LineSplitter, LogSource};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};

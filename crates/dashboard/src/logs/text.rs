@@ -1,6 +1,6 @@
 //! Searches log lines and removes their escape sequences. Pure.
 
-use docker_api::log_mux::Line;
+use client::log_mux::Line;
 use regex::{Regex, RegexBuilder};
 use serde::Serialize;
 
@@ -120,7 +120,7 @@ fn utf16_len(text: &str) -> usize {
 #[cfg(test)]
 mod tests {
     use api::node::LogRun;
-    use docker_api::log_mux::LineSplitter;
+    use client::log_mux::LineSplitter;
 
     use super::*;
 

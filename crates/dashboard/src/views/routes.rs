@@ -1,6 +1,6 @@
 //! HTTP routes with their backends and certificates. Pure.
 
-use compose::routes::RouteStatus;
+use client::routes::RouteStatus;
 use model::{CertificateStatus, Service, Timestamp};
 use serde::Serialize;
 

@@ -7,6 +7,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use docker_types::filters::InvalidFilter;
 use docker_types::json::InvalidField;
+use docker_types::select::LookupError;
 use tonic::{Code, Status};
 
 /// The result of a handler.
@@ -101,11 +102,21 @@ impl From<api::Error> for ApiError {
     }
 }
 
-impl From<compose::Error> for ApiError {
-    fn from(error: compose::Error) -> Self {
+impl From<client::Error> for ApiError {
+    fn from(error: client::Error) -> Self {
         match error {
-            compose::Error::Request(status) => status.into(),
+            client::Error::Request(status) => status.into(),
+            client::Error::Lookup(error) => error.into(),
             other => Self::internal(other),
+        }
+    }
+}
+
+impl From<LookupError> for ApiError {
+    fn from(error: LookupError) -> Self {
+        match error {
+            LookupError::NotFound { .. } => Self::not_found(error),
+            LookupError::Ambiguous { .. } => Self::bad_request(error),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Validates the filters of prunes before anything is deleted.
 
+use client::clock;
 use docker_types::filters::Filters;
 use model::time_spec::TimeZone;
 
-use crate::clock;
 use crate::http::{ApiError, Query, Result};
 
 /// Parses the filters. Only labels may have several values: for other keys, it is unclear which value the client meant.

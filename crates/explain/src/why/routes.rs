@@ -1,6 +1,6 @@
 //! Explains the state of HTTP routes.
 
-use compose::routes::{RouteStatus, RouteTable};
+use client::routes::{RouteStatus, RouteTable};
 use docker_types::convert::human;
 use model::{RouteSpec, Service, Timestamp};
 

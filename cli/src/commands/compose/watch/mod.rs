@@ -18,7 +18,7 @@ use std::sync::Arc;
 use builder::dockerfile::IgnoreRules;
 use clap::Args;
 use compose::lifecycle::Lifecycle;
-use compose::{DryRunStep, ProjectState, ServiceGraph};
+use compose::{DryRunStep, ServiceGraph};
 use compose_spec::Service;
 use compose_spec::node::Node;
 use compose_spec::watch::{Action, Trigger};
@@ -170,7 +170,7 @@ async fn apply_plan(
     let restarts = plan.restarts();
     if !restarts.is_empty() {
         let session = reporter::session(client);
-        let view = ProjectState::current(&session, project).await?;
+        let view = session.state(project).await?;
         let graph = ServiceGraph::deployed(&view).restart_edges().with_dependents(&restarts);
         Lifecycle::new(&session, project).restart(&view, graph).await?;
         print_line(&format!("service(s) {} restarted", quoted(&restarts)));

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use api::node::stream_output::Output;
 use api::node::{Container, ExecInput, ExecStart, exec_input};
-use compose::containers;
+use client::projects::containers;
 use compose_spec::watch::Hook;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,11 +17,10 @@ use super::rules::{SyncMap, topmost};
 use crate::client::Client;
 use crate::commands::container::copy;
 use crate::error::{Error, Result};
-use crate::output::reporter;
 
 /// Returns a service's containers, excluding one-off containers and `pre_start` steps.
 async fn containers(client: &mut Client, project: &str, service: &str, all: bool) -> Result<Vec<Container>> {
-    let mut found = containers::list(&reporter::session(client), project, &[service.to_owned()], all).await?;
+    let mut found = containers::list(client, project, &[service.to_owned()], all).await?;
     found.retain(|container| container.task.is_some() && !containers::is_step(container));
     Ok(found)
 }

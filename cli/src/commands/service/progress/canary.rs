@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use compose::ProjectState;
+use client::projects::ProjectState;
 use explain::canary;
 use model::{CanaryPhase, DependencyCondition, Service, Task, TaskState};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use compose::ProjectState;
+use client::projects::ProjectState;
 use explain::canary;
 use model::{
     Availability, CanaryPhase, Node, NodeState, Service, ServiceId, SlotKey, Task, TaskState, Timestamp, UpdateState,

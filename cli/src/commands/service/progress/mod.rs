@@ -10,7 +10,7 @@ use std::time::Instant;
 use api::client::retry::RETRY_TIMEOUT;
 use api::control::WatchAuditLogRequest;
 use api::types::AuditEvent;
-use compose::{ProjectState, StateWatch};
+use client::projects::ProjectState;
 use model::{Node, Service, ServiceId, Task, TaskState, Timestamp, UpdateState};
 use tonic::Status;
 
@@ -97,7 +97,7 @@ pub async fn wait_for_stack(
     }
     let mut services = Vec::new();
     let first = async {
-        services = StateWatch::open(&reporter::session(client), stack).await?.next().await?.services;
+        services = reporter::session(client).watch(stack).await?.next().await?.services;
         Ok(None)
     };
     if let Some(error) = flags.wait_for(first).await {
@@ -117,8 +117,7 @@ async fn converge(
     show_progress: bool,
     view: &mut ProjectState,
 ) -> Result<Option<WaitError>> {
-    let mut watch =
-        StateWatch::services(&reporter::session(client), ids.iter().map(ToString::to_string).collect()).await?;
+    let mut watch = reporter::session(client).watch_services(ids.iter().map(ToString::to_string).collect()).await?;
     *view = watch.next().await?;
     let before = match operation {
         Operation::Wait => BTreeMap::new(),
@@ -207,7 +206,7 @@ async fn audit_events(client: &mut Client, since: u64) -> Result<Vec<AuditEvent>
                 retry.reset();
                 return Ok(events);
             }
-            Err(status) => retry.wait_to_retry(status).await.map_err(compose::Error::from)?,
+            Err(status) => retry.wait_to_retry(status).await.map_err(client::Error::from)?,
         }
     }
 }

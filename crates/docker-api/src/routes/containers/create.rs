@@ -2,6 +2,7 @@
 
 use api::node::{Image, InspectImageRequest, RenameContainerRequest};
 use axum::http::StatusCode;
+use client::containers::inspect;
 use docker_types::parse;
 use docker_types::types::{ContainerCreate, ContainerCreateResponse, ContainerUpdateResponse, HostConfig};
 use serde_json::Value;
@@ -9,7 +10,6 @@ use tonic::{Code, Status};
 
 use super::uninterrupted;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result};
-use crate::objects::containers::inspect;
 
 pub async fn create(
     mut engine: Engine,

@@ -3,11 +3,11 @@
 use api::node::{KillContainerRequest, PauseContainerRequest, UnpauseContainerRequest};
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
+use client::containers::inspect;
+use client::containers::lifecycle::{self, StopOptions};
 use docker_types::convert::summary::is_up;
 
 use crate::http::{ApiError, Engine, Name, Query, Result};
-use crate::objects::containers::inspect;
-use crate::objects::containers::lifecycle::{self, StopOptions};
 
 /// The longest body of a start request that cannot contain a setting, in bytes. Clients send `{}` and `null`.
 const EMPTY_BODY_MAX: u64 = 7;
@@ -29,8 +29,8 @@ pub async fn start(mut engine: Engine, Name(name): Name, query: Query, body: Bod
 }
 
 /// Gives a failed start Docker's status: 400 if the command cannot be run, and 500 otherwise.
-fn start_error(error: compose::Error) -> ApiError {
-    let compose::Error::Request(status) = error else { return error.into() };
+fn start_error(error: client::Error) -> ApiError {
+    let client::Error::Request(status) = error else { return error.into() };
     match status.metadata().get(api::client::EXIT_CODE_KEY).map(|code| code.as_bytes()) {
         Some(b"126" | b"127") => ApiError::bad_request(status.message()),
         Some(_) => ApiError::internal(status.message()),

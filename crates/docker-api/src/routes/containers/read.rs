@@ -1,12 +1,12 @@
 //! Lists and inspects containers.
 
 use api::node::{InspectContainerRequest, InspectImageRequest, TopContainerRequest};
+use client::clock;
+use client::containers::{self, FILTER_KEYS, Selection};
 use docker_types::convert;
 use docker_types::types::{ContainerInspect, ContainerSummary, ContainerTopResponse};
 
-use crate::clock;
 use crate::http::{ApiVersion, Engine, Json, Name, Query, Result};
-use crate::objects::containers::{self, FILTER_KEYS, Selection};
 
 pub async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Result<Json<Vec<ContainerSummary>>> {
     let last = query.number::<i64>("limit")?.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit > 0);

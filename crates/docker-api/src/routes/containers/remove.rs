@@ -3,13 +3,13 @@
 use api::node::{Container, RemoveContainerRequest, RemoveLinkRequest};
 use api::types::ContainerPhase;
 use axum::http::StatusCode;
-use compose::containers::project_of_replica;
+use client::containers::{self, PruneFilter, compose_owned};
+use client::projects::containers::project_of_replica;
 use docker_types::convert::summary::phase;
 use docker_types::types::ContainerPruneResponse;
 
 use super::uninterrupted;
 use crate::http::{ApiError, Engine, Json, Name, Query, Result};
-use crate::objects::containers::{self, PruneFilter, compose_owned};
 use crate::routes::prune_filters;
 
 pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {

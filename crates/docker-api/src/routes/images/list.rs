@@ -1,16 +1,15 @@
 //! `GET /images/json`.
 
 use api::node::{Image, ListImagesRequest};
+use client::layers::Layers;
+use client::{clock, images};
 use docker_types::convert;
 use docker_types::filters::Filters;
 use docker_types::types::ImageSummary;
 use image::Reference;
 use model::glob;
 
-use crate::clock;
 use crate::http::{ApiVersion, Engine, Json, Query, Result};
-use crate::objects::images;
-use crate::objects::layers::Layers;
 
 pub async fn list(mut engine: Engine, version: ApiVersion, query: Query) -> Result<Json<Vec<ImageSummary>>> {
     let mut filters = query.filters(images::FILTERS)?;

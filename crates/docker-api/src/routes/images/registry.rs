@@ -4,10 +4,10 @@ use api::image::{
     ImagePlatform, InspectDistributionRequest, InspectDistributionResponse, LoginRequest, SearchRequest, SearchResult,
 };
 use axum::http::HeaderMap;
+use client::images::SearchFilter;
 use docker_types::types::{AuthResponse, DistributionInspect, ImageSearchResponseItem, OciDescriptor, OciPlatform};
 
 use crate::http::{ApiError, Engine, Json, Name, Query, Result};
-use crate::objects::images::SearchFilter;
 use crate::registry_auth::{self, AuthConfig};
 
 /// Docker's default and maximum number of search results.

@@ -2,10 +2,10 @@
 
 use api::network::{CreateRequest, CreateResponse};
 use axum::http::StatusCode;
+use client::networks::{self, OVERLAY, PREDEFINED};
 use docker_types::types::{IpamConfig, NetworkCreateRequest, NetworkCreateResponse};
 
 use crate::http::{ApiError, Engine, Json, Result};
-use crate::objects::networks::{self, OVERLAY, PREDEFINED};
 use crate::routes::swarm::require_manager;
 
 pub async fn create(

@@ -5,6 +5,7 @@
 
 use api::network::{ConnectRequest, DisconnectRequest};
 use api::node::{Container, InspectContainerRequest};
+use client::networks;
 use docker_types::convert::summary::{addressless_network, is_up};
 use docker_types::parse;
 use docker_types::types::{NetworkConnectRequest, NetworkDisconnectRequest};
@@ -12,7 +13,6 @@ use tonic::{Code, Status};
 
 use super::{change_error, find};
 use crate::http::{ApiError, Engine, Json, Name, Result};
-use crate::objects::networks;
 
 /// As in Docker, connecting twice is an error only if the container is running.
 pub async fn connect(mut engine: Engine, Name(network): Name, Json(body): Json<NetworkConnectRequest>) -> Result<()> {

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use api::network::ListRequest;
 use axum::http::StatusCode;
+use client::networks::{self, NetworkFilter, PREDEFINED};
 use docker_types::convert;
 use docker_types::types::{Network, NetworkPruneResponse};
 use tonic::{Code, Status};
 
 use super::prune_filters;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result, Routes};
-use crate::objects::networks::{self, NetworkFilter, PREDEFINED};
 
 /// How long a list waits for the cluster's networks. Local projects must stay usable while the cluster has no leader.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,6 +6,8 @@ use std::sync::{Arc, Weak};
 
 use api::node::{Event, EventsRequest};
 use bytes::Bytes;
+use client::clock;
+use client::swarm_events::{StreamItem, follow_managers};
 use docker_types::convert::event_message;
 use model::Timestamp;
 use model::access::Principal;
@@ -14,9 +16,7 @@ use tokio::sync::{Mutex, broadcast, mpsc};
 use tokio::task::AbortHandle;
 use tonic::Streaming;
 
-use crate::clock;
 use crate::http::{Engine, Result};
-use crate::swarm_events::{StreamItem, follow_managers};
 
 /// The number of events that a client may fall behind before its stream is closed.
 const BACKLOG: usize = 4096;

@@ -7,6 +7,7 @@ use api::node::{Event, EventsRequest};
 use axum::Extension;
 use axum::response::Response;
 use bytes::Bytes;
+use client::clock;
 use futures::stream::{self, StreamExt};
 use model::Timestamp;
 use model::event::{Filters, NodeEvent};
@@ -15,7 +16,6 @@ use tonic::Streaming;
 
 use super::event_feed::{EncodedEvent, Feeds, Subscription, read_swarm};
 use super::params;
-use crate::clock;
 use crate::http::{ApiError, Engine, Query, Result, streaming};
 
 /// How long to wait for past swarm events. The node's events must be available while the cluster has no leader.

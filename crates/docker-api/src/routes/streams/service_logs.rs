@@ -1,19 +1,18 @@
 //! Streams the logs of a service or task from all nodes.
 
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
-use api::control::WatchStackRequest;
 use api::node::LogsRequest;
 use api::swarm::GetSwarmRequest;
 use axum::response::Response;
 use bytes::Bytes;
-use compose::{ProjectState, StateWatch};
+use client::log_mux::{Line, LogEvent, LogMux, LogSource, StartedTask};
+use client::projects::{ProjectState, StateWatch};
 use model::access::Role;
 use model::{ServiceId, TaskId};
 
 use super::logs;
 use super::stdio::{Channel, Framing};
 use crate::http::{ApiError, ApiVersion, Engine, Name, Query, Result, streaming};
-use crate::log_mux::{Line, LogEvent, LogMux, LogSource, StartedTask};
 use crate::routes::swarm::{find_service, find_task};
 
 pub async fn service_logs(mut engine: Engine, Name(name): Name, version: ApiVersion, query: Query) -> Result<Response> {
@@ -40,8 +39,7 @@ async fn respond(mut engine: Engine, target: Target, version: ApiVersion, query:
     // These routes have no parameter `until`.
     let request = LogsRequest { until: None, ..logs::request(query)? };
     let local_node = engine.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
-    let watched = WatchStackRequest { services: vec![target.service.to_string()], ..Default::default() };
-    let watch = StateWatch::with_retry(engine.control.clone(), watched, RetryWindow::new(RETRY_TIMEOUT, drop));
+    let watch = StateWatch::services(&engine, vec![target.service.to_string()], RetryWindow::new(RETRY_TIMEOUT, drop));
     let watch = watch.await.map_err(ApiError::unavailable)?;
     let (mux, details, failure) = Default::default();
     let reader = Reader { engine, local_node, target, request, watch, is_watching: true, mux, details, failure };

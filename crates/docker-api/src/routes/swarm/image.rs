@@ -5,11 +5,11 @@
 
 use api::image::{Credentials, PullRequest};
 use axum::http::HeaderMap;
+use client::pinned_image::{PinnedImage, is_pinned_form_of};
+use client::private_images::{has_mixed_architectures, private_images};
 use model::ServiceSpec;
 
 use crate::http::{ApiError, Engine, Result};
-use crate::objects::pinned_image::{PinnedImage, is_pinned_form_of};
-use crate::objects::private_images::{has_mixed_architectures, private_images};
 use crate::registry_auth;
 
 /// Pins the image, and pulls it if it is private. `deployed` is the service's current image. As in Docker, a failure is

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::control::{CreateServiceRequest, RemoveServiceRequest, UpdateServiceRequest, WatchStackRequest};
 use axum::http::{HeaderMap, StatusCode};
+use client::networks::{self, PREDEFINED};
 use docker_types::parse::service::generate_name;
 use docker_types::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
 use docker_types::{convert, round_trip, select};
@@ -13,7 +14,6 @@ use tonic::Code;
 use super::image::prepare_image;
 use super::state::{self, REMOVE_ATTEMPTS, find_service, rejected};
 use crate::http::{ApiError, Engine, Json, Name, Query, Result};
-use crate::objects::networks::{self, PREDEFINED};
 
 /// How long the creation of a service waits for its VIPs and ports.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(3);

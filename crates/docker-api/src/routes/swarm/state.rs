@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::control::{GetClusterResponse, ListServicesRequest, ListTasksRequest};
 use api::swarm::{GetSwarmRequest, GetSwarmResponse};
 use api::types::NodeRole;
-use docker_types::select::{self, LookupError};
+use docker_types::select;
 use model::{Cluster, Network, Node, Service, Task};
 use tonic::{Code, Status};
 
@@ -23,15 +23,6 @@ const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a removal is tried while the managers keep changing the object.
 pub const REMOVE_ATTEMPTS: u32 = 10;
-
-impl From<LookupError> for ApiError {
-    fn from(error: LookupError) -> Self {
-        match error {
-            LookupError::NotFound { .. } => Self::not_found(error),
-            LookupError::Ambiguous { .. } => Self::bad_request(error),
-        }
-    }
-}
 
 pub async fn membership(engine: &mut Engine) -> Result<GetSwarmResponse> {
     Ok(engine.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner())

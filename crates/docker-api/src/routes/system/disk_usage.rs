@@ -2,14 +2,14 @@
 
 use api::image::{BuildCacheEntry, ListBuildCacheRequest};
 use api::node::{ListContainersRequest, ListImagesRequest, ListVolumesRequest};
+use client::clock;
+use client::layers::Layers;
 use docker_types::convert;
 use docker_types::types::{BuildCache, DiskUsage, Volume, VolumeUsageData};
 use model::rfc3339;
 
 use super::unless_denied;
-use crate::clock;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Query, Result};
-use crate::objects::layers::Layers;
 use crate::routes::images;
 
 const KINDS: [&str; 4] = ["image", "container", "volume", "build-cache"];

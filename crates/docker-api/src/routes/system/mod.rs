@@ -6,13 +6,13 @@ use api::image::GetRegistriesRequest;
 use api::node::GetNodeRequest;
 use api::swarm::GetSwarmRequest;
 use axum::response::IntoResponse;
+use client::clock;
 use docker_types::convert;
 use docker_types::types::{ComponentVersion, SwarmInfo, SystemInfo, SystemVersion};
 use image::manifest::Platform;
 use tonic::{Code, Response, Status};
 
 use crate::http::{ApiVersion, Engine, Json, Result, Routes};
-use crate::{clock, objects};
 
 /// The Docker release that has API 1.47, with Orca's version as build metadata. Clients compare it with Docker's
 /// versions, and some reject a daemon that seems too old.
@@ -93,7 +93,7 @@ fn components(version: &SystemVersion) -> Vec<ComponentVersion> {
 async fn info(mut engine: Engine) -> Result<Json<SystemInfo>> {
     let node = unless_denied(engine.node.get_node(GetNodeRequest {}).await)?;
     let registries = unless_denied(engine.images.get_registries(GetRegistriesRequest {}).await)?;
-    let swarm = objects::system::swarm_info(&mut engine).await?;
+    let swarm = client::system::swarm_info(&mut engine).await?;
     let mut info = convert::system_info(&node, &registries, swarm, clock::now());
     info.server_version = ENGINE_VERSION.into();
     // Unlike `/version`, this uses the kernel's name for the architecture.

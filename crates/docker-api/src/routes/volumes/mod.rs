@@ -3,6 +3,7 @@
 use api::node::{CreateVolumeRequest, InspectVolumeRequest, ListVolumesRequest, RemoveVolumeRequest};
 use api::types::VolumeSpec;
 use axum::http::StatusCode;
+use client::volumes;
 use docker_types::types::{Volume, VolumeCreateRequest, VolumeListResponse, VolumePruneResponse};
 use docker_types::{convert, parse};
 use tonic::{Code, Status};
@@ -10,7 +11,6 @@ use tonic::{Code, Status};
 use super::prune_filters;
 use super::swarm::require_manager;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result, Routes};
-use crate::objects::volumes;
 
 pub fn routes(routes: Routes) -> Routes {
     routes

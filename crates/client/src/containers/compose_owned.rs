@@ -6,11 +6,14 @@
 use std::collections::BTreeMap;
 
 use api::client::Connection;
+use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
 use api::node::{Container, KillContainerRequest};
-use compose::containers::project_of_replica;
-use compose::{ProjectState, Result, Session, down};
 use docker_types::convert::summary::is_up;
 use model::{RestartCondition, Task};
+
+use crate::error::Result;
+use crate::projects::containers::project_of_replica;
+use crate::projects::{ProjectState, removal};
 
 fn by_project<'a>(containers: &[&'a Container]) -> BTreeMap<&'a str, Vec<&'a Container>> {
     let mut projects: BTreeMap<&str, Vec<&Container>> = BTreeMap::new();
@@ -25,8 +28,8 @@ fn by_project<'a>(containers: &[&'a Container]) -> BTreeMap<&'a str, Vec<&'a Con
 /// Removes the containers and waits until they are deleted. Running containers are killed. With `volumes`, also removes
 /// their anonymous volumes.
 pub async fn remove(client: &mut Connection, containers: &[&Container], volumes: bool) -> Result<()> {
-    let session = Session::silent(client.for_projects());
-    let anonymous = if volumes { down::anonymous_volumes(&session, containers).await? } else { Vec::new() };
+    let owner = client.for_projects();
+    let anonymous = if volumes { removal::anonymous_volumes(&owner, containers).await? } else { Vec::new() };
     let running: Vec<_> = containers.iter().filter(|container| is_up(container)).collect();
     for container in running {
         let kill = KillContainerRequest { container: container.id.clone(), signal: "SIGKILL".into() };
@@ -34,17 +37,18 @@ pub async fn remove(client: &mut Connection, containers: &[&Container], volumes:
         let _ = client.node.kill_container(kill).await;
     }
     for (project, replicas) in by_project(containers) {
-        down::remove_replicas(&session, project, &replicas).await?;
+        removal::remove_replicas(&owner, project, &replicas, RetryWindow::new(RETRY_TIMEOUT, drop)).await?;
     }
-    down::remove_anonymous(&session, anonymous).await
+    Ok(removal::remove_anonymous(&owner, anonymous).await?)
 }
 
 /// Removes those of the `stopped` containers that belong to a Compose service, except those that are about to be
 /// started or replaced. Returns the removed containers.
 pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) -> Result<Vec<&'a Container>> {
-    let (session, mut removed) = (Session::silent(client.for_projects()), Vec::new());
+    let owner = client.for_projects();
+    let mut removed = Vec::new();
     for (project, mut replicas) in by_project(stopped) {
-        let view = ProjectState::current(&session, project).await?;
+        let view = ProjectState::current(&owner, project).await?;
         let is_idle = |task: &Task| {
             let is_current =
                 view.services.iter().any(|it| it.id == task.service && it.spec_version == task.spec_version);
@@ -56,7 +60,7 @@ pub(super) async fn prune<'a>(client: &Connection, stopped: &[&'a Container]) ->
         let idle: Vec<String> =
             view.tasks.iter().filter(|task| is_idle(task)).map(|task| task.id.to_string()).collect();
         replicas.retain(|container| container.task.as_ref().is_some_and(|task| idle.contains(&task.task)));
-        down::remove_replicas(&session, project, &replicas).await?;
+        removal::remove_replicas(&owner, project, &replicas, RetryWindow::new(RETRY_TIMEOUT, drop)).await?;
         removed.extend(replicas);
     }
     Ok(removed)

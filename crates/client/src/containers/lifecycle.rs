@@ -7,12 +7,12 @@ use api::client::Connection;
 use api::control::{ControlTasksRequest, IntentAction, ListServicesRequest, PauseScheduleRequest};
 use api::node::{Container, RestartContainerRequest, StartContainerRequest, StopContainerRequest};
 use api::types::ContainerPhase;
-use compose::containers::project_of_replica;
-use compose::{Error, Result};
 use docker_types::convert::summary::{is_up, phase};
 use docker_types::parse::grace_period;
 
 use super::list::inspect;
+use crate::error::{Error, Result};
+use crate::projects::containers::project_of_replica;
 
 /// Overrides a container's stop signal and grace period.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -138,14 +138,10 @@ async fn set_intent_and_wait(
         let is_new =
             now.task != container.task || now.error != container.error || finished_at(&now) != finished_at(container);
         if let Some(error) = now.error.filter(|error| is_new && !error.is_empty()) {
-            return Err(Error::NotConverged(error));
+            return Err(Error::StartFailed(error));
         }
         if tokio::time::Instant::now() > deadline {
-            let waited = START_TIMEOUT.as_secs();
-            return Err(Error::NotConverged(format!(
-                "the container did not start within {waited} s; see `orca inspect {}`",
-                container.name
-            )));
+            return Err(Error::StartTimedOut { container: container.name.clone(), seconds: START_TIMEOUT.as_secs() });
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::client::PolicyChannel;
 use api::client::retry::{RETRY_TIMEOUT, RetryWindow};
+use api::client::{Connection, PolicyChannel};
 use api::control::control_client::ControlClient;
 use api::control::{StackState, WatchStackRequest};
 use api::node::Container;
@@ -12,9 +12,8 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use model::{DependencyCondition, Service, ServiceId, SlotKey, Task, TaskId};
 use tonic::{Status, Streaming};
 
-use crate::containers;
+use super::containers;
 use crate::error::{Error, Result};
-use crate::session::Session;
 
 /// A snapshot of a project's services and tasks.
 #[derive(Debug, Clone, Default)]
@@ -75,25 +74,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 impl ProjectState {
     /// Returns the project's containers on this node, and a snapshot that includes their latest starts and exits. The
     /// managers learn of those with a delay, so a command that directly follows `kill` would otherwise miss the exit.
-    ///
-    /// # Errors
-    /// Returns [`Error::Stack`] if the name is that of a stack, which Compose commands must not change.
-    pub async fn with_containers(session: &Session, project: &str) -> Result<(Self, Vec<Container>)> {
-        let (view, containers) = Self::read(session, project).await?;
-        view.check_not_a_stack(project)?;
-        Ok((view, containers))
-    }
+    pub async fn with_containers(
+        client: &Connection,
+        project: &str,
+        retry: RetryWindow,
+    ) -> Result<(Self, Vec<Container>)> {
+        let listing = async { containers::list(client, project, &[], true).await.map_err(Error::from) };
+        let (mut watch, containers) = tokio::try_join!(StateWatch::open(client, project, retry), listing)?;
 
-    pub(crate) fn check_not_a_stack(&self, project: &str) -> Result<()> {
-        if self.services.iter().any(|service| service.spec.uses_rolling_updates() && !service.removing) {
-            return Err(Error::Stack(project.to_owned()));
-        }
-        Ok(())
-    }
-
-    async fn read(session: &Session, project: &str) -> Result<(Self, Vec<Container>)> {
-        let (mut watch, containers) =
-            tokio::try_join!(StateWatch::open(session, project), containers::list(session, project, &[], true))?;
         let mut view = watch.next().await?;
         let deadline = tokio::time::Instant::now() + REPORT_TIMEOUT;
         while view.lags_behind(&containers) {
@@ -103,9 +91,9 @@ impl ProjectState {
         Ok((view, containers))
     }
 
-    /// Like [`with_containers`](Self::with_containers), but returns only the snapshot, and accepts a stack.
-    pub async fn current(session: &Session, project: &str) -> Result<Self> {
-        Ok(Self::read(session, project).await?.0)
+    /// Like [`with_containers`](Self::with_containers), but returns only the snapshot, and retries silently.
+    pub async fn current(client: &Connection, project: &str) -> Result<Self> {
+        Ok(Self::with_containers(client, project, RetryWindow::new(RETRY_TIMEOUT, drop)).await?.0)
     }
 
     fn lags_behind(&self, containers: &[Container]) -> bool {
@@ -120,13 +108,13 @@ impl ProjectState {
     }
 
     /// Returns all tasks of the services with these keys.
-    pub(crate) fn tasks_of_keys<'a>(&'a self, keys: &'a [String]) -> impl Iterator<Item = &'a Task> {
+    pub fn tasks_of_keys<'a>(&'a self, keys: &'a [String]) -> impl Iterator<Item = &'a Task> {
         keys.iter().filter_map(|key| self.service(key)).flat_map(|service| self.tasks_of(service))
     }
 
     /// Returns the current tasks of a service, except those that are about to be replaced or removed. A scheduled job
     /// has none, so that no command starts its containers or waits for them.
-    pub(crate) fn replicas(&self, service: &Service) -> Vec<&Task> {
+    pub fn replicas(&self, service: &Service) -> Vec<&Task> {
         let mut tasks = if service.is_scheduled() { Vec::new() } else { self.current_tasks(service) };
         tasks.retain(|task| task.is_live() && task.spec_version == service.spec_version && service.has_slot(task.slot));
         tasks
@@ -194,32 +182,18 @@ impl ProjectState {
 pub struct StateWatch(BoxStream<'static, Result<ProjectState>>);
 
 impl StateWatch {
-    /// Starts watching a project.
-    pub async fn open(session: &Session, stack: &str) -> Result<Self> {
-        Self::start(session, WatchStackRequest { stack: stack.into(), ..Default::default() }, RETRY_TIMEOUT).await
+    /// Starts watching a project. `retry` limits how long the managers may be unavailable.
+    pub async fn open(client: &Connection, stack: &str, retry: RetryWindow) -> Result<Self> {
+        Self::start(client, WatchStackRequest { stack: stack.into(), ..Default::default() }, retry).await
     }
 
     /// Starts watching the services with the given IDs.
-    pub async fn services(session: &Session, services: Vec<String>) -> Result<Self> {
-        Self::start(session, WatchStackRequest { services, ..Default::default() }, RETRY_TIMEOUT).await
+    pub async fn services(client: &Connection, services: Vec<String>, retry: RetryWindow) -> Result<Self> {
+        Self::start(client, WatchStackRequest { services, ..Default::default() }, retry).await
     }
 
-    /// Starts watching a project for a command that also streams container logs. Unlike [`open`](Self::open), the watch
-    /// fails as soon as the daemon exits, because the log streams end then too.
-    pub async fn open_for_logs(session: &Session, stack: &str) -> Result<Self> {
-        Self::start(session, WatchStackRequest { stack: stack.into(), ..Default::default() }, Duration::ZERO).await
-    }
-
-    async fn start(session: &Session, request: WatchStackRequest, timeout: Duration) -> Result<Self> {
-        Self::with_retry(session.control(), request, session.retry_window(timeout)).await
-    }
-
-    /// Starts watching without a session. `retry` limits how long the managers may be unavailable.
-    pub async fn with_retry(
-        control: ControlClient<PolicyChannel>,
-        request: WatchStackRequest,
-        retry: RetryWindow,
-    ) -> Result<Self> {
+    async fn start(client: &Connection, request: WatchStackRequest, retry: RetryWindow) -> Result<Self> {
+        let control = client.control.clone();
         let mut watcher = Watcher { control, request, states: None, assembler: Assembler::default(), retry };
         let first = watcher.next().await?;
         let rest = stream::try_unfold(watcher, |mut watcher| async move {
@@ -232,7 +206,7 @@ impl StateWatch {
     /// Waits for the next snapshot.
     pub async fn next(&mut self) -> Result<ProjectState> {
         let next = self.0.try_next().await?;
-        next.ok_or_else(|| Error::NotConverged("the stream of state updates from the managers has ended".into()))
+        next.ok_or(Error::WatchEnded)
     }
 }
 

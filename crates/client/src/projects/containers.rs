@@ -1,18 +1,18 @@
 //! Lists the containers of a project, and reads their Compose labels.
 
+use api::client::Connection;
 use api::node::{Container, ListContainersRequest};
 use model::compose_label::{CONFIG_HASH, CONTAINER_NUMBER, ONE_OFF, PROJECT, SERVICE, VERSION};
-
-use crate::error::Result;
-use crate::session::Session;
+use tonic::Status;
 
 /// Returns the containers of a project, sorted by name. If `only` is not empty, returns only the containers of those
 /// services. Stopped containers are included only if `all` is set.
-pub async fn list(session: &Session, project: &str, only: &[String], all: bool) -> Result<Vec<Container>> {
+pub async fn list(client: &Connection, project: &str, only: &[String], all: bool) -> Result<Vec<Container>, Status> {
     // Any container of an image that Compose has built has the project label, but not the config hash.
     let labels = [(PROJECT.to_owned(), project.to_owned()), (CONFIG_HASH.to_owned(), String::new())].into();
-    let mut containers = session
-        .node()
+    let mut containers = client
+        .node
+        .clone()
         .list_containers(ListContainersRequest { all, labels, size: false })
         .await?
         .into_inner()

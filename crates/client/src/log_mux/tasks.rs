@@ -1,9 +1,9 @@
 //! Selects the containers whose logs belong to a service or task.
 
-use compose::ProjectState;
 use model::{ContainerStatus, NodeId, Service, Task, TaskId};
 
 use super::LogMux;
+use crate::projects::ProjectState;
 
 /// A task whose container has started.
 #[derive(Debug)]

@@ -1,0 +1,61 @@
+//! The error type of the operations.
+
+use api::client::retry::RetryError;
+use docker_types::select::LookupError;
+use tonic::Status;
+
+/// A failed operation, with a message for the user.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The daemon rejected or failed a request.
+    #[error("{}", api::client::status_message(.0))]
+    Request(#[from] Status),
+    /// The connection to the daemon was lost, or a response could not be decoded.
+    #[error(transparent)]
+    Api(#[from] api::Error),
+    /// The connection was lost during a wait. The managers continue the operation.
+    #[error("{0}. {notice}", notice = DETACHED_NOTICE)]
+    Detached(#[source] api::Error),
+    /// A name does not identify one object.
+    #[error(transparent)]
+    Lookup(#[from] LookupError),
+    /// The node could not start a task's container, and recorded this error for it.
+    #[error("{0}")]
+    StartFailed(String),
+    /// A task's container did not start in time.
+    #[error("the container did not start within {seconds} s; see `orca inspect {container}`")]
+    StartTimedOut { container: String, seconds: u64 },
+    /// The node did not remove the containers with these names in time.
+    #[error("containers {} have stopped but are not removed yet; see the daemon's log", .0.join(", "))]
+    RemovalTimedOut(Vec<String>),
+    /// A watch was read after it had failed.
+    #[error("the stream of state updates from the managers has ended")]
+    WatchEnded,
+}
+
+/// The notice printed when the client stops waiting. The managers keep starting new containers in dependency order, but
+/// do not restart existing stopped containers.
+pub const DETACHED_NOTICE: &str = "The operation is continuing in background: run `orca ps -a` to see its progress, and `orca up -d` to start any containers that are still stopped";
+
+impl Error {
+    /// Adds a notice to a connection error, saying that the operation continues in the background. Other errors are
+    /// returned unchanged.
+    pub fn with_detached_notice(self) -> Self {
+        match self {
+            Self::Api(error) => Self::Detached(error),
+            other => other,
+        }
+    }
+}
+
+impl From<RetryError> for Error {
+    fn from(error: RetryError) -> Self {
+        match error {
+            RetryError::Permanent(status) => Self::Request(status),
+            RetryError::TimedOut(error) => Self::Api(error),
+        }
+    }
+}
+
+/// The result of an operation.
+pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -1,0 +1,23 @@
+//! The operations that the CLI, the dashboard, the Docker Engine API and Compose share.
+//!
+//! An operation belongs here if it takes more than one RPC, or if the daemon leaves it to its clients. It takes an
+//! [`api::client::Connection`] and prints nothing.
+#![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+pub mod clock;
+pub mod containers;
+mod error;
+pub mod images;
+pub mod layers;
+pub mod log_mux;
+pub mod networks;
+pub mod pinned_image;
+pub mod private_images;
+pub mod projects;
+pub mod routes;
+pub mod swarm_events;
+pub mod system;
+pub mod volumes;
+
+pub use error::{DETACHED_NOTICE, Error, Result};

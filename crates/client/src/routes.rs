@@ -1,0 +1,80 @@
+//! Reads the status of HTTP routes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::client::Connection;
+use api::control::{ListRoutesRequest, ListRoutesResponse, ProxyFailure, RouteBackend, ServiceRoutes};
+use model::proxy::ProxyPorts;
+use model::{CertificateStatus, RouteSpec};
+
+use crate::error::Result;
+
+/// Routes, sorted by host and path, and the nodes whose proxy does not serve them.
+#[derive(Debug, Default)]
+pub struct RouteTable {
+    pub routes: Vec<RouteStatus>,
+    pub failures: Vec<ProxyFailure>,
+}
+
+/// A route and its current state.
+#[derive(Debug, Default)]
+pub struct RouteStatus {
+    pub spec: RouteSpec,
+    pub url: String,
+    pub service: String,
+    /// The stack or project. Empty if the service has none.
+    pub stack: String,
+    pub backends: Arc<[RouteBackend]>,
+    /// `None` if the route does not use TLS.
+    pub certificate: Option<CertificateStatus>,
+}
+
+impl RouteStatus {
+    /// Returns the number of tasks that can receive requests.
+    pub fn ready_backends(&self) -> usize {
+        self.backends.iter().filter(|backend| backend.ready).count()
+    }
+}
+
+impl TryFrom<ListRoutesResponse> for RouteTable {
+    type Error = api::Error;
+
+    fn try_from(reply: ListRoutesResponse) -> std::result::Result<Self, api::Error> {
+        let ListRoutesResponse { services, ports, certificates, failures } = reply;
+        let ports = ports.map(ProxyPorts::try_from).transpose()?.unwrap_or_default();
+        let mut table = Self { routes: Vec::new(), failures };
+        for ServiceRoutes { name, stack, routes, backends } in services {
+            let backends: Arc<[RouteBackend]> = backends.into();
+            for spec in routes {
+                let spec = RouteSpec::try_from(spec)?;
+                let certificate = certificates.get(&spec.host).cloned().map(TryInto::try_into).transpose()?;
+                let (url, service, stack, backends) = (spec.url(ports), name.clone(), stack.clone(), backends.clone());
+                table.routes.push(RouteStatus { spec, url, service, stack, backends, certificate });
+            }
+        }
+        table.routes.sort_by(|a, b| (&a.spec.host, &a.spec.path).cmp(&(&b.spec.host, &b.spec.path)));
+        Ok(table)
+    }
+}
+
+impl RouteTable {
+    /// Fetches the routes of the services with these full names, or all routes if there are no names.
+    pub async fn fetch(client: &Connection, services: Vec<String>) -> Result<Self> {
+        let request = ListRoutesRequest { services, wait_for_proxies: false };
+        Ok(client.control.clone().list_routes(request).await?.into_inner().try_into()?)
+    }
+
+    /// Describes each certificate and proxy that has failed, as a phrase that follows the word "the".
+    pub fn problems(&self) -> Vec<String> {
+        let certificates: BTreeMap<&String, &CertificateStatus> =
+            self.routes.iter().filter_map(|it| Some((&it.spec.host, it.certificate.as_ref()?))).collect();
+        let failed = certificates.into_iter().filter(|(_, status)| !status.error.is_empty());
+        let failed = failed.map(|(host, status)| match status.expires_at.is_set() {
+            true => format!("certificate for {host} needs attention: {}", status.error),
+            false => format!("certificate for {host} is missing: {}", status.error),
+        });
+        let proxies = self.failures.iter().map(|it| format!("proxy on node {} has failed: {}", it.node, it.reason));
+        failed.chain(proxies).collect()
+    }
+}
