@@ -30,21 +30,9 @@ pub async fn list_all(client: &mut Client, stack: Option<String>) -> Result<Vec<
     Ok(services)
 }
 
-/// Returns at least the services that [`find`] needs to resolve `names`.
-pub async fn list_named(client: &mut Client, names: &[impl ToString]) -> Result<Vec<Service>> {
-    let names = names.iter().map(ToString::to_string).collect();
-    Ok(client.control.services(ListServicesRequest { names, ..Default::default() }).await?)
-}
-
 /// Finds a service by name, ID or ID prefix.
 pub fn find<'a>(services: &'a [Service], name: &str) -> Result<&'a Service> {
     Ok(docker_types::select::service(services, name)?)
-}
-
-/// Fetches a service by name, ID or ID prefix.
-pub async fn fetch(client: &mut Client, name: &str) -> Result<Service> {
-    let services = list_named(client, &[name]).await?;
-    find(&services, name).cloned()
 }
 
 /// Returns the cluster's networks, whose IDs and subnets appear in the descriptions of services and tasks.

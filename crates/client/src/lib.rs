@@ -6,6 +6,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod clock;
+mod conflict;
 pub mod containers;
 mod error;
 pub mod images;
@@ -16,8 +17,10 @@ pub mod pinned_image;
 pub mod private_images;
 pub mod projects;
 pub mod routes;
+pub mod services;
 pub mod swarm_events;
 pub mod system;
 pub mod volumes;
 
+pub use conflict::ConflictRetries;
 pub use error::{DETACHED_NOTICE, Error, Result};

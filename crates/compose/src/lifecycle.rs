@@ -101,7 +101,8 @@ impl<'a> Lifecycle<'a> {
     /// Calls `check` with each snapshot from the state version `since` on, until the result is no longer pending.
     ///
     /// # Errors
-    /// Returns [`Error::NotConverged`] if `check` fails, and [`client::Error::Detached`] if the managers stay unavailable.
+    /// Returns [`Error::NotConverged`] if `check` fails, and [`client::Error::Detached`] if the managers stay
+    /// unavailable.
     pub(crate) async fn wait(self, since: u64, mut check: impl FnMut(&ProjectState) -> WaitStatus) -> Result<()> {
         let mut watch = self.session.watch(self.project).await.map_err(client::Error::with_detached_notice)?;
         loop {

@@ -1,6 +1,7 @@
 //! `orca node update`.
 
 use api::control::UpdateNodeRequest;
+use client::ConflictRetries;
 use model::{Availability, Node, NodeRole, NodeSpec};
 
 use super::ClusterNodes;
@@ -29,13 +30,10 @@ pub struct UpdateArgs {
     node: String,
 }
 
-/// Maximum number of retries when an update conflicts with a concurrent one.
-const MAX_RETRIES: u32 = 5;
-
 /// Updates a node's spec to the one that `edit` returns, and retries on a version conflict. If `edit` returns `None`,
 /// changes nothing and returns `false`.
 pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -> Option<NodeSpec>) -> Result<bool> {
-    let mut retries = 0;
+    let mut retries = ConflictRetries::default();
     loop {
         let nodes = ClusterNodes::fetch_named(client, &[name.to_owned()]).await?;
         let node = nodes.find(name)?;
@@ -47,7 +45,7 @@ pub async fn update_spec(client: &mut Client, name: &str, edit: impl Fn(&Node) -
         };
         match client.control.update_node(request).await {
             Ok(_) => return Ok(true),
-            Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => retries += 1,
+            Err(status) if retries.should_retry(&status) => {}
             Err(status) => return Err(status.into()),
         }
     }

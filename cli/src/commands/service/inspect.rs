@@ -1,10 +1,11 @@
 //! `orca service inspect`.
 
+use client::services::{fetch, list_named};
 use docker_types::convert;
 use serde_json::{Value as Json, json};
 
 use super::{combine_errors, pretty};
-use crate::client::services::{self, list_named};
+use crate::client::services;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
@@ -49,6 +50,6 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
 
 /// Looks up a service and returns its `inspect` object in Docker's format.
 pub async fn find(client: &mut Client, name: &str) -> Result<Json> {
-    let service = services::fetch(client, name).await?;
+    let service = fetch(client, name).await?;
     Ok(json!(convert::service(&service, &services::networks(client).await?)))
 }

@@ -8,10 +8,11 @@ use api::swarm::GetSwarmRequest;
 use api::tunnel::MAX_TUNNELS;
 use client::log_mux::StartedTask;
 use client::projects::{ProjectState, StateWatch};
+use client::services::list_named;
 use model::{Node, NodeId, Service, ServiceId, Task, TaskId};
 
 use super::combine_errors;
-use crate::client::services::{find, list_named};
+use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
 use crate::commands::container::logs::{LogsFlags, wait_until};
 use crate::error::{Error, Result};

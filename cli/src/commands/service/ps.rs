@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::control::ListTasksRequest;
+use client::services::list_named;
 use docker_types::filters::Filters;
 use explain::short_name;
 use model::{Node, Service, SlotKey, Task, TaskState};
@@ -10,7 +11,7 @@ use serde_json::{Value as Json, json};
 use template::Value;
 
 use super::combine_errors;
-use crate::client::services::{find, list_named};
+use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
 use crate::clock;
 use crate::commands::node::task_row;

@@ -1,13 +1,11 @@
 //! `orca service rm`.
 
-use api::control::RemoveServiceRequest;
-use model::Service;
+use client::services::list_named;
 
 use super::combine_errors;
-use super::update::MAX_RETRIES;
-use crate::client::services::{fetch, find, list_named};
+use crate::client::services::find;
 use crate::client::{Client, DaemonTarget};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::output::format;
 
 /// Arguments of `orca service rm`.
@@ -25,7 +23,7 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut failed = Vec::new();
     for name in &args.services {
         let removed = match find(&services, name) {
-            Ok(service) => remove_one(&mut client, service).await,
+            Ok(service) => client::services::remove(&mut client, service).await.map_err(Error::from),
             Err(error) => Err(error),
         };
         match removed {
@@ -34,20 +32,4 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         }
     }
     combine_errors(failed)
-}
-
-async fn remove_one(client: &mut Client, service: &Service) -> Result<()> {
-    let mut expected_version = service.meta.version;
-    let mut retries = 0;
-    loop {
-        let request = RemoveServiceRequest { service: service.id.to_string(), expected_version };
-        match client.control.remove_service(request).await {
-            Ok(_) => return Ok(()),
-            Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => {
-                retries += 1;
-                expected_version = fetch(client, &service.id.to_string()).await?.meta.version;
-            }
-            Err(status) => return Err(status.into()),
-        }
-    }
 }

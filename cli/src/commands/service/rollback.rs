@@ -1,11 +1,9 @@
 //! `orca service rollback`.
 
-use api::control::UpdateServiceRequest;
+use client::services::{fetch, promote_request, rollback_request, update_unless_changed};
 
 use super::progress::{self, Operation};
-use super::update::MAX_RETRIES;
 use super::wait::{WaitFlags, change_failed};
-use crate::client::services::fetch;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 use crate::output::format;
@@ -31,29 +29,11 @@ pub async fn rollback_service(client: &mut Client, name: &str, wait: &WaitFlags)
 
 /// Requests a rollback or a promotion of the service's current version, and waits for the service to converge.
 pub async fn decide(client: &mut Client, name: &str, operation: Operation, wait: &WaitFlags) -> Result<()> {
-    let (rollback, promote) = (operation == Operation::Rollback, operation == Operation::Promote);
-    let mut retries = 0;
-    let mut service = fetch(client, name).await?;
-    let since = loop {
-        let (id, expected_version) = (service.id.to_string(), service.meta.version);
-        let request = UpdateServiceRequest { service: id, spec: None, expected_version, rollback, promote };
-        let status = match client.control.update_service(request).await {
-            Ok(reply) => {
-                let reply = reply.into_inner();
-                reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
-                break reply.version;
-            }
-            Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => status,
-            Err(status) => return Err(change_failed(status)),
-        };
-        let now = fetch(client, name).await?;
-        // Do not retry if the spec has changed. If another client has just rolled back, a second rollback would undo
-        // that.
-        if now.spec != service.spec {
-            return Err(status.into());
-        }
-        (retries, service) = (retries + 1, now);
-    };
+    let service = fetch(client, name).await?;
+    let request = if operation == Operation::Promote { promote_request(&service) } else { rollback_request(&service) };
+    let reply = update_unless_changed(client, &service, request).await.map_err(change_failed)?;
+
+    reply.warnings.iter().for_each(|warning| crate::output::options::warn(warning));
     format::write(&format!("{name}\n"))?;
-    progress::wait(client, service.id, since, operation, wait).await
+    progress::wait(client, service.id, reply.version, operation, wait).await
 }

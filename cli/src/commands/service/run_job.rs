@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use api::control::{RunJobRequest, RunJobResponse};
 use client::projects::ProjectState;
+use client::services::fetch;
 use explain::schedule;
 use model::{RunState, RunStatus, Service, Task, TaskState};
 
@@ -32,7 +33,7 @@ pub struct Args {
 /// Runs a job now. Interrupting the command does not stop the run.
 pub async fn run(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = services::connect_to_owner(host, &args.service).await?;
-    let job = services::fetch(&mut client, &args.service).await?;
+    let job = fetch(&mut client, &args.service).await?;
     let started = client.control.run_job(RunJobRequest { service: job.id.to_string() }).await?.into_inner();
     let number = started.run.unwrap_or(started.spec_version);
     if args.detach {

@@ -4,20 +4,18 @@ use std::io::IsTerminal;
 
 use api::control::plan_request::Change;
 use api::control::{PlanRequest, UpdateServiceRequest};
+use client::ConflictRetries;
+use client::services::{fetch, update_request};
 use model::{Service, ServiceSpec};
 
 use super::progress::{self, Operation};
 use super::rollback::rollback_service;
 use super::update_spec::UpdateArgs;
 use super::wait::change_failed;
-use crate::client::services::fetch;
 use crate::client::{Client, DaemonTarget};
 use crate::error::{Error, Result};
 use crate::output::{format, options, reporter, terminal};
 use crate::registry::{pin_image, pull_private};
-
-/// Maximum number of retries when an update conflicts with a concurrent one.
-pub const MAX_RETRIES: u32 = 5;
 
 /// Applies `edit` to the spec of a service, and retries on a version conflict. Returns the service as it was before the
 /// change, and the state version that includes the change.
@@ -26,19 +24,13 @@ pub async fn update_with_retry(
     name: &str,
     edit: impl Fn(&Service) -> Result<ServiceSpec>,
 ) -> Result<(Service, u64)> {
-    let mut retries = 0;
+    let mut retries = ConflictRetries::default();
     let mut confirmed = Vec::new();
     loop {
         let service = fetch(client, name).await?;
         let spec = edit(&service)?;
         let scales_down = spec.mode.slots() < service.spec.mode.slots();
-        let request = UpdateServiceRequest {
-            service: service.id.to_string(),
-            spec: Some(spec.into()),
-            expected_version: service.meta.version,
-            rollback: false,
-            promote: false,
-        };
+        let request = update_request(&service, spec);
         if scales_down && confirmed.is_empty() {
             confirmed = confirm_warnings(client, &request).await?;
         }
@@ -48,7 +40,7 @@ pub async fn update_with_retry(
                 reply.warnings.iter().filter(|it| !confirmed.contains(it)).for_each(|it| options::warn(it));
                 return Ok((service, reply.version));
             }
-            Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => retries += 1,
+            Err(status) if retries.should_retry(&status) => {}
             Err(status) => return Err(change_failed(status)),
         }
     }

@@ -1,8 +1,9 @@
 //! `orca service wait`.
 
+use client::services::fetch;
+
 use super::progress::{self, Operation};
 use super::wait::WaitFlags;
-use crate::client::services::fetch;
 use crate::client::{Client, DaemonTarget};
 use crate::error::Result;
 

@@ -17,6 +17,7 @@ mod volume;
 use api::client::Connection;
 use axum::extract::State;
 use axum::http::StatusCode;
+use client::ConflictRetries;
 use model::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -27,9 +28,6 @@ use preview::Preview;
 use proposal::Proposal;
 pub use service::offered;
 pub use volume::targets;
-
-/// The maximum number of retries when an object's status changes between reading and updating it.
-const MAX_RETRIES: u32 = 5;
 
 /// A change that the browser requests. Services, stacks and volumes are given by name.
 #[derive(Debug, Deserialize)]
@@ -77,12 +75,12 @@ pub struct Accepted {}
 /// Describes what an action would change.
 pub async fn preview(State(app): State<App>, Json(action): Json<Action>) -> Result<Json<Preview>> {
     let client = action.client(&app);
-    let mut retries = 0;
+    let mut retries = ConflictRetries::default();
     let (proposal, plan) = loop {
         let proposal = propose(&app, &action).await?;
         let plan = proposal.operation.plan(client.clone()).await;
         match plan {
-            Err(status) if status.code() == tonic::Code::Aborted && retries < MAX_RETRIES => retries += 1,
+            Err(status) if retries.should_retry(&status) => {}
             plan => break (proposal, plan?),
         }
     };
@@ -97,17 +95,17 @@ pub async fn preview(State(app): State<App>, Json(action): Json<Action>) -> Resu
 /// # Errors
 /// Returns status 412 if the action's object has changed since the preview.
 pub async fn confirm(State(app): State<App>, Json(confirmation): Json<Confirmation>) -> Result<Json<Accepted>> {
-    let mut retries = 0;
+    let mut retries = ConflictRetries::default();
     loop {
         let proposal = propose(&app, &confirmation.request).await?;
         if proposal.revision != confirmation.revision {
             let message = format!("{} has changed since the preview, so nothing was done.", proposal.subject);
             return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, message));
         }
-        let may_retry = proposal.operation.is_versioned() && retries < MAX_RETRIES;
+        let may_retry = proposal.operation.is_versioned();
         match proposal.operation.execute(confirmation.request.client(&app)).await {
             Ok(()) => return Ok(Json(Accepted {})),
-            Err(compose::Error::Request(status)) if status.code() == tonic::Code::Aborted && may_retry => retries += 1,
+            Err(compose::Error::Request(status)) if may_retry && retries.should_retry(&status) => {}
             Err(compose::Error::Request(status)) => return Err(status.into()),
             Err(error) => return Err(ApiError::internal(error)),
         }

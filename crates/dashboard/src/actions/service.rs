@@ -1,8 +1,9 @@
 //! Actions on a swarm service, or on a service of a Compose project.
 
 use api::client::Connection;
-use api::control::{ListServicesRequest, RunJobRequest, UpdateServiceRequest};
+use api::control::{ListServicesRequest, RunJobRequest};
 use client::projects::ProjectState;
+use client::services::{promote_request, rollback_request, update_request};
 use compose::ServiceGraph;
 use model::{OverlapPolicy, RunState, Service, ServiceSpec};
 use serde::Serialize;
@@ -77,13 +78,8 @@ fn propose(service: &Service, operation: Operation, command: &[&str]) -> Proposa
     Proposal::new(format!("Service {}", service.spec.name), revision_of(service), operation, command)
 }
 
-fn update(service: &Service, change: UpdateServiceRequest) -> Operation {
-    let (service, expected_version) = (service.id.to_string(), service.meta.version);
-    Operation::UpdateService(Box::new(UpdateServiceRequest { service, expected_version, ..change }))
-}
-
 fn replace_spec(service: &Service, spec: ServiceSpec) -> Operation {
-    update(service, UpdateServiceRequest { spec: Some(spec.into()), ..Default::default() })
+    Operation::UpdateService(Box::new(update_request(service, spec)))
 }
 
 pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
@@ -147,7 +143,7 @@ pub fn rollback(service: &Service) -> Result<Proposal> {
     let Some(previous) = &service.previous else {
         return Err(ApiError::conflict(format!("cannot roll back {name}: it has no previous spec")));
     };
-    let operation = update(service, UpdateServiceRequest { rollback: true, ..Default::default() });
+    let operation = Operation::UpdateService(Box::new(rollback_request(service)));
     let summary = match service.stable() {
         Some(_) => "The canary stops, and all requests go to the stable version.",
         None => "The service returns to the spec that it had before its last change.",
@@ -161,7 +157,7 @@ pub fn abort(service: &Service) -> Result<Proposal> {
 }
 
 pub fn promote(service: &Service) -> Result<Proposal> {
-    let operation = update(service, UpdateServiceRequest { promote: true, ..Default::default() });
+    let operation = Operation::UpdateService(Box::new(promote_request(service)));
     Ok(propose(service, operation, &["service", "promote", &service.spec.name])
         .compare(stable_spec(service)?, &service.spec)
         .note("A rolling update brings all replicas to the version of the canary."))

@@ -2,11 +2,11 @@
 
 use api::control;
 use axum::http::StatusCode;
+use client::ConflictRetries;
 use docker_types::types::{self, SecretRequest, SwarmObjectCreated};
 use docker_types::{convert, parse, select};
-use tonic::Code;
 
-use super::state::{self, REMOVE_ATTEMPTS, rejected};
+use super::state::{self, rejected};
 use crate::http::{Engine, Json, Name, Query, Result};
 
 macro_rules! handlers {
@@ -67,15 +67,15 @@ macro_rules! handlers {
             }
 
             pub async fn remove(mut engine: Engine, Name(name): Name) -> Result<StatusCode> {
-                for _ in 0..REMOVE_ATTEMPTS {
+                let mut retries = ConflictRetries::default();
+                loop {
                     let found = find(&mut engine, &name).await?;
                     let request = control::$Remove { $one: found.id.to_string(), expected_version: found.meta.version };
                     match engine.control.$remove(request).await {
-                        Err(status) if status.code() == Code::Aborted => {}
+                        Err(status) if retries.should_retry(&status) => {}
                         result => return result.map(|_| StatusCode::NO_CONTENT).map_err(rejected),
                     }
                 }
-                Err(state::out_of_sequence())
             }
         }
     };

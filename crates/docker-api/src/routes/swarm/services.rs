@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use api::control::{CreateServiceRequest, RemoveServiceRequest, UpdateServiceRequest, WatchStackRequest};
+use api::control::{CreateServiceRequest, WatchStackRequest};
 use axum::http::{HeaderMap, StatusCode};
 use client::networks::{self, PREDEFINED};
+use client::services::{rollback_request, update_request};
 use docker_types::parse::service::generate_name;
 use docker_types::types::{Service, ServiceSpec, ServiceStatus, ServiceUpdateResponse, SwarmObjectCreated};
 use docker_types::{convert, round_trip, select};
 use model::{EndpointMode, Network};
-use tonic::Code;
 
 use super::image::prepare_image;
-use super::state::{self, REMOVE_ATTEMPTS, find_service, rejected};
+use super::state::{self, find_service, rejected};
 use crate::http::{ApiError, Engine, Json, Name, Query, Result};
 
 /// How long the creation of a service waits for its VIPs and ports.
@@ -111,22 +111,15 @@ pub async fn update(
     if !matches!(query.get("registryAuthFrom"), None | Some("spec" | "previous-spec")) {
         return Err(ApiError::bad_request("unsupported registryAuthFrom value: expected spec or previous-spec"));
     }
-    let (spec, mut warnings) = match query.get("rollback") {
-        Some("previous") => (None, Vec::new()),
+    let (request, mut warnings) = match query.get("rollback") {
+        Some("previous") => (rollback_request(&current), Vec::new()),
         None | Some("none") => {
             let (mut spec, mut warnings) = accept(&mut engine, given, Some(&current.spec)).await?;
             check_immutable(&current.spec, &spec)?;
             warnings.extend(prepare_image(&mut engine, &mut spec, Some(&current.spec.container.image), &headers).await);
-            (Some(spec.into()), warnings)
+            (update_request(&current, spec), warnings)
         }
         Some(other) => return Err(ApiError::bad_request(format!("unrecognized rollback option {other}"))),
-    };
-    let request = UpdateServiceRequest {
-        service: current.id.to_string(),
-        rollback: spec.is_none(),
-        promote: false,
-        spec,
-        expected_version,
     };
     warnings.extend(engine.control.update_service(request).await.map_err(rejected)?.into_inner().warnings);
     Ok(Json(ServiceUpdateResponse { warnings }))
@@ -143,15 +136,12 @@ fn check_immutable(before: &model::ServiceSpec, after: &model::ServiceSpec) -> R
 }
 
 pub async fn remove(mut engine: Engine, Name(name): Name) -> Result<()> {
-    for _ in 0..REMOVE_ATTEMPTS {
-        let service = find_service(&mut engine, &name).await?;
-        let request = RemoveServiceRequest { service: service.id.to_string(), expected_version: service.meta.version };
-        match engine.control.remove_service(request).await {
-            Err(status) if status.code() == Code::Aborted => {}
-            result => return result.map(drop).map_err(rejected),
-        }
-    }
-    Err(state::out_of_sequence())
+    let service = find_service(&mut engine, &name).await?;
+
+    client::services::remove(&mut engine, &service).await.map_err(|error| match error {
+        client::Error::Request(status) => rejected(status),
+        other => other.into(),
+    })
 }
 
 /// Returns the spec to store for `given`, and the warnings for the client.

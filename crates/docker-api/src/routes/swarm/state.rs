@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::control::{GetClusterResponse, ListServicesRequest, ListTasksRequest};
+use api::control::{GetClusterResponse, ListTasksRequest};
 use api::swarm::{GetSwarmRequest, GetSwarmResponse};
 use api::types::NodeRole;
 use docker_types::select;
@@ -21,8 +21,6 @@ const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can 
 
 /// The interval at which a request checks for a change that it waits for.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a removal is tried while the managers keep changing the object.
-pub const REMOVE_ATTEMPTS: u32 = 10;
 
 pub async fn membership(engine: &mut Engine) -> Result<GetSwarmResponse> {
     Ok(engine.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner())
@@ -107,7 +105,7 @@ pub async fn all_services(engine: &mut Engine) -> Result<Vec<Service>> {
 /// Like [`all_services`], but if there are `names`, may omit the services that none of them can refer to.
 pub async fn services_named(engine: &mut Engine, names: Vec<String>) -> Result<Vec<Service>> {
     require_manager(engine).await?;
-    let mut services = engine.control.services(ListServicesRequest { names, ..Default::default() }).await?;
+    let mut services = client::services::list_named(engine, &names).await?;
     services.retain(|service| service.spec.uses_rolling_updates());
     Ok(services)
 }

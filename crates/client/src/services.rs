@@ -1,0 +1,87 @@
+//! Finds, changes and removes services.
+
+use api::client::Connection;
+use api::control::{ListServicesRequest, RemoveServiceRequest, UpdateServiceRequest, UpdateServiceResponse};
+use docker_types::select;
+use model::{Service, ServiceSpec};
+use tonic::Status;
+
+use crate::conflict::ConflictRetries;
+use crate::error::Result;
+
+/// Returns at least the services that `names` can refer to, or all services if there are no names.
+pub async fn list_named(client: &mut Connection, names: &[impl ToString]) -> Result<Vec<Service>> {
+    let names = names.iter().map(ToString::to_string).collect();
+    Ok(client.control.services(ListServicesRequest { names, ..Default::default() }).await?)
+}
+
+/// Fetches a service by name, ID or ID prefix.
+pub async fn fetch(client: &mut Connection, name: &str) -> Result<Service> {
+    let services = list_named(client, &[name]).await?;
+    Ok(select::service(&services, name)?.clone())
+}
+
+/// Builds the request that replaces the spec of this version of `service`.
+pub fn update_request(service: &Service, spec: ServiceSpec) -> UpdateServiceRequest {
+    UpdateServiceRequest { spec: Some(spec.into()), ..empty_request(service) }
+}
+
+/// Builds the request that returns this version of `service` to its previous spec.
+pub fn rollback_request(service: &Service) -> UpdateServiceRequest {
+    UpdateServiceRequest { rollback: true, ..empty_request(service) }
+}
+
+/// Builds the request that promotes the canary of this version of `service`.
+pub fn promote_request(service: &Service) -> UpdateServiceRequest {
+    UpdateServiceRequest { promote: true, ..empty_request(service) }
+}
+
+fn empty_request(service: &Service) -> UpdateServiceRequest {
+    UpdateServiceRequest {
+        service: service.id.to_string(),
+        expected_version: service.meta.version,
+        ..Default::default()
+    }
+}
+
+/// Sends a request that was built for `service`, and retries on a version conflict.
+///
+/// # Errors
+/// Returns the conflict if the spec has changed or cannot be read again. If another client has just rolled back, a
+/// second rollback would undo that.
+pub async fn update_unless_changed(
+    client: &mut Connection,
+    service: &Service,
+    mut request: UpdateServiceRequest,
+) -> Result<UpdateServiceResponse, Status> {
+    let mut retries = ConflictRetries::default();
+    loop {
+        let conflict = match client.control.update_service(request.clone()).await {
+            Ok(reply) => return Ok(reply.into_inner()),
+            Err(status) if retries.should_retry(&status) => status,
+            Err(status) => return Err(status),
+        };
+
+        let current = fetch(client, &request.service).await;
+        match current {
+            Ok(current) if current.spec == service.spec => request.expected_version = current.meta.version,
+            _ => return Err(conflict),
+        }
+    }
+}
+
+/// Removes a service, and retries on a version conflict. Does not wait for its tasks to stop.
+pub async fn remove(client: &mut Connection, service: &Service) -> Result<()> {
+    let id = service.id.to_string();
+    let mut expected_version = service.meta.version;
+    let mut retries = ConflictRetries::default();
+
+    loop {
+        let reply = client.control.remove_service(RemoveServiceRequest { service: id.clone(), expected_version }).await;
+        match reply {
+            Ok(_) => return Ok(()),
+            Err(status) if retries.should_retry(&status) => expected_version = fetch(client, &id).await?.meta.version,
+            Err(status) => return Err(status.into()),
+        }
+    }
+}
