@@ -9,6 +9,7 @@ use model::NodeId;
 use net::plan::NodeKey;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
+use sys::fs::{Durability, write_atomic};
 
 use crate::{Error, Result, random};
 
@@ -116,26 +117,11 @@ fn read_or_create(data_dir: &Path) -> Result<NodeId> {
     Ok(document.id)
 }
 
-/// Writes a file atomically and durably, so that a crash never leaves it partially written.
-pub(crate) fn write_durably(path: &Path, mode: u32, content: &[u8]) -> std::io::Result<()> {
-    let staged = path.with_extension("new");
-    // Remove a temporary file left by an earlier crash.
-    match fs::remove_file(&staged) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&staged)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&staged, path)?;
-    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
-}
-
 fn create_id(path: &Path) -> Result<NodeId> {
     let document = IdentityFile { format: FORMAT, id: NodeId::from_random(random::bits128()?) };
     let text = serde_json::to_vec(&document)
         .map_err(|error| Error::Damaged { path: path.into(), reason: error.to_string() })?;
-    write_durably(path, 0o644, &text).map_err(Error::io("write", path))?;
+    write_atomic(path, &text, 0o644, Durability::Synced).map_err(Error::io("write", path))?;
     Ok(document.id)
 }
 

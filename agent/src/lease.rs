@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use model::shim::{lease_text, parse_lease};
+use sys::fs::{Durability, write_atomic};
 use tokio::sync::watch;
 
 use crate::clock;
@@ -32,9 +33,7 @@ impl Lease {
             return;
         }
         // Write the file first, because the shim of a container that starts under this lease reads it.
-        let staged = self.file.with_extension("new");
-        let written = std::fs::write(&staged, lease_text(until)).and_then(|()| std::fs::rename(&staged, &self.file));
-        match written {
+        match write_atomic(&self.file, lease_text(until).as_bytes(), 0o666, Durability::Unsynced) {
             Ok(()) => drop(self.until.send_replace(until)),
             Err(error) => {
                 tracing::error!(%error, file = %self.file.display(), "failed to save the lease for singleton containers");

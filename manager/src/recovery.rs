@@ -4,9 +4,9 @@
 //! directory. The caller then persists the node's cluster membership. [`finish_restore`] activates the staged state
 //! only if it matches that membership.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use model::{ClusterId, NodeId, NodeRole, RaftMember, UnlockKey};
@@ -114,7 +114,7 @@ pub(crate) fn remove_raft_dir(data_dir: &Path) -> Result<(), Error> {
     let (raft, partial) = (data_dir.join(RAFT_DIR), data_dir.join(PARTIAL));
     remove(&partial)?;
     // A mount point cannot be renamed.
-    remove(if fs::rename(&raft, &partial).is_ok() { &partial } else { &raft })
+    remove(if sys::fs::rename(&raft, &partial).is_ok() { &partial } else { &raft })
 }
 
 /// Makes this node the only manager of its cluster, keeping every entry in its log. The manager must not be running.
@@ -136,8 +136,6 @@ pub(crate) fn remove(dir: &Path) -> Result<(), Error> {
     }
 }
 
-pub(crate) fn rename(from: &PathBuf, to: &Path) -> Result<(), Error> {
-    let renamed = fs::rename(from, to);
-    let synced = renamed.and_then(|()| to.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all()));
-    synced.map_err(|source| Error::file("rename", from, source))
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Error> {
+    sys::fs::rename_synced(from, to).map_err(|source| Error::file("rename", from, source))
 }

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use image::Digest;
 use model::{ContainerId, Timestamp};
 use serde::{Deserialize, Serialize};
+use sys::fs::{Durability, write_atomic};
 
 use super::ContainerManagerInner;
-use crate::identity::write_durably;
 use crate::offload::blocking;
 use crate::record::{ContainerRecord, TaskRef};
 use crate::{Error, Result, clock};
@@ -34,7 +34,7 @@ impl SlotData {
     }
 
     fn write(&self, file: &Path) -> std::io::Result<()> {
-        write_durably(file, 0o600, &serde_json::to_vec(self)?)?;
+        write_atomic(file, &serde_json::to_vec(self)?, 0o600, Durability::Synced)?;
 
         let all = Vec::from_iter(std::fs::read_dir(file.with_file_name(""))?.flatten());
         if all.len() > SLOTS_MAX

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use api::aead::{AeadError, KEY_LEN, RecordCipher};
 use ring::rand::{SecureRandom, SystemRandom};
+use sys::fs::{Durability, write_atomic};
 
-use crate::identity::write_durably;
 use crate::{Error, Result};
 
 /// The name of the key file, which is in the same directory as the database.
@@ -97,7 +97,8 @@ fn generate_key(path: &Path) -> Result<RecordCipher> {
     let mut key = [0; KEY_LEN];
     SystemRandom::new().fill(&mut key).map_err(|_| crypto_error(path, AeadError::Random))?;
     let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-    write_durably(path, 0o600, format!("{KEY_FILE_HEADER}\n{hex}\n").as_bytes()).map_err(Error::io("write", path))?;
+    write_atomic(path, format!("{KEY_FILE_HEADER}\n{hex}\n").as_bytes(), 0o600, Durability::Synced)
+        .map_err(Error::io("write", path))?;
     RecordCipher::new(&key).map_err(|cause| crypto_error(path, cause))
 }
 

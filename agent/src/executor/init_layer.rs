@@ -43,7 +43,7 @@ fn ensure(path: &Path, etc: Attributes, is_build_step: bool) -> Result<()> {
     // Several threads may get here; the first rename wins.
     let staging = path.with_extension(format!("{:x}", crate::random::bits128()?));
     let created = populate(&staging, etc, is_build_step)
-        .and_then(|()| fs::rename(&staging, path).map_err(Error::io("create", path)));
+        .and_then(|()| sys::fs::rename(&staging, path).map_err(Error::io("create", path)));
     if created.is_err() {
         // Ignore cleanup failures, so that the original error is reported.
         let _ = fs::remove_dir_all(&staging);

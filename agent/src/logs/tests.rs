@@ -51,11 +51,11 @@ fn append(path: &Path, text: &str) {
 fn rotate(path: &Path, files: u32) {
     let numbered = |number: u32| PathBuf::from(format!("{}.{number}", path.display()));
     for number in (1..files - 1).rev() {
-        let _ = fs::rename(numbered(number), numbered(number + 1));
+        let _ = sys::fs::rename(numbered(number), numbered(number + 1));
         let packed = |number: u32| PathBuf::from(format!("{}.{number}.gz", path.display()));
-        let _ = fs::rename(packed(number), packed(number + 1));
+        let _ = sys::fs::rename(packed(number), packed(number + 1));
     }
-    fs::rename(path, numbered(1)).unwrap();
+    sys::fs::rename(path, numbered(1)).unwrap();
 }
 
 /// Compresses a rotated file in the same way as the shim.
@@ -70,7 +70,7 @@ fn compress(path: &Path, number: u32) {
         flate2::GzBuilder::new().comment(format!("inode {inode}")).write(file, flate2::Compression::fast());
     writer.write_all(&bytes).unwrap();
     writer.finish().unwrap();
-    fs::rename(&partial, format!("{}.{number}.gz", path.display())).unwrap();
+    sys::fs::rename(&partial, format!("{}.{number}.gz", path.display())).unwrap();
     fs::remove_file(&plain).unwrap();
 }
 
@@ -215,8 +215,8 @@ fn reader_continues_after_its_file_is_compressed() {
     append(&path, &encode(4, false, "four\n"));
     assert_eq!(drain(&mut reader), ["two\n", "three\n", "four\n"]);
     // Simulate the gap in the numbering that exists during a rotation.
-    fs::rename(dir.path().join("c.log.1.gz"), dir.path().join("c.log.3.gz")).unwrap();
-    fs::rename(dir.path().join("c.log.2.gz"), dir.path().join("c.log.1.gz")).unwrap();
+    sys::fs::rename(dir.path().join("c.log.1.gz"), dir.path().join("c.log.3.gz")).unwrap();
+    sys::fs::rename(dir.path().join("c.log.2.gz"), dir.path().join("c.log.1.gz")).unwrap();
     assert_eq!(all(&path, Query::default()).len(), 4);
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use parking_lot::Mutex;
+use sys::fs::{AtomicFile, Durability};
 
 use super::prepare::bind;
 use crate::bundle::MountPoint;
@@ -45,14 +46,11 @@ fn refresh(path: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    let staged = path.with_extension("new");
-    let mut write = || {
-        let mut file = fs::File::create(&staged)?;
-        io::copy(&mut source, &mut file)?;
-        file.set_permissions(fs::Permissions::from_mode(0o555))?;
-        file.set_modified(modified)
-    };
-
-    // Running containers keep the old file. A partial copy would keep the disk full.
-    write().and_then(|()| fs::rename(&staged, path)).inspect_err(|_| drop(fs::remove_file(&staged)))
+    // Running containers keep the old file.
+    let staged = AtomicFile::create(path, 0o555, Durability::Unsynced)?;
+    let mut file = staged.as_file();
+    io::copy(&mut source, &mut file)?;
+    file.set_permissions(fs::Permissions::from_mode(0o555))?;
+    file.set_modified(modified)?;
+    staged.commit()
 }

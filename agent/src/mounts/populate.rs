@@ -87,7 +87,7 @@ fn copy_through(staging: &Path, root: &MergedRoot, target: &str, data: &Path) ->
     for entry in fs::read_dir(staging).map_err(Error::io("read", staging))? {
         let entry = entry.map_err(Error::io("read", staging))?;
         let moved = data.join(entry.file_name());
-        fs::rename(entry.path(), &moved).map_err(Error::io("move into place", &moved))?;
+        sys::fs::rename(entry.path(), &moved).map_err(Error::io("move into place", &moved))?;
     }
     remove_tree(staging)
 }

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, fchown};
 use std::path::{Path, PathBuf};
 
 use model::{ContainerSpec, FileTarget, SecretData, Setting};
 use nix::mount::{MsFlags, mount};
 use rustix::fs::{Mode, fchmod};
+use sys::fs::{AtomicFile, Durability};
 
 use crate::{Error, Result};
 
@@ -76,15 +77,14 @@ pub fn write_payload(
     owner: (u32, u32),
 ) -> Result<PathBuf> {
     let path = dir.join(name);
-    let staged = dir.join(format!(".{name}.new"));
     let write = || -> std::io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        let _ = fs::remove_file(&staged);
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&staged)?;
+
+        let mut file = AtomicFile::create(&path, 0o600, Durability::Unsynced)?;
         file.write_all(content)?;
-        fchown(&file, Some(owner.0), Some(owner.1))?;
-        fchmod(&file, Mode::from_raw_mode(target.mode & 0o7777))?;
-        fs::rename(&staged, &path)
+        fchown(file.as_file(), Some(owner.0), Some(owner.1))?;
+        fchmod(file.as_file(), Mode::from_raw_mode(target.mode & 0o7777))?;
+        file.commit()
     };
     write().map_err(Error::io("write", &path))?;
     Ok(path)

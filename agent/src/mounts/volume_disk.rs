@@ -7,10 +7,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use sys::fs::{Durability, write_atomic};
+
 use super::Volumes;
 use super::driver::Driver;
 use super::refcount::{is_mounted, mount_table};
-use crate::identity::write_durably;
 use crate::{Error, Result};
 
 /// Returns the mount point and the type of the file system that holds `path`.
@@ -112,7 +113,7 @@ impl Volumes {
         let file = self.disk_file(name);
         let text = format!("{}\n{}\n", point.display(), birth_time(&path));
         if is_separate && !fs::read_to_string(&file).is_ok_and(|known| known == text) {
-            write_durably(&file, 0o600, text.as_bytes()).map_err(Error::io("write", &file))?;
+            write_atomic(&file, text.as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", &file))?;
         }
         Ok(self.directory(name).is_some() || !model::is_network_file_system(&kind))
     }

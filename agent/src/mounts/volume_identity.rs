@@ -8,11 +8,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use model::{Timestamp, VolumeClaims, VolumeId, VolumeSpec};
+use sys::fs::{Durability, write_atomic};
 
 use super::refcount::is_mounted;
 use super::volumes::sync_dir;
 use super::{VolumeRecord, Volumes};
-use crate::identity::write_durably;
 use crate::{Error, Result, random};
 
 pub(super) fn id_file(data: &Path) -> PathBuf {
@@ -33,7 +33,7 @@ pub(super) fn write_id(data: &Path, id: VolumeId) -> Result<()> {
 }
 
 fn write_id_file(path: &Path, id: VolumeId) -> Result<()> {
-    write_durably(path, 0o600, format!("{id}\n").as_bytes()).map_err(Error::io("write", path))
+    write_atomic(path, format!("{id}\n").as_bytes(), 0o600, Durability::Synced).map_err(Error::io("write", path))
 }
 
 impl Volumes {

@@ -9,12 +9,12 @@ use std::fs;
 use std::path::PathBuf;
 
 use model::{MoveId, MovePhase, NodeId, VolumeMove, VolumeSpec};
+use sys::fs::{Durability, write_atomic};
 
 use super::volume_identity::{id_file, read_id, write_id};
 use super::volume_snapshots::SNAPSHOTS;
 use super::volumes::{DATA, make_dir, remove_tree, sync_dir};
 use super::{VolumeRecord, Volumes};
-use crate::identity::write_durably;
 use crate::{Error, Result, clock};
 
 const INCOMING_PREFIX: &str = ".incoming-";
@@ -167,7 +167,7 @@ impl Volumes {
                 write_id(&dir.join(DATA), *id)?;
             }
         }
-        write_durably(&path, 0o600, labels).map_err(Error::io("write", &path))
+        write_atomic(&path, labels, 0o600, Durability::Synced).map_err(Error::io("write", &path))
     }
 
     /// Turns the target's verified copies into volumes. The caller saves their records.

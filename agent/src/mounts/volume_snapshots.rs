@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use model::{Timestamp, check_object_name};
 use rustix::fs::{CWD, RenameFlags};
+use sys::fs::{Durability, write_atomic};
 
 use super::volume_disk::is_blank;
 use super::volumes::{DATA, REMOVED_PREFIX, make_dir, remove_tree, sync_dir};
 use super::{VolumeRecord, Volumes};
-use crate::identity::write_durably;
 use crate::{Error, Result, clock, random};
 
 pub(super) const SNAPSHOTS: &str = "snapshots";
@@ -61,7 +61,7 @@ impl Drop for Staging {
 
 /// Renames a directory durably. Fails if `to` has files.
 fn rename(from: &Path, to: &Path) -> Result<()> {
-    fs::rename(from, to).map_err(Error::io("create", to))?;
+    sys::fs::rename(from, to).map_err(Error::io("create", to))?;
     to.parent().map_or(Ok(()), sync_dir)
 }
 
@@ -214,7 +214,7 @@ impl Volumes {
             sync_dir(&self.home(volume))
         };
 
-        write_durably(&marker, 0o600, b"").map_err(Error::io("write", &marker))?;
+        write_atomic(&marker, b"", 0o600, Durability::Synced).map_err(Error::io("write", &marker))?;
         let filled = fill(&staging.data());
         if let Some(name) = previous.as_ref().filter(|_| marker.exists()) {
             fill(&self.snapshot_dir(volume, name).join(DATA))?;
@@ -266,7 +266,7 @@ impl Volumes {
         }
         // An empty volume is not rediscovered if the database is lost, so its directory may be in the way.
         let _ = fs::remove_dir(home.join(DATA));
-        fs::rename(dir, &home).map_err(Error::io("create", &home))?;
+        sys::fs::rename(dir, &home).map_err(Error::io("create", &home))?;
         records.insert(record.name.clone(), record);
         drop(records);
         sync_dir(&self.root)

@@ -258,7 +258,7 @@ impl Volumes {
         let free = |path: &PathBuf| fs::symlink_metadata(path).is_err();
         let trash_dir = (0..u32::MAX).map(|number| self.root.join(format!("{REMOVED_PREFIX}{number}"))).find(free);
         let trash_dir = trash_dir.ok_or_else(|| Error::NoSuchVolume(name.into()))?;
-        match fs::rename(&dir, &trash_dir) {
+        match sys::fs::rename(&dir, &trash_dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             renamed => renamed.map_err(Error::io("rename", &dir))?,
         }
@@ -279,7 +279,7 @@ impl Volumes {
         if removed.is_err() {
             let mut records = self.records.lock();
             let DetachedVolume { record, trash_dir } = detached;
-            if !records.contains_key(&record.name) && fs::rename(trash_dir, self.root.join(&record.name)).is_ok() {
+            if !records.contains_key(&record.name) && sys::fs::rename(trash_dir, self.root.join(&record.name)).is_ok() {
                 records.insert(record.name.clone(), record);
             }
         }

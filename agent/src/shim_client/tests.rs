@@ -22,7 +22,7 @@ pub(crate) fn shim() -> FakeShim {
     std::fs::create_dir(&bundle).unwrap();
     let short = dir.path().join("s");
     let listener = UnixListener::bind(&short).unwrap();
-    std::fs::rename(&short, bundle.join(SOCKET_FILE)).unwrap();
+    sys::fs::rename(&short, bundle.join(SOCKET_FILE)).unwrap();
     FakeShim { _dir: dir, bundle, listener }
 }
 

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use sys::fs::{AtomicFile, Durability};
 
 use super::DEFAULT;
 use crate::client::DEFAULT_HOST;
@@ -206,12 +207,9 @@ fn write<T: Serialize>(path: &Path, value: &T) -> Result<()> {
         let mut builder = std::fs::DirBuilder::new();
         std::os::unix::fs::DirBuilderExt::mode(builder.recursive(true), 0o700).create(directory).map_err(error)?;
     }
-    let temp_path = path.with_extension(format!("new{}", std::process::id()));
-    let _ = std::fs::remove_file(&temp_path);
-    let mut options = std::fs::OpenOptions::new();
-    let file = std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600).open(&temp_path);
-    let written = file.and_then(|mut file| std::io::Write::write_all(&mut file, (text + "\n").as_bytes()));
-    written.and_then(|()| std::fs::rename(&temp_path, path)).map_err(error)
+
+    let file = AtomicFile::create_concurrent(path, 0o600, Durability::Unsynced).map_err(error)?;
+    file.commit_with((text + "\n").as_bytes()).map_err(error)
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Counts visits and stores the count in a file, to demonstrate volumes.
 
-use std::io::{Error, Result, Write};
+use std::io::{Error, Result};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use sys::fs::{Durability, write_atomic};
 
 use super::http::{self, Request, Response};
 
@@ -32,11 +33,7 @@ impl Counter {
     fn increment(&self) -> Result<u64> {
         let mut count = self.count.lock();
         let next = *count + 1;
-        let temp_path = self.file.with_extension("new");
-        let mut file = std::fs::File::create(&temp_path)?;
-        writeln!(file, "{next}")?;
-        file.sync_all()?;
-        std::fs::rename(&temp_path, &self.file)?;
+        write_atomic(&self.file, format!("{next}\n").as_bytes(), 0o666, Durability::Synced)?;
         *count = next;
         Ok(next)
     }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use futures::{Stream, TryStreamExt};
+use sys::fs::{AtomicFile, Durability};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tonic::Status;
 
@@ -27,24 +28,14 @@ pub async fn write(chunks: impl Stream<Item = Result<Vec<u8>, Status>>, output: 
         let mut file = open(path).await?;
         return write_chunks(chunks, &mut file, path).await;
     }
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.part", std::process::id()));
-    let staged = path.with_file_name(name);
-    let mut file = open(&staged).await?;
-    let done = write_chunks(chunks, &mut file, path).await;
-    // The file may replace an earlier backup.
-    let synced = file.sync_all().await;
-    let placed = done.and_then(|()| {
-        synced.and_then(|()| std::fs::rename(&staged, path)).map_err(|source| Error::File {
-            action: "write",
-            path: path.into(),
-            source,
-        })
-    });
-    if placed.is_err() {
-        let _ = std::fs::remove_file(&staged);
-    }
-    placed
+
+    // As in Docker, the mode is 0600, because an archive can contain credentials.
+    let failed = |source| Error::File { action: "write", path: path.into(), source };
+    let staged = AtomicFile::create_concurrent(path, 0o600, Durability::Synced).map_err(failed)?;
+    let mut file = tokio::fs::File::from_std(staged.as_file().try_clone().map_err(failed)?);
+
+    write_chunks(chunks, &mut file, path).await?;
+    staged.commit().map_err(failed)
 }
 
 async fn open(path: &Path) -> Result<tokio::fs::File> {

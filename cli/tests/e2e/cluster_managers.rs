@@ -101,7 +101,7 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     (0..20).for_each(|number| write_label(cluster.host(old_leader), &format!("day{number}")));
     cluster.kill_daemon(old_leader);
     std::fs::remove_dir_all(&now).unwrap();
-    std::fs::rename(&before, &now).unwrap();
+    sys::fs::rename(&before, &now).unwrap();
     cluster.start_daemon(old_leader);
     write_label(cluster.host(other), "today");
     cluster.wait_for("the stale manager has caught up", || {

@@ -94,7 +94,7 @@ fn watch_syncs_restarts_and_execs_on_change() {
     }
     // An editor-style save by rename, a new directory, and a name with a space.
     node.file("src/.first.tmp", "2");
-    std::fs::rename(src(".first.tmp"), src("first")).unwrap();
+    sys::fs::rename(src(".first.tmp"), src("first")).unwrap();
     node.file("src/new/deep/a b", "3");
     node.file("src/node_modules/lib", "2");
     node.file("src/.git/HEAD", "x");

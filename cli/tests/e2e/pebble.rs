@@ -89,7 +89,7 @@ impl Pebble {
 
     pub fn inject(&self, fault: Fault) {
         self.write("fault.new", &format!("{fault:?}"));
-        std::fs::rename(self.path("fault.new"), self.path("fault")).unwrap();
+        sys::fs::rename(self.path("fault.new"), self.path("fault")).unwrap();
     }
 
     fn log(&self) -> String {

@@ -142,7 +142,7 @@ fn interrupted_restore_is_completed_or_discarded() {
     let data = cluster.host(2).data_dir();
     // Crash before the restored state replaces the old state: the next start completes the restore.
     cluster.stop_daemon(2);
-    std::fs::rename(data.join("raft"), data.join("raft.next")).unwrap();
+    sys::fs::rename(data.join("raft"), data.join("raft.next")).unwrap();
     cluster.start_daemon(2);
     let second = cluster.host(2);
     cluster.wait_for("host2 is the leader", || node_ls(second) == ["host2 Ready Active Leader"]);
@@ -171,7 +171,7 @@ fn interrupted_restore_is_completed_or_discarded() {
     cluster.host(2).ok(&init);
     cluster.kill_daemon(2);
     std::fs::remove_dir_all(data.join("raft")).unwrap();
-    std::fs::rename(data.join("lone"), data.join("raft")).unwrap();
+    sys::fs::rename(data.join("lone"), data.join("raft")).unwrap();
     cluster.start_daemon(2);
     let second = cluster.host(2);
     assert!(second.ok(&["info"]).contains(" Swarm: inactive") && second.ok(&["secret", "ls"]).contains("key"));

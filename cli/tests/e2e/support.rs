@@ -336,7 +336,7 @@ pub fn cached_rootfs(name: &str) -> PathBuf {
         let (work, script) =
             (tempfile::tempdir_in(dir).unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts/rootfs"));
         assert!(Command::new(script).arg(work.path()).arg(name).status().unwrap().success());
-        std::fs::rename(work.path().join(format!("{name}.tar")), &archive).unwrap();
+        sys::fs::rename(work.path().join(format!("{name}.tar")), &archive).unwrap();
     }
     archive
 }

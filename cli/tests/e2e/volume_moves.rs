@@ -148,7 +148,7 @@ fn writer_from_a_restored_data_directory_waits_for_a_manager() {
 
     let origin = cluster.host(2).data_dir().join("origin");
     std::fs::copy(&origin, origin.with_extension("copy")).unwrap();
-    std::fs::rename(origin.with_extension("copy"), &origin).unwrap();
+    sys::fs::rename(origin.with_extension("copy"), &origin).unwrap();
     cluster.boot(2);
     cluster.wait_for("other containers run", || ok(cluster.host(2), "ps -f status=running").contains("plain"));
     assert_eq!(ok(cluster.host(2), "ps -a -f name=db --format {{.State}}"), "exited\n");

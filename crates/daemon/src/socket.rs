@@ -31,7 +31,7 @@ pub fn listen(path: &Path, access: Access) -> Result<UnixListener> {
     {
         std::os::unix::fs::chown(&temp_path, None, Some(gid)).map_err(error)?;
     }
-    std::fs::rename(&temp_path, path).map_err(error)?;
+    sys::fs::rename(&temp_path, path).map_err(error)?;
     Ok(listener)
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::shim::*;
 use serde_json::json;
+use sys::fs::{Durability, write_atomic};
 
 use crate::support::{Sandbox, wait_until};
 
@@ -258,8 +259,7 @@ fn container_is_killed_when_node_lease_expires() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "echo began; exec sleep 100"]);
     let (file, grace) = (sandbox.path().join("lease"), Duration::from_millis(300));
     let renew = |until| {
-        fs::write(file.with_extension("new"), lease_text(until)).unwrap();
-        fs::rename(file.with_extension("new"), &file).unwrap();
+        write_atomic(&file, lease_text(until).as_bytes(), 0o644, Durability::Unsynced).unwrap();
     };
     sandbox.spec.lease = Some(Lease { file: file.clone(), grace });
     renew(boottime(Duration::from_millis(200)));

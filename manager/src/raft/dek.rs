@@ -12,12 +12,13 @@
 //! kind to `wrapped` and encrypts the key with the unlock key. No other record is rewritten.
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use model::{ClusterId, UnlockKey};
 use ring::rand::{SecureRandom, SystemRandom};
+use sys::fs::{AtomicFile, Durability};
 
 use super::encryption::{ClusterCipher, KEY_LEN, RecordAad};
 use crate::error::{DecryptError, Error};
@@ -185,17 +186,7 @@ fn parse_hex(text: &str) -> Option<Vec<u8>> {
 
 /// Atomically and durably writes a file that only its owner can read.
 fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
-    let partial = path.with_extension("partial");
-    // Remove any temporary file left by an earlier crash.
-    match fs::remove_file(&partial) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&partial, path)?;
-    path.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())
+    AtomicFile::create_via(path.with_extension("partial"), path, 0o600, Durability::Synced)?.commit_with(content)
 }
 
 #[cfg(test)]

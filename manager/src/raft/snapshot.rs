@@ -99,9 +99,7 @@ impl SnapshotStore {
     }
 
     fn publish(&self, partial: &Path) -> Result<(), Error> {
-        let renamed = fs::rename(partial, &self.path);
-        let synced = renamed.and_then(|()| self.path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all()));
-        synced.map_err(|source| Error::file("rename", partial, source))
+        sys::fs::rename_synced(partial, &self.path).map_err(|source| Error::file("rename", partial, source))
     }
 
     fn write_to(

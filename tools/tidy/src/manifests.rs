@@ -5,8 +5,8 @@ use std::fs;
 use super::source::{crates, location};
 
 /// The workspace crates that each crate may depend on. `manager` and `agent` communicate only through the API. Only the
-/// agent drives `net`. The shim is the parent of every container and depends only on `model`. `daemon` assembles a node
-/// from these crates.
+/// agent drives `net`. The shim is the parent of every container and depends only on `model` and `sys`. `daemon`
+/// assembles a node from these crates.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("model", &["template"]),
     ("api", &["model"]),
@@ -16,19 +16,23 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("docker-api", &["model", "api", "client", "docker-types", "image"]),
     ("compose", &["model", "api", "client", "compose-spec"]),
     ("explain", &["model", "api", "client", "docker-types", "image"]),
-    ("manager", &["model", "api"]),
+    ("manager", &["model", "api", "sys"]),
     ("dashboard", &["model", "api", "client", "compose", "docker-api", "docker-types", "explain"]),
     ("histogram", &[]),
-    ("agent", &["model", "api", "net", "registry", "image", "template"]),
-    ("builder", &["model", "api", "agent", "docker-api", "docker-types", "registry", "image"]),
-    ("net", &["model"]),
+    ("agent", &["model", "api", "net", "registry", "image", "template", "sys"]),
+    ("builder", &["model", "api", "agent", "docker-api", "docker-types", "registry", "image", "sys"]),
+    ("net", &["model", "sys"]),
     ("proxy", &["model"]),
-    ("registry", &["model", "image"]),
-    ("image", &["model"]),
-    ("shim", &["model"]),
+    ("registry", &["model", "image", "sys"]),
+    ("image", &["model", "sys"]),
+    ("shim", &["model", "sys"]),
+    ("sys", &[]),
     ("template", &[]),
     ("tidy", &[]),
-    ("daemon", &["model", "api", "docker-api", "manager", "agent", "builder", "net", "registry", "image", "shim"]),
+    (
+        "daemon",
+        &["model", "api", "docker-api", "manager", "agent", "builder", "net", "registry", "image", "shim", "sys"],
+    ),
     (
         "cli",
         &[
@@ -49,6 +53,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "image",
             "shim",
             "template",
+            "sys",
         ],
     ),
     ("chaos-tests", &["model", "manager", "agent"]),

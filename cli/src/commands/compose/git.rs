@@ -35,7 +35,7 @@ fn check_out(repository: &GitRef, cache: &Path, commit: &str, destination: &Path
     create_private_dir(&staging)?;
     let result = repository.check_out(&staging, commit).map_err(Error::from).and_then(|()| {
         create_private_dir(destination.parent().unwrap_or(cache))?;
-        match fs::rename(&staging, destination) {
+        match sys::fs::rename(&staging, destination) {
             // Another process may have checked out the same commit first.
             Err(_) if destination.is_dir() => Ok(()),
             Err(source) => Err(Error::File { action: "write", path: destination.to_owned(), source }),

@@ -238,7 +238,7 @@ fn store(cache: &Path, digest_dir: &Path, base: &str, files: &BTreeMap<String, V
     }
     create_private_dir(digest_dir)?;
     let destination = digest_dir.join(base);
-    if let Err(error) = fs::rename(&staging, &destination) {
+    if let Err(error) = sys::fs::rename(&staging, &destination) {
         let _ = fs::remove_dir_all(&staging);
         // Another process may have stored the same artifact first.
         if cached_file(&destination).is_none() {

@@ -1,7 +1,7 @@
 //! `orca image copy`: copies images unchanged between registries, nodes, directories and archives.
 
 use std::io::BufWriter;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use ::image::layout::Layout;
@@ -11,6 +11,7 @@ use ::image::{Digest, Reference};
 use ::registry::{CopyEndpoint, Registries, TunnelDialer};
 use api::node::InspectImageRequest;
 use clap::Args;
+use sys::fs::{AtomicFile, Durability};
 
 use super::transport::Location;
 use crate::client::{Client, DaemonTarget};
@@ -207,16 +208,11 @@ pub async fn with_cluster_registry(
 
 /// Writes the archive to a temporary file and renames it, so that `path` never holds a partial archive.
 fn write_file(layout: &Layout, docker: bool, path: &Path) -> Result<()> {
-    let staged = PathBuf::from(format!("{}.{}.tmp", path.display(), std::process::id()));
     let failure = |source| Error::File { action: "write", path: path.into(), source };
-    let write = || {
-        let mut options = std::fs::File::options();
-        let options = std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
-        let file = options.open(&staged).map_err(failure)?;
-        layout.pack(docker, BufWriter::with_capacity(WRITE_BUFFER_BYTES, &file)).map_err(failed)?;
-        file.sync_all().and_then(|()| std::fs::rename(&staged, path)).map_err(failure)
-    };
-    write().inspect_err(|_| drop(std::fs::remove_file(&staged)))
+    let file = AtomicFile::create_concurrent(path, 0o600, Durability::Synced).map_err(failure)?;
+
+    layout.pack(docker, BufWriter::with_capacity(WRITE_BUFFER_BYTES, file.as_file())).map_err(failed)?;
+    file.commit().map_err(failure)
 }
 
 #[cfg(test)]

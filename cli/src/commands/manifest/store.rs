@@ -1,11 +1,12 @@
 //! Stores local manifest lists in the user's Docker configuration directory, one file per list.
 
 use std::fs;
-use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{ErrorKind, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use image::{Digest, Reference};
+use sys::fs::{AtomicFile, Durability};
 
 use super::list::ManifestList;
 use crate::docker_config;
@@ -45,10 +46,10 @@ pub fn write(name: &Reference, list: &ManifestList) -> Result<()> {
     let (dir, path) = (directory()?, path(name)?);
     let failed = |source| Error::File { action: "write", path: path.clone(), source };
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(failed)?;
-    let staged = dir.join(format!(".{}", std::process::id()));
     let bytes = serde_json::to_vec(list).map_err(|error| failed(error.into()))?;
-    let file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&staged);
-    file.and_then(|mut file| file.write_all(&bytes)).and_then(|()| fs::rename(&staged, &path)).map_err(failed)
+
+    let file = AtomicFile::create_concurrent(&path, 0o600, Durability::Unsynced).map_err(failed)?;
+    file.commit_with(&bytes).map_err(failed)
 }
 
 /// Deletes a local manifest list. Returns `false` if it did not exist.

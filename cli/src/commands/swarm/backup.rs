@@ -2,12 +2,12 @@
 
 use std::fs::File;
 use std::io::{BufReader, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use api::control::BackupRequest;
 use daemon::backup::{BackupSummary, new_key, verify};
 use model::UnlockKey;
+use sys::fs::{AtomicFile, Durability};
 
 use super::read_key;
 use crate::client::{Client, DaemonTarget};
@@ -55,29 +55,21 @@ pub async fn backup(host: &DaemonTarget, args: BackupArgs) -> Result<()> {
     };
     let mut client = Client::connect(host).await?;
     let mut chunks = client.control.backup(BackupRequest { key: key.reveal().to_vec() }).await?.into_inner();
-    let staged = temp_path(&args.file);
+
     let failed = |source| Error::File { action: "write", path: args.file.clone(), source };
-    let written = async {
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&staged).map_err(failed)?;
-        while let Some(chunk) = chunks.message().await? {
-            file.write_all(&chunk.data).map_err(failed)?;
-        }
-        file.sync_all().map_err(failed)?;
-        // Verify that the backup can be read before moving it into place.
-        let backup = read(&staged, &key)?;
-        // Another backup may have finished in the meantime.
-        check_overwrite(&args)?;
-        std::fs::rename(&staged, &args.file).map_err(failed)?;
-        let dir = args.file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
-        Ok(backup)
-    };
-    let written: Result<BackupSummary> = written.await;
-    if written.is_err() {
-        // Ignore a cleanup failure, so that the original error is reported.
-        let _ = std::fs::remove_file(&staged);
+    let mut file = AtomicFile::create_concurrent(&args.file, 0o600, Durability::Synced).map_err(failed)?;
+    while let Some(chunk) = chunks.message().await? {
+        file.write_all(&chunk.data).map_err(failed)?;
     }
-    let backup = written?;
+    // Sync now, so that little time passes between the overwrite check and the rename.
+    file.as_file().sync_all().map_err(failed)?;
+
+    // Verify that the backup can be read before moving it into place.
+    let backup = read(file.staged_path(), &key)?;
+    // Another backup may have finished in the meantime.
+    check_overwrite(&args)?;
+    file.commit().map_err(failed)?;
+
     let text = match (args.quiet, is_new) {
         (true, true) => format!("{key}\n"),
         (true, false) => String::new(),
@@ -96,13 +88,6 @@ fn check_overwrite(args: &BackupArgs) -> Result<()> {
     }
     let reason = format!("{} already exists: choose another name, or use --force to overwrite it", args.file.display());
     Err(Error::Local { action: "write the backup", reason })
-}
-
-/// Returns a temporary path next to `path`. Writing there first ensures that `path` only ever holds a complete backup.
-fn temp_path(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{}.tmp", std::process::id()));
-    name.into()
 }
 
 pub fn read(path: &Path, key: &UnlockKey) -> Result<BackupSummary> {

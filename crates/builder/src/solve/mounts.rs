@@ -335,7 +335,7 @@ impl Builder {
             }
             // Rename so that creation is atomic even after a crash. Another build may have created the directory in the
             // meantime.
-            match std::fs::rename(&new, &dir) {
+            match sys::fs::rename(&new, &dir) {
                 Err(_) if dir.exists() => Ok(()),
                 done => done.map_err(Error::io("create", &dir)),
             }

@@ -95,7 +95,7 @@ impl LogFile {
         // A partial line would also corrupt the next record.
         file.write_all(&line).inspect_err(|_| drop(file.set_len(length)))?;
         if length + line.len() as u64 >= self.max_bytes {
-            fs::rename(&self.path, self.previous())?;
+            sys::fs::rename(&self.path, self.previous())?;
         }
         Ok(())
     }

@@ -2,15 +2,16 @@
 //! readable only by root.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use api::identity::NodeKey;
 use api::tls::Identity;
 use model::{ClusterId, NodeId, NodeRole, Timestamp};
 use serde::{Deserialize, Serialize};
+use sys::fs::{Durability, write_atomic};
 
 use super::address::{AddressSpec, Addresses};
 use crate::error::{Error, Result};
@@ -280,26 +281,19 @@ impl StateFiles {
 
     /// Deletes the membership file, then the keys.
     pub fn delete_all(&self) -> Result<()> {
-        [MARKER, FILE, CLONE, KEY, ENCRYPTED_KEY, AGENT_KEY]
-            .into_iter()
-            .try_for_each(|name| remove(&self.dir.join(name)))
+        [MARKER, FILE, CLONE, KEY, ENCRYPTED_KEY, AGENT_KEY].into_iter().try_for_each(|name| {
+            let path = self.dir.join(name);
+            remove(&path)?;
+            // A crash may have left a key in the temporary file.
+            remove(&sys::fs::staging_path(&path))
+        })
     }
 
     fn write(&self, name: &str, content: &[u8]) -> Result<()> {
         let path = self.dir.join(name);
-        let staged = self.dir.join(format!(".{name}.new"));
         let write = || -> io::Result<()> {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-            // Remove a temporary file left by an earlier crash.
-            match fs::remove_file(&staged) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-            let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&staged)?;
-            file.write_all(content)?;
-            file.sync_all()?;
-            fs::rename(&staged, &path)?;
-            fs::File::open(&self.dir)?.sync_all()
+            write_atomic(&path, content, 0o600, Durability::Synced)
         };
         write().map_err(failed("write", &path))
     }

@@ -8,7 +8,7 @@
 //! even after a power failure.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -81,9 +81,8 @@ fn log_line(line: &str) {
 
 /// Renames the new binary over the old one and syncs the directory.
 fn install(next: &Path, program: &Path) -> Result<(), String> {
-    let renamed = fs::rename(next, program);
-    let synced = renamed.and_then(|()| program.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all()));
-    synced.map_err(|error| format!("cannot install the new binary at {}: {error}", program.display()))
+    sys::fs::rename_synced(next, program)
+        .map_err(|error| format!("cannot install the new binary at {}: {error}", program.display()))
 }
 
 /// Runs `program` as this node's daemon until it is ready, then stops it.

@@ -131,7 +131,7 @@ impl ContentStore {
     /// Renames a staged blob into place and syncs the directory.
     pub fn publish(&self, blob: StagedBlob) -> Result<()> {
         let target = self.path(&blob.digest);
-        fs::rename(&blob.staged.path, &target).map_err(|error| Error::io("rename", target.display(), error))?;
+        sys::fs::rename(&blob.staged.path, &target).map_err(|error| Error::io("rename", target.display(), error))?;
         sync_dir(&self.blobs)
     }
 

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use sys::fs::{AtomicFile, Durability};
 
 use crate::archive::Limits;
 use crate::content::{ContentStore, verify};
@@ -179,10 +180,11 @@ impl Layout {
     pub fn tag(&self, image: Descriptor, label: Option<&LayoutRef>) -> Result<()> {
         self.add_to_index(image, label);
         for (name, document) in [("oci-layout", &marker()), ("index.json", &*self.index.lock())] {
-            let staged = self.dir.join(format!(".{name}-{}", std::process::id()));
-            let written =
-                fs::write(&staged, to_json(name, document)?).and_then(|()| fs::rename(&staged, self.dir.join(name)));
-            written.map_err(|error| Error::io("write", self.dir.join(name).display(), error))?;
+            let path = self.dir.join(name);
+            let bytes = to_json(name, document)?;
+            AtomicFile::create_concurrent(&path, 0o666, Durability::Unsynced)
+                .and_then(|file| file.commit_with(&bytes))
+                .map_err(|error| Error::io("write", path.display(), error))?;
         }
         Ok(())
     }

@@ -124,7 +124,7 @@ impl Snapshots {
         let handle = File::open(staging).map_err(|error| Error::io("open", staging.display(), error))?;
         rustix::fs::syncfs(&handle).map_err(|error| Error::io("sync", staging.display(), error))?;
         let target = self.root.join(chain_id.hex());
-        fs::rename(staging, &target).map_err(|error| Error::io("rename", target.display(), error))?;
+        sys::fs::rename(staging, &target).map_err(|error| Error::io("rename", target.display(), error))?;
         sync_dir(&self.root)
     }
 

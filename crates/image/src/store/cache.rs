@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
+use sys::fs::{AtomicFile, Durability};
 
 use super::{BuiltLayer, Lease, Store};
 use crate::content::verify;
@@ -156,8 +157,9 @@ impl Store {
         let staged = self.root.join(format!("staging/cache-{number}"));
         let failed = |error| Error::io("write", path.display(), error);
         fs::create_dir_all(&dir).map_err(|error| Error::io("create", dir.display(), error))?;
-        fs::write(&staged, to_json("cache record", record)?).map_err(failed)?;
-        fs::rename(&staged, &path).map_err(failed)
+
+        let file = AtomicFile::create_via(staged, &path, 0o666, Durability::Unsynced).map_err(failed)?;
+        file.commit_with(&to_json("cache record", record)?).map_err(failed)
     }
 
     /// Imports a cache record from an external cache. Reads the layer from `source` unless the store already has it,

@@ -24,12 +24,12 @@ mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use sys::fs::{AtomicFile, Durability};
 use tokio::sync::watch;
 
 pub use build::{BuiltLayer, ScratchDir, TempImage};
@@ -46,7 +46,7 @@ pub use remove::PruneReport;
 
 use crate::archive::Limits;
 use crate::catalog::{Catalog, ImageRecord, NeededImages};
-use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob, sync_dir};
+use crate::content::{BlobWriter, ContentStore, Ingested, StagedBlob};
 use crate::digest::{Digest, chain_ids};
 use crate::error::{Error, Result};
 use crate::gc::{self, GcRefs};
@@ -395,10 +395,9 @@ impl Store {
         let path = self.root.join(CATALOG_FILE);
         let staged = self.root.join("staging/index.json");
         let failed = |error| Error::io("write", path.display(), error);
-        let mut file = File::create(&staged).map_err(failed)?;
-        file.write_all(bytes).and_then(|()| file.sync_all()).map_err(failed)?;
-        fs::rename(&staged, &path).map_err(failed)?;
-        sync_dir(&self.root)?;
+        let file = AtomicFile::create_via(staged, &path, 0o666, Durability::Synced).map_err(failed)?;
+        file.commit_with(bytes).map_err(failed)?;
+
         // The change is durable and must not fail now. The next change retries the marker.
         let _ = File::create(self.root.join(CATALOG_MARKER));
         Ok(())

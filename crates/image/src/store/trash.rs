@@ -27,13 +27,13 @@ impl Trash<'_> {
     /// directory at `path`.
     pub(super) fn discard(&self, path: &Path) -> Result<()> {
         let name = format!("gone-{}", self.store.next_scratch.fetch_add(1, Ordering::Relaxed));
-        if self.dir.as_ref().is_some_and(|dir| fs::rename(path, dir.path().join(&name)).is_ok()) {
+        if self.dir.as_ref().is_some_and(|dir| sys::fs::rename(path, dir.path().join(&name)).is_ok()) {
             return Ok(());
         }
         // Fall back to the staging directory, which is emptied on the next start. It already exists, so one more entry
         // fits even on a full disk.
         let aside = self.store.root.join("staging").join(name);
-        let result = if path.is_dir() { fs::rename(path, &aside) } else { fs::remove_file(path) };
+        let result = if path.is_dir() { sys::fs::rename(path, &aside) } else { fs::remove_file(path) };
         match result {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io("remove", path.display(), error)),
             _ => remove_tree(&aside),

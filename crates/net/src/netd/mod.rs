@@ -159,7 +159,7 @@ fn listen(path: &Path) -> Result<UnixListener, Error> {
     let fresh = path.with_extension(format!("sock.{}", std::process::id()));
     let listener = UnixListener::bind(&fresh).map_err(failed)?;
     std::fs::set_permissions(&fresh, std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
-    std::fs::rename(&fresh, path).map_err(failed)?;
+    sys::fs::rename(&fresh, path).map_err(failed)?;
     Ok(listener)
 }
 

@@ -2,13 +2,12 @@
 //! peers behind NAT. It is stored with the container secrets, on a tmpfs and never on disk.
 
 use std::fs;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use model::NodeId;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
+use sys::fs::{Durability, write_atomic};
 
 use super::protocol::Secret;
 use crate::Error;
@@ -66,11 +65,7 @@ fn read(path: &Path) -> Option<MeshRecord> {
 }
 
 fn write(path: &Path, record: &MeshRecord) -> std::io::Result<()> {
-    let staged = path.with_extension("new");
-    let _ = fs::remove_file(&staged);
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&staged)?;
-    file.write_all(&serde_json::to_vec(record)?)?;
-    fs::rename(&staged, path)
+    write_atomic(path, &serde_json::to_vec(record)?, 0o600, Durability::Unsynced)
 }
 
 impl PersistedMesh {

@@ -2,9 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+use sys::fs::{AtomicFile, Durability};
 
 use super::credentials::{CredentialSource, Credentials, DockerConfig, helper_input, key, parse_helper};
 use super::{Error, Result};
@@ -115,18 +117,11 @@ impl CredentialStore {
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         let dir = path.parent().unwrap_or(Path::new("."));
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
-        let staged = dir.join(format!(".config.json.{}", std::process::id()));
-        let written =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&staged).and_then(|mut file| {
-                rustix::fs::fchmod(&file, rustix::fs::Mode::from_raw_mode(0o600))?;
-                file.write_all(config.to_text().as_bytes())?;
-                file.sync_all()?;
-                fs::rename(&staged, &path)
-            });
-        if written.is_err() {
-            let _ = fs::remove_file(&staged);
-        }
-        written.map_err(failed)
+
+        let file = AtomicFile::create_concurrent(&path, 0o600, Durability::Synced).map_err(failed)?;
+        rustix::fs::fchmod(file.as_file(), rustix::fs::Mode::from_raw_mode(0o600))
+            .map_err(|errno| failed(errno.into()))?;
+        file.commit_with(config.to_text().as_bytes()).map_err(failed)
     }
 }
 

@@ -65,7 +65,7 @@ impl Compressor {
         let times = FileTimes::new().set_modified(self.from.metadata()?.modified()?);
         self.encoder.get_ref().set_times(times)?;
         // Rename before removing, so that one of the two files always exists.
-        fs::rename(&self.partial, &self.packed)?;
+        sys::fs::rename(&self.partial, &self.packed)?;
         fs::remove_file(&self.plain)?;
         Ok(false)
     }

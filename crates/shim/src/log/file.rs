@@ -124,11 +124,13 @@ impl LogFile {
         for number in (1..self.max_files - 1).rev() {
             for suffix in ["", ".gz"] {
                 // Errors are expected: not all files exist at first, and each exists under only one of the two names.
-                let _ =
-                    fs::rename(rotated_path(&self.path, number, suffix), rotated_path(&self.path, number + 1, suffix));
+                let _ = sys::fs::rename(
+                    rotated_path(&self.path, number, suffix),
+                    rotated_path(&self.path, number + 1, suffix),
+                );
             }
         }
-        if fs::rename(&self.path, rotated_path(&self.path, 1, "")).is_ok() {
+        if sys::fs::rename(&self.path, rotated_path(&self.path, 1, "")).is_ok() {
             (self.file, self.size) = (None, 0);
             self.start_compression();
         }

@@ -236,7 +236,7 @@ fn watcher_reports_saves_new_directories_and_removals() {
     assert_eq!(watched.changes(&["src/a/f"]), ["src/a/f"]);
     // Save by writing a new file and renaming it, as editors do.
     watched.write("src/a/f.new");
-    fs::rename(watched.path("src/a/f.new"), watched.path("src/a/f")).unwrap();
+    sys::fs::rename(watched.path("src/a/f.new"), watched.path("src/a/f")).unwrap();
     watched.changes(&["src/a/f"]);
     // Create nested directories faster than inotify watches can be added to them.
     fs::create_dir_all(watched.path("src/n/e/w")).unwrap();
@@ -248,11 +248,11 @@ fn watcher_reports_saves_new_directories_and_removals() {
     assert!(!found.iter().any(|name| name.contains("blind/") || name.contains("outside")), "{found:?}");
     watched.write("src/n/e/w/g");
     watched.changes(&["src/n/e/w/g"]);
-    fs::rename(watched.path("src/n"), watched.path("src/m")).unwrap();
+    sys::fs::rename(watched.path("src/n"), watched.path("src/m")).unwrap();
     watched.changes(&["src/n", "src/n/e/w/g", "src/m/e/w/g"]);
     watched.write("src/m/e/h");
     watched.changes(&["src/m/e/h"]);
-    fs::rename(watched.path("src/m"), watched.path("away")).unwrap();
+    sys::fs::rename(watched.path("src/m"), watched.path("away")).unwrap();
     watched.changes(&["src/m/e/h"]);
     watched.write("away/e/h");
     fs::remove_dir_all(watched.path("src/a")).unwrap();
@@ -268,13 +268,13 @@ fn watcher_keeps_working_when_root_is_created_removed_or_replaced() {
     });
     watched.write("conf/other");
     watched.write("conf/new");
-    fs::rename(watched.path("conf/new"), watched.path("conf/app.ini")).unwrap();
+    sys::fs::rename(watched.path("conf/new"), watched.path("conf/app.ini")).unwrap();
     assert_eq!(watched.changes(&["conf/app.ini"]), ["conf/app.ini"]);
     fs::create_dir(watched.path("later")).unwrap();
     fs::create_dir(watched.path("later/src")).unwrap();
     watched.write("later/src/f");
     watched.changes(&["later/src/f"]);
-    fs::rename(watched.path("later"), watched.path("before")).unwrap();
+    sys::fs::rename(watched.path("later"), watched.path("before")).unwrap();
     watched.changes(&["later/src/f"]);
     fs::create_dir_all(watched.path("later/src")).unwrap();
     watched.write("later/src/g");

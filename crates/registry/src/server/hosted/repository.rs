@@ -5,7 +5,7 @@
 //! repository.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
@@ -14,6 +14,7 @@ use image::Digest;
 use image::content::sync_dir;
 use image::reference::is_repository;
 use image::{Error, Result};
+use sys::fs::{AtomicFile, Durability};
 
 /// Counter that makes the names of temporary tag files unique, because tags may be set concurrently.
 static TEMP_FILE_COUNTER: AtomicU64 = AtomicU64::new(0);
@@ -78,20 +79,13 @@ impl Repository {
     pub fn set_tag(&self, tag: &str, digest: &Digest) -> Result<()> {
         let dir = self.dir.join("_tags");
         let staged = self.dir.join(format!("_tag-{}", TEMP_FILE_COUNTER.fetch_add(1, Ordering::Relaxed)));
-        let write = || -> io::Result<()> {
-            fs::create_dir_all(&dir)?;
-            let mut file = File::create(&staged)?;
-            file.write_all(digest.to_string().as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&staged, dir.join(tag))
-        };
+        let path = dir.join(tag);
         self.renew_tagged(tag);
-        write().map_err(|error| {
-            // The temporary file may not have been created, so ignore errors.
-            let _ = fs::remove_file(&staged);
-            Error::io("write", dir.join(tag).display(), error)
-        })?;
-        sync_dir(&dir)
+
+        fs::create_dir_all(&dir)
+            .and_then(|()| AtomicFile::create_via(staged, &path, 0o666, Durability::Synced))
+            .and_then(|file| file.commit_with(digest.to_string().as_bytes()))
+            .map_err(|error| Error::io("write", path.display(), error))
     }
 
     /// Updates the timestamp of a link, if it exists, which restarts its grace period for garbage collection.

@@ -7,6 +7,8 @@ use std::hash::{DefaultHasher, Hasher};
 use std::path::Path;
 use std::{fs, io};
 
+use sys::fs::{AtomicFile, Durability};
+
 const SLOTS: u64 = 64;
 
 /// The default profile and its filter need about 15 KB.
@@ -30,9 +32,9 @@ pub fn get_or_insert(
     }
     let value = compute()?;
     entry.extend(&value);
-    let partial = path.with_extension(std::process::id().to_string());
-    if entry.len() <= ENTRY_BYTES_MAX && fs::write(&partial, entry).and_then(|()| fs::rename(&partial, path)).is_err() {
-        let _ = fs::remove_file(partial);
+    if entry.len() <= ENTRY_BYTES_MAX {
+        let _ =
+            AtomicFile::create_concurrent(&path, 0o666, Durability::Unsynced).and_then(|file| file.commit_with(&entry));
     }
     Ok(value)
 }

@@ -1,0 +1,4 @@
+//! Operating system helpers that several crates share. They work on any Unix.
+#![forbid(unsafe_code)]
+
+pub mod fs;
