@@ -12,7 +12,7 @@
 //! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids
 //! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
-//!   [`filter`]
+//!   [`filter`], [`signal`]
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -71,6 +71,7 @@ mod security;
 mod service;
 mod setting;
 pub mod shim;
+pub mod signal;
 pub mod size;
 mod slots;
 pub mod spelling;

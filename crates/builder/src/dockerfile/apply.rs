@@ -118,23 +118,8 @@ fn parse_ports(text: &str) -> Result<Vec<String>, Reason> {
 }
 
 fn parse_signal(text: &str) -> Result<String, Reason> {
-    let number = text.parse::<u8>().is_ok_and(|number| (1..=64).contains(&number));
-    let bare = text.to_ascii_uppercase();
-    let bare = bare.strip_prefix("SIG").unwrap_or(&bare);
-    let real_time = |offset: &str| offset.parse::<u8>().is_ok_and(|number| number <= 30);
-    let named = SIGNALS.contains(&bare)
-        || matches!(bare, "RTMIN" | "RTMAX")
-        || bare.strip_prefix("RTMIN+").is_some_and(real_time)
-        || bare.strip_prefix("RTMAX-").is_some_and(real_time);
-    if number || named { Ok(text.to_owned()) } else { Err(format!("{text:?} is not a signal")) }
+    model::signal::parse(text).map(|_| text.to_owned()).ok_or_else(|| format!("{text:?} is not a signal"))
 }
-
-/// The signal names from signal(7), without the `SIG` prefix.
-const SIGNALS: [&str; 33] = [
-    "ABRT", "ALRM", "BUS", "CHLD", "CLD", "CONT", "FPE", "HUP", "ILL", "INT", "IO", "IOT", "KILL", "PIPE", "POLL",
-    "PROF", "PWR", "QUIT", "SEGV", "STKFLT", "STOP", "SYS", "TERM", "TRAP", "TSTP", "TTIN", "TTOU", "URG", "USR1",
-    "USR2", "VTALRM", "WINCH", "XCPU",
-];
 
 fn single_argument(name: &str, text: &str) -> Result<String, Reason> {
     if text.is_empty() || text.contains(char::is_whitespace) {
