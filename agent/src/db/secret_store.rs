@@ -96,7 +96,7 @@ fn crypto_error(path: &Path, cause: AeadError) -> Error {
 fn generate_key(path: &Path) -> Result<RecordCipher> {
     let mut key = [0; KEY_LEN];
     SystemRandom::new().fill(&mut key).map_err(|_| crypto_error(path, AeadError::Random))?;
-    let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(key);
     write_atomic(path, format!("{KEY_FILE_HEADER}\n{hex}\n").as_bytes(), 0o600, Durability::Synced)
         .map_err(Error::io("write", path))?;
     RecordCipher::new(&key).map_err(|cause| crypto_error(path, cause))
@@ -105,11 +105,6 @@ fn generate_key(path: &Path) -> Result<RecordCipher> {
 fn parse(text: &str) -> Option<RecordCipher> {
     let hex = text.strip_prefix(KEY_FILE_HEADER)?.trim().as_bytes();
     let mut key = [0; KEY_LEN];
-    if hex.len() != 2 * KEY_LEN {
-        return None;
-    }
-    for (byte, digits) in key.iter_mut().zip(hex.chunks(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
-    }
+    hex::decode_to_slice(hex, &mut key).ok()?;
     RecordCipher::new(&key).ok()
 }

@@ -374,7 +374,7 @@ fn dump(path: &Path) -> String {
         let table = transaction.open_table(table_named(name)).unwrap();
         for row in table.iter().unwrap() {
             let (key, value) = row.unwrap();
-            let hex: String = value.value().iter().map(|byte| format!("{byte:02x}")).collect();
+            let hex = hex::encode(value.value());
             lines.push(format!("{name} {} {hex}\n", key.value()));
         }
     }
@@ -389,8 +389,7 @@ fn restore(path: &Path, lines: &str) {
     for line in lines.lines() {
         let (name, row) = line.split_once(' ').unwrap();
         let (key, hex) = row.rsplit_once(' ').unwrap();
-        let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-        let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+        let bytes = hex::decode(hex).unwrap();
         transaction.open_table(table_named(name)).unwrap().insert(key, bytes.as_slice()).unwrap();
     }
     transaction.commit().unwrap();

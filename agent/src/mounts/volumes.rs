@@ -312,7 +312,7 @@ impl DetachedVolume {
 
 /// Generates a name for an anonymous volume: 64 hexadecimal digits, as in Docker.
 pub fn anonymous_name() -> Result<String> {
-    Ok(random::bits256()?.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(random::bits256()?))
 }
 
 pub(super) fn make_dir(dir: &Path) -> Result<()> {

@@ -69,7 +69,7 @@ fn go_json(value: &serde_json::Value) -> String {
 
 /// Returns the SHA-256 of `bytes` in hex.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest(&SHA256, bytes))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ impl Digest {
 
     /// Returns the 64 hex digits without the algorithm prefix.
     pub fn hex(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0)
     }
 
     /// Returns the first 12 hex digits, the short ID that Docker displays.
@@ -46,21 +46,10 @@ impl Digest {
             return Err(invalid("expected 64 hex digits"));
         }
         let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(hex.as_bytes().chunks_exact(2)) {
-            let (Some(high), Some(low)) = (nibble(pair[0]), nibble(pair[1])) else {
-                return Err(invalid("only the characters 0-9 and a-f are allowed"));
-            };
-            *byte = high << 4 | low;
+        if hex.bytes().any(|digit| digit.is_ascii_uppercase()) || hex::decode_to_slice(hex, &mut bytes).is_err() {
+            return Err(invalid("only the characters 0-9 and a-f are allowed"));
         }
         Ok(Digest(bytes))
-    }
-}
-
-fn nibble(digit: u8) -> Option<u8> {
-    match digit {
-        b'0'..=b'9' => Some(digit - b'0'),
-        b'a'..=b'f' => Some(digit - b'a' + 10),
-        _ => None,
     }
 }
 

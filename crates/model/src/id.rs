@@ -175,10 +175,7 @@ impl FromStr for ContainerId {
             return Err(error());
         }
         let mut bytes = [0; 32];
-        for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| error())?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| error())?;
-        }
+        hex::decode_to_slice(text, &mut bytes).map_err(|_| error())?;
         Ok(Self(bytes))
     }
 }

@@ -32,7 +32,7 @@ impl MeshKey {
 
 impl fmt::Display for MeshKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -47,14 +47,8 @@ impl FromStr for MeshKey {
 
     fn from_str(text: &str) -> Result<Self, ParseMeshKeyError> {
         let error = || ParseMeshKeyError(text.chars().take(80).collect());
-        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(error());
-        }
         let mut bytes = [0; 32];
-        for (byte, at) in bytes.iter_mut().zip((0..).step_by(2)) {
-            let digits = text.get(at..at + 2).ok_or_else(error)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| error())?;
-        }
+        hex::decode_to_slice(text, &mut bytes).map_err(|_| error())?;
         Ok(Self(bytes))
     }
 }

@@ -127,7 +127,7 @@ impl RaftKey {
     }
 
     fn file_text(&self, kind: &str, bytes: &[u8]) -> String {
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(bytes);
         format!("{FIRST_LINE}\nkind {kind}\ncluster {}\nkey {hex}\n", self.cluster)
     }
 }
@@ -178,10 +178,7 @@ fn parse(text: &str) -> Result<KeyFile, String> {
 }
 
 fn parse_hex(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(2) || text.len() > 1024 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    (0..text.len() / 2).map(|index| u8::from_str_radix(&text[index * 2..index * 2 + 2], 16).ok()).collect()
+    if text.len() > 1024 { None } else { hex::decode(text).ok() }
 }
 
 /// Atomically and durably writes a file that only its owner can read.
@@ -211,7 +208,7 @@ mod tests {
         created.save(dir.path(), Some(&unlock(1))).unwrap();
         assert!(RaftKey::is_wrapped_in(dir.path()).unwrap());
         assert_eq!(RaftKey::cluster_in(dir.path()).unwrap(), Some(created.cluster));
-        let hex: String = created.secret.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(created.secret);
         assert!(!fs::read_to_string(dir.path().join(FILE)).unwrap().contains(&hex));
         let load = |key: Option<UnlockKey>| RaftKey::load_or_create(dir.path(), true, None, key.as_ref());
         assert!(matches!(load(None), Err(Error::Locked)));

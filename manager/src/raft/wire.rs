@@ -282,8 +282,7 @@ mod tests {
         T: TryFrom<M, Error = DecryptError>,
     {
         let digits: Vec<u8> = hex.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
-        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-        let golden: Vec<u8> = digits.chunks(2).map(byte).collect();
+        let golden = hex::decode(digits).unwrap();
         let read = || T::try_from(super::super::record::decode::<M>(&golden).unwrap()).unwrap();
         assert_eq!(M::from(read()).encode_to_vec(), golden);
         read()

@@ -98,7 +98,7 @@ pub fn read(path: &Path, key: &UnlockKey) -> Result<BackupSummary> {
 
 fn describe(path: &Path, backup: &BackupSummary) -> String {
     let BackupSummary { metadata, nodes, managers, services, tasks, networks, secrets, configs } = backup;
-    let digest: String = metadata.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = hex::encode(metadata.digest);
     let lines = [
         ("Backup", path.display().to_string()),
         ("Cluster", metadata.cluster.to_string()),

@@ -43,7 +43,7 @@ pub async fn verify(host: &DaemonTarget) -> Result<()> {
         let name = node.description.hostname.clone();
         match state {
             Ok(state) => {
-                let digest: String = state.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+                let digest = hex::encode(&state.digest);
                 table.row([name, state.version.to_string(), state.level.to_string(), format!("sha256:{digest}")]);
             }
             Err(error) => {

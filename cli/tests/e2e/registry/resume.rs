@@ -110,7 +110,7 @@ fn serve(stream: &TcpStream, state: &Mutex<RegistryState>) -> Option<()> {
         _ if is_layer => {
             state.layer.extend_from_slice(&body);
             let digest = ring::digest::digest(&ring::digest::SHA256, &state.layer);
-            let digest: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+            let digest = hex::encode(digest);
             if !head.target.contains(&digest) || !head.target.contains("state=b") {
                 state.problem = Some(format!("{} is not for {digest}", head.target));
             }

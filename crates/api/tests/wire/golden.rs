@@ -26,14 +26,11 @@ where
 
 fn from_hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    assert!(digits.len().is_multiple_of(2), "a golden file has an odd number of hex digits");
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(byte).collect()
+    hex::decode(digits).unwrap()
 }
 
 fn to_hex(bytes: &[u8]) -> String {
-    let line = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    bytes.chunks(32).map(line).collect::<Vec<_>>().join("\n")
+    bytes.chunks(32).map(hex::encode).collect::<Vec<_>>().join("\n")
 }
 
 #[test]

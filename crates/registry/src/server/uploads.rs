@@ -80,7 +80,7 @@ impl Uploads {
             let message = "there are too many uploads in progress: try again later";
             return Err(response::error(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", message));
         }
-        let id: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(bytes);
         let upload = Arc::new(tokio::sync::Mutex::new(Upload { writer: Some(writer), last_active: Instant::now() }));
         sessions.insert(id.clone(), UploadSession { name: name.to_owned(), started_at: SystemTime::now(), upload });
         Ok(id)

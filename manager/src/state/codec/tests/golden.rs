@@ -9,7 +9,7 @@ use crate::state::{Command, Entry, invariants};
 
 /// Compares `records` with a golden file that has one paragraph for each.
 fn assert_golden(name: &str, records: &[Vec<u8>]) {
-    let line = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
+    let line = |bytes: &[u8]| hex::encode(bytes) + "\n";
     let paragraphs: Vec<String> = records.iter().map(|record| record.chunks(60).map(line).collect()).collect();
     let now = paragraphs.join("\n");
 
