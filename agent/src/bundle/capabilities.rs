@@ -110,8 +110,7 @@ fn parse_names(given: &[String]) -> Result<BTreeSet<&'static str>, Error> {
 }
 
 fn parse_name(text: &str) -> Result<&'static str, Error> {
-    let upper = text.to_ascii_uppercase();
-    let bare = upper.strip_prefix("CAP_").unwrap_or(&upper);
+    let bare = model::capability::normalize(text);
     if bare == "ALL" {
         return Ok("ALL");
     }

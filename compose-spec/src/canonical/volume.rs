@@ -147,31 +147,9 @@ pub fn canonicalize(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
     Ok(())
 }
 
-/// Normalizes a container path like Go's `path.Clean`.
+/// Normalizes a container path like Go's `path.Clean`, except that an empty path stays empty.
 pub fn clean(path: &str) -> String {
-    if path.is_empty() {
-        return String::new();
-    }
-    let rooted = path.starts_with('/');
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => match parts.last() {
-                Some(&"..") | None if !rooted => parts.push(".."),
-                _ => {
-                    parts.pop();
-                }
-            },
-            _ => parts.push(part),
-        }
-    }
-    let joined = parts.join("/");
-    match (rooted, joined.is_empty()) {
-        (true, _) => format!("/{joined}"),
-        (false, true) => ".".into(),
-        (false, false) => joined,
-    }
+    if path.is_empty() { String::new() } else { model::path::clean(path) }
 }
 
 #[cfg(test)]

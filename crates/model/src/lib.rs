@@ -12,7 +12,7 @@
 //! - [`start_failure`]: the exit codes of a container that failed to start
 //! - [`user`]: resolution of user and group names to ids
 //! - Go and Docker syntax that several crates parse: [`duration`], [`size`], [`rfc3339`], [`time_spec`], [`glob`],
-//!   [`filter`], [`signal`]
+//!   [`filter`], [`signal`], [`path`], [`capability`]
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -26,6 +26,7 @@ mod audit;
 mod availability;
 pub mod backoff;
 mod canary;
+pub mod capability;
 mod certificate;
 pub mod cgroup;
 mod cluster;
@@ -59,6 +60,7 @@ mod name;
 mod network;
 mod network_driver;
 mod object;
+pub mod path;
 mod placement;
 pub mod proxy;
 mod resources;

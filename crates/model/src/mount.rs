@@ -135,15 +135,7 @@ impl Relabel {
 /// Makes a path in a container absolute and removes `.`, `..` and extra slashes, without accessing any file system.
 #[must_use]
 pub fn clean_container_path(path: &str) -> String {
-    let mut names = Vec::new();
-    for name in path.split('/') {
-        match name {
-            "" | "." => {}
-            ".." => drop(names.pop()),
-            name => names.push(name),
-        }
-    }
-    format!("/{}", names.join("/"))
+    crate::path::clean(&format!("/{path}"))
 }
 
 /// Returns whether `option` is a supported tmpfs mount option other than `size` and `mode`.

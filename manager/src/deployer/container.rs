@@ -60,9 +60,8 @@ pub fn check(spec: &ContainerSpec, stack: &str) -> Verdict {
 
 fn adds_capabilities(added: &[String], dropped: &[String]) -> bool {
     let drops_all = dropped.iter().any(|name| name.eq_ignore_ascii_case("ALL"));
-    let is_restored = |name: &String| {
-        drops_all && RESTORABLE_CAPABILITIES.contains(&name.to_ascii_uppercase().trim_start_matches("CAP_"))
-    };
+    let is_restored =
+        |name: &String| drops_all && RESTORABLE_CAPABILITIES.contains(&model::capability::normalize(name).as_str());
     !added.iter().all(is_restored)
 }
 

@@ -193,8 +193,8 @@ fn port_bindings(values: &[String]) -> Result<PortMap> {
 
 /// Returns the names sorted, and in the form `CAP_NAME`.
 fn capabilities(names: &[String]) -> Vec<String> {
-    let full = |name: String| if name == "ALL" || name.starts_with("CAP_") { name } else { format!("CAP_{name}") };
-    BTreeSet::from_iter(names.iter().map(|name| full(name.to_ascii_uppercase()))).into_iter().collect()
+    let full = |name: String| if name == "ALL" { name } else { format!("CAP_{name}") };
+    BTreeSet::from_iter(names.iter().map(|name| full(model::capability::normalize(name)))).into_iter().collect()
 }
 
 /// Writes an `--add-host` value as `HOST:ADDRESS`, without brackets.

@@ -149,15 +149,16 @@ impl BuildContext {
     /// context is a directory.
     pub fn read_archive_file(&self, path: &str) -> Result<Option<Vec<u8>>> {
         let BuildContext::Archive { files, .. } = self else { return Ok(None) };
-        let mut wanted = dockerfile::clean_path(&format!("/{path}"));
+        let mut wanted = model::clean_container_path(&format!("/{path}"));
         for _ in 0..MAX_SYMLINKS {
-            let clean_path =
-                |file: &TarFile| dockerfile::clean_path(&format!("/{}", String::from_utf8_lossy(&file.entry.path)));
+            let clean_path = |file: &TarFile| {
+                model::clean_container_path(&format!("/{}", String::from_utf8_lossy(&file.entry.path)))
+            };
             let Some(index) = files.iter().position(|file| clean_path(file) == wanted) else { return Ok(None) };
             if let ContextKind::Symlink(target) = &files[index].entry.kind {
                 let (dir, _) = wanted.rsplit_once('/').unwrap_or_default();
                 let target = String::from_utf8_lossy(target);
-                wanted = dockerfile::clean_path(&if target.starts_with('/') {
+                wanted = model::clean_container_path(&if target.starts_with('/') {
                     target.into()
                 } else {
                     format!("{dir}/{target}")
@@ -255,7 +256,7 @@ impl BuildContext {
 /// Removes ignored entries from an archive. If a hard link's target is ignored, the first remaining link takes over the
 /// target's contents.
 fn filter_ignored(files: Vec<TarFile>, ignore: &IgnoreRules) -> Vec<TarFile> {
-    let name = |path: &[u8]| dockerfile::clean_path(&String::from_utf8_lossy(path));
+    let name = |path: &[u8]| model::clean_container_path(&String::from_utf8_lossy(path));
     let mut kept = Vec::new();
     // Maps the path of each ignored file to the entry kind and offset that hard links to that file use instead.
     let mut replacements: BTreeMap<String, (ContextKind, u64)> = BTreeMap::new();

@@ -131,20 +131,7 @@ fn single_argument(name: &str, text: &str) -> Result<String, Reason> {
 /// Sets the working directory to `path`. A relative path is resolved against the current working directory.
 pub fn set_working_dir(config: &mut RunConfig, path: &str) {
     config.working_dir = match path.starts_with('/') {
-        true => clean_path(path),
-        false => clean_path(&format!("{}/{path}", config.working_dir)),
+        true => model::clean_container_path(path),
+        false => model::clean_container_path(&format!("{}/{path}", config.working_dir)),
     };
-}
-
-/// Returns `path` as an absolute path, normalized like Go's `path.Clean`.
-pub fn clean_path(path: &str) -> String {
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            name => parts.push(name),
-        }
-    }
-    format!("/{}", parts.join("/"))
 }

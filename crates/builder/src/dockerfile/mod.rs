@@ -31,7 +31,7 @@ mod suggest;
 #[cfg(test)]
 mod tests;
 
-pub use apply::{apply, clean_path, set_working_dir, shell_form};
+pub use apply::{apply, set_working_dir, shell_form};
 pub use device::Device;
 pub use excerpt::excerpt;
 pub use expand::Expander;

@@ -19,7 +19,7 @@ use crate::client::{
     BuildContext, BuildSources, DOCKERFILE, Dockerfile, Error, ImageSource, LazyContext, Remote, Resources, Result,
     Session, archive_ignore_rules, keeps_git_dir, lowercase_fallback,
 };
-use crate::dockerfile::{IgnoreRules, clean_path};
+use crate::dockerfile::IgnoreRules;
 
 /// The start of the URL of a context that the client uploads through its session.
 const UPLOAD_URL: &str = "http://buildkit-session/";
@@ -230,7 +230,7 @@ fn from_body(tree: BuildContext, name: &str, is_classic: bool) -> Result<BuildSo
     let dockerfile = Dockerfile::find(&tree, name)?.ok_or_else(missing)?;
     let mut ignore = archive_ignore_rules(&tree, name)?;
     if is_classic {
-        let files = [clean_path(&format!("/{name}")), ".dockerignore".to_owned()];
+        let files = [model::clean_container_path(&format!("/{name}")), ".dockerignore".to_owned()];
         let ignored = files.iter().filter(|file| ignore.ignores(file.as_bytes()));
         ignore = IgnoreRules::from_patterns(ignored).map_err(Error::Input)?;
     }

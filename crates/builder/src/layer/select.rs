@@ -7,7 +7,7 @@ use model::glob::{is_pattern, matches};
 use super::cache_key::KeyWriter;
 use super::context::ContextLimits;
 use super::files::{FileInfo, FileTree, resolve};
-use crate::dockerfile::{IgnoreRules, clean_path};
+use crate::dockerfile::IgnoreRules;
 
 /// Maximum directory depth.
 const DEPTH_LIMIT: usize = 256;
@@ -65,7 +65,7 @@ pub fn select(files: &dyn FileTree, sources: &[String], parents: bool, exclude: 
 /// # Errors
 /// Returns [`Error::NoSuchPath`] if nothing is at `path`, or [`Error::LimitExceeded`].
 pub fn select_path(files: &dyn FileTree, path: &str) -> Result<Selection> {
-    let path = clean_path(path);
+    let path = model::clean_container_path(path);
     let real = resolve(files, path.as_bytes(), true)?;
     let Some(info) = files.stat(&real)? else { return Err(Error::NoSuchPath { path }) };
     let name = path.rsplit('/').next().unwrap_or_default().as_bytes().to_vec();
@@ -173,15 +173,10 @@ impl ExcludeFilter<'_> {
 /// As in BuildKit, `**` matches any number of directories in the part that `--parents` preserves, which starts after
 /// `pivot_depth` components. Anywhere else it matches one component, like `*`.
 fn expand(files: &dyn FileTree, pattern: &str, pivot_depth: usize, budget: &mut Budget) -> Result<Vec<Vec<u8>>> {
-    let mut clean: Vec<&str> = Vec::new();
-    for part in pattern.split('/') {
-        match part {
-            "" | "." => {}
-            // `..` cannot escape the tree.
-            ".." => drop(clean.pop()),
-            name => clean.push(name),
-        }
-    }
+    // `..` cannot escape the tree.
+    let absolute = model::clean_container_path(pattern);
+    let clean: Vec<&str> = absolute.split('/').filter(|name| !name.is_empty()).collect();
+
     let malformed = |reason| Error::Rootfs { path: pattern.to_owned(), reason };
     let mut found: Vec<Vec<u8>> = vec![Vec::new()];
     for (index, part) in clean.iter().enumerate() {

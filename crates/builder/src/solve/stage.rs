@@ -13,7 +13,7 @@ use image::store::{BuiltLayer, CacheKey, CacheRecord, Lease};
 use super::builder::Builder;
 use super::error::{BuildError, Result};
 use super::state::StageState;
-use crate::dockerfile::{self, Base, Expander, Instruction, Kind, Stage, clean_path, parse_trigger, set_working_dir};
+use crate::dockerfile::{self, Base, Expander, Instruction, Kind, Stage, parse_trigger, set_working_dir};
 use crate::layer::{CopyOptions, create_dirs, dir_exists, key_with_epoch};
 
 /// The layer that a step produced, with its lease, or `None` if the step changed nothing.
@@ -350,6 +350,6 @@ pub fn absolute(state: &StageState, path: &str) -> String {
     let working_dir = &state.config.config.working_dir;
     let joined = if path.starts_with('/') { path.to_owned() } else { format!("{working_dir}/{path}") };
     let is_dir = joined.ends_with('/') || matches!(joined.rsplit('/').next(), Some("." | ".."));
-    let clean = clean_path(&joined);
+    let clean = model::clean_container_path(&joined);
     if is_dir && clean != "/" { format!("{clean}/") } else { clean }
 }

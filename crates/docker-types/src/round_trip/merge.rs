@@ -55,7 +55,7 @@ fn container(mut stored: ContainerSpec, unchanged: &ContainerSpec, given: Contai
 }
 
 fn capabilities(names: &[String]) -> BTreeSet<String> {
-    names.iter().map(|name| name.to_ascii_uppercase().trim_start_matches("CAP_").to_owned()).collect()
+    names.iter().map(|name| model::capability::normalize(name)).collect()
 }
 
 fn network(stored: NetworkMode, unchanged: &NetworkMode, given: NetworkMode) -> NetworkMode {

@@ -1,5 +1,7 @@
 //! Docker's path rules for `cp`: how trailing slashes, trailing dots and file types determine the result. Pure.
 
+use model::path::clean;
+
 /// The source or destination of a copy, and what is known about the file there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CopyInfo {
@@ -79,25 +81,6 @@ pub fn split(path: &str) -> (String, String) {
         Some(("", name)) => ("/".into(), name.into()),
         Some((directory, name)) => (directory.into(), name.into()),
         None => (".".into(), cleaned),
-    }
-}
-
-/// Normalizes `.`, `..` and repeated slashes in a path, like Go's `path.Clean`.
-pub fn clean(path: &str) -> String {
-    let rooted = path.starts_with('/');
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
-            ".." if rooted => {}
-            name => parts.push(name),
-        }
-    }
-    match (rooted, parts.join("/")) {
-        (true, joined) => format!("/{joined}"),
-        (false, joined) if joined.is_empty() => ".".into(),
-        (false, joined) => joined,
     }
 }
 

@@ -15,7 +15,6 @@ use tonic::Streaming;
 
 use super::{Client, stat};
 use crate::client::{BuildContext, Error, LazyContext, Result, spool};
-use crate::dockerfile::clean_path;
 use crate::frontend::proto::session::{Packet, PacketKind};
 use crate::layer::{ContextKind, ContextLimits, TarFile};
 
@@ -90,7 +89,7 @@ fn ignore_patterns(text: &str) -> Vec<String> {
     let lines = text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#'));
     let normalize = |line: &str| {
         let (negation, pattern) = line.strip_prefix('!').map_or(("", line), |rest| ("!", rest.trim()));
-        let pattern = if pattern.starts_with('/') { clean_path(pattern) } else { pattern.to_owned() };
+        let pattern = if pattern.starts_with('/') { model::clean_container_path(pattern) } else { pattern.to_owned() };
         format!("{negation}{}", pattern.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(&pattern))
     };
     lines.map(str::trim).filter(|line| !line.is_empty()).map(normalize).collect()

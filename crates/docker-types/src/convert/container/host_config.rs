@@ -129,8 +129,8 @@ fn device_request(request: &model::DeviceRequest) -> DeviceRequest {
 /// Normalizes capability names to Docker's form: upper case with the `CAP_` prefix.
 fn capabilities(names: &[String]) -> Vec<String> {
     let normalize = |name: &String| {
-        let name = name.to_ascii_uppercase();
-        if name == "ALL" || name.starts_with("CAP_") { name } else { format!("CAP_{name}") }
+        let name = model::capability::normalize(name);
+        if name == "ALL" { name } else { format!("CAP_{name}") }
     };
     names.iter().map(normalize).collect()
 }
