@@ -22,6 +22,11 @@ pub(super) fn walk(
     Walk { links: HashMap::new(), links_size: 0, is_included, visit: &mut visit }.tree(&open_root(root)?, b"", 0)
 }
 
+/// Widens `st_nlink`, which has 64 bits on x86-64 and 32 bits on aarch64.
+fn link_count(count: impl Into<u64>) -> u64 {
+    count.into()
+}
+
 struct Walk<'a> {
     /// The first path of each file with several names, and how many names are still to come, by device and inode.
     links: HashMap<(u64, u64), (Vec<u8>, u64)>,
@@ -57,7 +62,7 @@ impl Walk<'_> {
         let Some(id) = node.hard_link_id() else { return Ok(None) };
         let size = |path: &[u8]| path.len() + 96;
         let known = self.links.remove(&id).inspect(|(first, _)| self.links_size -= size(first));
-        let (first, names) = known.clone().unwrap_or_else(|| (path.to_vec(), node.stat.st_nlink));
+        let (first, names) = known.clone().unwrap_or_else(|| (path.to_vec(), link_count(node.stat.st_nlink)));
         if names > 1 {
             self.links_size += size(&first);
             self.links.insert(id, (first, names - 1));
