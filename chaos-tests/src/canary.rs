@@ -8,7 +8,7 @@ use manager::worker_input::CanaryLedger;
 use model::proxy::{CanaryStats, RequestCounts};
 use model::{
     AttachmentSpec, CanaryConfig, CanaryPhase, NetworkMode, NetworkSpec, Promotion, RestartCondition, RouteSpec,
-    RouteTls, Service, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
+    RouteTls, Service, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
 };
 
 use crate::event::Author;
@@ -83,7 +83,7 @@ fn version(image: &str, behaviour: Behaviour, random: &mut Random) -> ServiceSpe
         mode: ServiceMode::Replicated { replicas: 2 },
         network: NetworkMode::Networks(vec![AttachmentSpec { network: NETWORK.into(), ..AttachmentSpec::default() }]),
         routes: vec![RouteSpec { host: "canary.test".into(), target: 80, tls: RouteTls::Off, ..RouteSpec::default() }],
-        update: Some(UpdateConfig { canary, ..rollback }),
+        kind: ServiceKind::Swarm(UpdateConfig { canary, ..rollback }),
         rollback: Some(rollback),
         force_update: random.below(3),
         ..ServiceSpec::default()

@@ -13,7 +13,7 @@ use manager::certificates::plan::{FailureKind, after_failure, after_success, pla
 use manager::state::certificates::{AcmeOrder, CertificateChange, HostCertificate, Issued};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
 use model::proxy::KeyedCertificate;
-use model::{ClusterId, NetworkId, RouteSpec, SecretData, ServiceSpec, Timestamp};
+use model::{ClusterId, NetworkId, RouteSpec, SecretData, ServiceKind, ServiceSpec, Timestamp};
 
 use crate::random::Random;
 
@@ -121,7 +121,7 @@ impl Simulation {
         let spec = Box::new(ServiceSpec {
             name: "web".into(),
             routes,
-            update: Some(Default::default()),
+            kind: ServiceKind::Swarm(Default::default()),
             ..Default::default()
         });
         self.commit(match self.state.service_named("web") {

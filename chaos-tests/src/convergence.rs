@@ -63,7 +63,7 @@ impl World {
         }
         // If a new task is unschedulable, the rolling update is expected to stay unfinished.
         let waits = |task: &Task| task.is_live() && task.node.is_none() && !self.is_schedulable(task);
-        if service.spec.uses_rolling_updates() && self.state().tasks_of(service.id).any(waits) {
+        if service.spec.is_swarm() && self.state().tasks_of(service.id).any(waits) {
             return self.serving_divergence(service);
         }
         // A singleton's next task is created only after the old one has stopped, and only if it would fit then.
@@ -77,7 +77,7 @@ impl World {
             let runs = task.is_live() && task.status.is_serving() && task.spec_version != service.spec_version;
             runs && matches!(behaviour, Behaviour::Serves | Behaviour::IgnoresStopSignal)
         };
-        if is_migration && service.spec.uses_rolling_updates() && self.state().tasks_of(service.id).any(never_ends) {
+        if is_migration && service.spec.is_swarm() && self.state().tasks_of(service.id).any(never_ends) {
             return None;
         }
         // An update whose dependency is never met stays in progress forever.
@@ -86,7 +86,7 @@ impl World {
             return Some(format!("service {name} is still being updated: {}", self.describe_tasks(service)));
         }
         // A service with rolling updates keeps a task history, which is ignored here.
-        let is_current = |task: &&Task| !service.spec.uses_rolling_updates() || task.is_live();
+        let is_current = |task: &&Task| !service.spec.is_swarm() || task.is_live();
         // A job's task on a node stays even if the node no longer matches the constraints.
         let is_eligible = |node: &Node| service.spec.placement.unmet(node).is_none();
         let is_past = |task: &&Task| {
@@ -107,7 +107,7 @@ impl World {
                 .collect(),
         };
         // An old task stays while its replacement waits for dependencies.
-        if service.spec.uses_rolling_updates() && !readiness.is_met() {
+        if service.spec.is_swarm() && !readiness.is_met() {
             return self.serving_divergence(service);
         }
         if actual != desired {
@@ -157,13 +157,13 @@ impl World {
         };
         if task.status.state == TaskState::Orphaned {
             let may_stay = task.spec.container.restart.condition == RestartCondition::No;
-            let may_stay = may_stay && !service.spec.uses_rolling_updates() || self.state().runs_at_most_once(service);
+            let may_stay = may_stay && !service.spec.is_swarm() || self.state().runs_at_most_once(service);
             return (!may_stay).then(|| "is orphaned and has not been replaced".into());
         }
         if node.membership != Membership::Member {
             return (!task.status.state.is_terminal()).then(|| "is still assigned to a removed node".into());
         }
-        if task.status.state == TaskState::Shutdown && service.spec.uses_rolling_updates() {
+        if task.status.state == TaskState::Shutdown && service.spec.is_swarm() {
             return must_be_replaced(service, task).then(|| "was ended from outside and has not been replaced".into());
         }
         let is_removed = task.status.container.as_ref().is_some_and(|it| it.phase == model::ContainerPhase::Removing);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use manager::state::{Command, IdSource, State};
-use model::{RouteSpec, STACK_LABEL, ServiceSpec, UpdateConfig};
+use model::{RouteSpec, STACK_LABEL, ServiceKind, ServiceSpec, UpdateConfig};
 
 use crate::RunConfig;
 use crate::event::Author;
@@ -41,8 +41,8 @@ fn next_change(state: &State, random: &mut Random, ids: IdSource) -> Command {
     let (name, routes) = (choose(&SERVICES), vec![RouteSpec { target: 80, ..RouteSpec::named(choose(&ROUTES)) }]);
     let Some(found) = state.service_named(name) else {
         let labels = name.split_once('_').map(|(stack, _)| (STACK_LABEL.into(), stack.into())).into_iter().collect();
-        let update = Some(UpdateConfig::default());
-        let spec = Box::new(ServiceSpec { name: name.into(), labels, routes, update, ..ServiceSpec::default() });
+        let kind = ServiceKind::Swarm(UpdateConfig::default());
+        let spec = Box::new(ServiceSpec { name: name.into(), labels, routes, kind, ..ServiceSpec::default() });
         return Command::CreateService { spec, ids };
     };
     let (service, expected_version) = (found.id, found.meta.version);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use manager::state::{Command, IdSource};
-use model::{STACK_LABEL, SecretData, SecretSpec, ServiceSpec, UpdateConfig};
+use model::{STACK_LABEL, SecretData, SecretSpec, ServiceKind, ServiceSpec, UpdateConfig};
 
 use crate::RunConfig;
 use crate::event::Author;
@@ -33,7 +33,7 @@ pub fn run(mutant: Option<Mutant>, kill_point: Option<KillPoint>) -> Result<u64,
     let service = ServiceSpec {
         name: "shop_web".into(),
         labels,
-        update: Some(UpdateConfig::default()),
+        kind: ServiceKind::Swarm(UpdateConfig::default()),
         ..ServiceSpec::default()
     };
     for command in [

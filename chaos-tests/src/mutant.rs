@@ -298,9 +298,7 @@ impl Mutant {
         }
         if let (Self::RecreatesAllReplicas, [Command::ApplyStack(apply)]) = (self, &entry.commands[..]) {
             for stale in apply.stale_tasks.iter().filter_map(|id| state.tasks.get(id)) {
-                if let Some(service) =
-                    state.services.get_mut(&stale.service).filter(|it| !it.spec.uses_rolling_updates())
-                {
+                if let Some(service) = state.services.get_mut(&stale.service).filter(|it| !it.spec.is_swarm()) {
                     service.spec_version += 1;
                 }
             }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use manager::state::{Command, IdSource};
-use model::{Availability, RestartCondition, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
+use model::{Availability, RestartCondition, ServiceKind, ServiceMode, ServiceSpec, UpdateConfig, UpdateOrder};
 
 use crate::RunConfig;
 use crate::event::Author;
@@ -37,7 +37,7 @@ pub fn run(rule: Rule, mutant: Option<Mutant>, kill_point: Option<KillPoint>) ->
 
 fn initial_spec(rule: Rule) -> ServiceSpec {
     let update = UpdateConfig { order: UpdateOrder::StartFirst, ..UpdateConfig::default() };
-    let mut spec = ServiceSpec { name: "web".into(), update: Some(update), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec { name: "web".into(), kind: ServiceKind::Swarm(update), ..ServiceSpec::default() };
     let container = &mut spec.container;
     container.restart.condition = RestartCondition::Always;
     match rule {

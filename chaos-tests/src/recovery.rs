@@ -7,7 +7,8 @@ use std::time::Duration;
 use manager::state::{Command, IdSource, State};
 use model::{
     AttachmentSpec, Availability, Dependency, DependencyCondition, FailureAction, NetworkMode, NetworkSpec,
-    RestartCondition, RouteSpec, RouteTls, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder,
+    RestartCondition, RouteSpec, RouteTls, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember, UpdateConfig,
+    UpdateOrder,
 };
 
 use crate::event::Author;
@@ -114,7 +115,7 @@ fn service(key: &str, random: &mut Random) -> ServiceSpec {
         name: format!("{STACK}_{key}"),
         stack: Some(StackMember { stack: STACK.into(), key: key.into() }),
         network: NetworkMode::Networks(vec![AttachmentSpec { network: NETWORK.into(), ..AttachmentSpec::default() }]),
-        update: Some(update),
+        kind: ServiceKind::Swarm(update),
         rollback: Some(UpdateConfig { failure_action: FailureAction::Pause, ..update }),
         ..ServiceSpec::default()
     };

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use manager::state::{ApplyStack, Command, IdSource};
 use model::{
-    ContainerSpec, Dependency, DependencyCondition, ServiceMode, ServiceSpec, Stack, StackMember, Task, UpdateConfig,
-    UpdateState,
+    ContainerSpec, Dependency, DependencyCondition, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember, Task,
+    UpdateConfig, UpdateState,
 };
 
 use crate::RunConfig;
@@ -167,9 +167,16 @@ fn service(key: &str, release: &str, behaviour: Behaviour) -> ServiceSpec {
         stop_grace_period: Some(Duration::from_secs(2)),
         ..ContainerSpec::default()
     };
-    let update = Some(UpdateConfig { monitor: Duration::from_secs(1), ..UpdateConfig::default() });
+    let update = UpdateConfig { monitor: Duration::from_secs(1), ..UpdateConfig::default() };
     let stack = Some(StackMember { stack: STACK.into(), key: key.into() });
-    ServiceSpec { name: format!("{STACK}_{key}"), stack, container, update, rollback: update, ..ServiceSpec::default() }
+    ServiceSpec {
+        name: format!("{STACK}_{key}"),
+        stack,
+        container,
+        kind: ServiceKind::Swarm(update),
+        rollback: Some(update),
+        ..ServiceSpec::default()
+    }
 }
 
 /// Returns how the stack differs from a complete deployment of `release` with the update state `state`, or `None` if it

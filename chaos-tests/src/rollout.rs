@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use manager::state::{Command, IdSource};
 use model::{
-    ContainerSpec, FailureAction, HealthTest, Healthcheck, Service, ServiceMode, ServiceSpec, Task, UpdateConfig,
-    UpdateOrder, UpdateState,
+    ContainerSpec, FailureAction, HealthTest, Healthcheck, Service, ServiceKind, ServiceMode, ServiceSpec, Task,
+    UpdateConfig, UpdateOrder, UpdateState,
 };
 
 use crate::RunConfig;
@@ -97,8 +97,14 @@ impl Rollout {
         };
         let rollback = UpdateConfig { failure_action: FailureAction::Pause, ..update };
         let mode = ServiceMode::Replicated { replicas: REPLICAS };
-        let (update, rollback) = (Some(update), Some(rollback));
-        ServiceSpec { name: NAME.into(), mode, container, update, rollback, ..ServiceSpec::default() }
+        ServiceSpec {
+            name: NAME.into(),
+            mode,
+            container,
+            kind: ServiceKind::Swarm(update),
+            rollback: Some(rollback),
+            ..ServiceSpec::default()
+        }
     }
 
     fn succeeds(self) -> bool {

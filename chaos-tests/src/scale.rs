@@ -13,7 +13,7 @@ use manager::leader::plan::{WorkQueue, plan};
 use manager::state::{Command, Entry, IdSource, State, apply, codec};
 use model::{
     ClusterId, ContainerId, ContainerPhase, ContainerStatus, Health, NetworkId, NetworkMode, NodeDescription, NodeId,
-    ServiceMode, ServiceSpec, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,
+    ServiceKind, ServiceMode, ServiceSpec, TaskId, TaskState, TaskStatus, Timestamp, UpdateConfig,
 };
 
 /// The number of tasks per node, and also per service.
@@ -67,7 +67,7 @@ fn service(number: u32) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: format!("service-{number}"),
         mode: ServiceMode::Replicated { replicas: TASKS_PER_GROUP },
-        update: Some(UpdateConfig::default()),
+        kind: ServiceKind::Swarm(UpdateConfig::default()),
         network: NetworkMode::Host,
         ..ServiceSpec::default()
     };

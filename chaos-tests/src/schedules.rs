@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use manager::state::{Command, IdSource};
-use model::{OverlapPolicy, RestartCondition, Schedule, Service, ServiceMode, ServiceSpec};
+use model::{OverlapPolicy, RestartCondition, Schedule, Service, ServiceKind, ServiceMode, ServiceSpec};
 
 use crate::event::Author;
 use crate::random::Random;
@@ -56,7 +56,13 @@ fn job(overlap: OverlapPolicy, random: &mut Random) -> ServiceSpec {
         false => ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 + u32::from(random.chance(30)) },
     };
     let name = format!("cron-{}", overlap.as_str());
-    let mut spec = ServiceSpec { name, mode, update, schedule: Some(schedule), ..ServiceSpec::default() };
+    let mut spec = ServiceSpec {
+        name,
+        mode,
+        kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),
+        schedule: Some(schedule),
+        ..ServiceSpec::default()
+    };
     spec.container.command = Some(behaviour.command());
     spec.container.restart.condition =
         if random.chance(30) { RestartCondition::OnFailure } else { RestartCondition::No };

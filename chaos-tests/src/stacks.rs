@@ -7,8 +7,8 @@ use manager::state::{ApplyStack, IdSource, Recreate};
 use model::{
     AttachmentSpec, Attribute, Constraint, ContainerSpec, Dependency, DependencyCondition, FailureAction, FileTarget,
     HealthTest, Healthcheck, Hook, Mount, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode,
-    RestartCondition, RestartPolicy, RouteSpec, RouteTls, SecretData, SecretFile, SecretSpec, ServiceMode, ServiceSpec,
-    Stack, StackMember, UpdateConfig, UpdateOrder, VolumeSpec,
+    RestartCondition, RestartPolicy, RouteSpec, RouteTls, SecretData, SecretFile, SecretSpec, ServiceKind, ServiceMode,
+    ServiceSpec, Stack, StackMember, UpdateConfig, UpdateOrder, VolumeSpec,
 };
 
 use crate::random::Random;
@@ -84,7 +84,7 @@ pub fn scaled(mut stack: Stack, times: u32) -> Stack {
     for (_, service) in stack.services.iter_mut().enumerate().filter(is_large) {
         service.network = NetworkMode::Host;
         service.routes.clear();
-        service.update.iter_mut().for_each(|update| update.parallelism *= times);
+        service.update_config_mut().into_iter().for_each(|update| update.parallelism *= times);
         match &mut service.mode {
             ServiceMode::Replicated { replicas } => *replicas *= times,
             ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
@@ -148,7 +148,7 @@ fn service(
         mode,
         container,
         endpoint_mode: if update.is_some() { model::EndpointMode::Vip } else { model::EndpointMode::Container },
-        update,
+        kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),
         min_available: update.map(|_| 0),
         singleton,
         network: NetworkMode::Networks(vec![attachment]),

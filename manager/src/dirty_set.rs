@@ -151,7 +151,7 @@ impl DirtySet {
             let is_declared = |service: &Service| {
                 let (declared, own) = (&service.spec.container, &task.spec.container);
                 service.spec_version == task.spec_version
-                    && (service.spec.uses_rolling_updates()
+                    && (service.spec.is_swarm()
                         || (&declared.secrets, &declared.configs, &service.spec.network)
                             == (&own.secrets, &own.configs, &task.spec.network))
             };

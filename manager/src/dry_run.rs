@@ -180,7 +180,7 @@ fn interrupted_services<'a>(
 fn merges_batches(state: &State, service: &Service) -> bool {
     let tasks = service.spec.mode.slots().map_or(state.nodes.len(), |slots| slots as usize);
     let is_rollback = service.update.as_ref().is_some_and(|update| update.state.is_rollback());
-    let config = if is_rollback { service.spec.rollback } else { service.spec.update };
+    let config = if is_rollback { service.spec.rollback } else { service.spec.update_config() };
     tasks > MAX_STEPWISE_TASKS && (1..tasks).contains(&(config.unwrap_or_default().parallelism as usize))
 }
 
@@ -226,9 +226,11 @@ fn skip_update_delays(draft: &mut State, touched: &BTreeSet<ServiceId>) {
             monitor: Duration::ZERO,
             ..config
         };
-        service.spec.update = service.spec.update.map(without_delays);
+        if let Some(config) = service.spec.update_config_mut() {
+            *config = without_delays(*config);
+        }
         // A rollback without its own settings uses the defaults.
-        let defaults = service.spec.update.map(|_| UpdateConfig::default());
+        let defaults = service.spec.update_config().map(|_| UpdateConfig::default());
         service.spec.rollback = service.spec.rollback.or(defaults).map(without_delays);
     }
 }
@@ -303,7 +305,7 @@ fn simulate_agents(state: &State, services: &[&Service], steps: &mut Vec<Step>) 
     }
     for service in services {
         let key = service.spec.key();
-        let is_job = service.spec.uses_rolling_updates() && service.spec.mode.is_job();
+        let is_job = service.spec.is_swarm() && service.spec.mode.is_job();
         let awaits = AwaitedConditions { health: health.contains(key), completion: end.contains(key) || is_job };
         let is_affected = |task: &&Task| !service.is_scheduled() || service.removing || task.run.is_none();
         for task in state.tasks_of(service.id).filter(is_affected) {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use model::{
     Attachment, AttachmentSpec, ClusterId, ConfigFile, ConfigSpec, ContainerId, ContainerPhase, ContainerStatus,
     Dependency, DependencyCondition, FileTarget, Health, NetworkId, NetworkMode, NetworkSpec, NodeDescription, NodeId,
-    PortSpec, Protocol, PublishMode, RestartCondition, SecretData, SecretFile, SecretSpec, Service, ServiceMode,
-    ServiceSpec, Stack, StackMember, Task, TaskState, TaskStatus, Timestamp, UpdateConfig,
+    PortSpec, Protocol, PublishMode, RestartCondition, SecretData, SecretFile, SecretSpec, Service, ServiceKind,
+    ServiceMode, ServiceSpec, Stack, StackMember, Task, TaskState, TaskStatus, Timestamp, UpdateConfig,
 };
 
 use crate::leader::plan::WorkQueue;
@@ -287,7 +287,7 @@ impl TestCluster {
 pub fn rolling(key: &str, change: impl FnOnce(&mut UpdateConfig)) -> ServiceSpec {
     let mut update = UpdateConfig::default();
     change(&mut update);
-    let mut spec = ServiceSpec { update: Some(update), rollback: Some(update), ..service(key) };
+    let mut spec = ServiceSpec { kind: ServiceKind::Swarm(update), rollback: Some(update), ..service(key) };
     spec.container.restart.condition = RestartCondition::Always;
     spec
 }

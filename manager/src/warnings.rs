@@ -49,8 +49,9 @@ fn kept_reservation(before: &State, retiring: &Service) -> Option<String> {
 
 /// Warns if the start-first order would let two containers of a slot write to the same files.
 fn overlap(spec: &ServiceSpec) -> Option<String> {
-    let starts_first = spec.update.iter().chain(&spec.rollback).any(|config| config.order == UpdateOrder::StartFirst);
-    if !starts_first || !spec.uses_rolling_updates() || has_shared_label(&spec.labels) {
+    let starts_first =
+        spec.update_config().iter().chain(&spec.rollback).any(|config| config.order == UpdateOrder::StartFirst);
+    if !starts_first || !spec.is_swarm() || has_shared_label(&spec.labels) {
         return None;
     }
 

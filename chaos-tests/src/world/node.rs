@@ -496,7 +496,7 @@ impl World {
             ports: service.map(|service| ports::host_ports(service, task)).unwrap_or_default(),
             must_listen: !task.spec.required_ports.is_empty(),
             is_compose: task.is_compose_container(),
-            is_swarm: service.is_some_and(|service| service.spec.uses_rolling_updates()),
+            is_swarm: service.is_some_and(|service| service.spec.is_swarm()),
             is_job: service.is_some_and(|service| service.spec.mode.is_job()),
             runs: 0,
             requested_runs: 0,

@@ -1,6 +1,6 @@
 //! Translates the service-level settings of `deploy`. Only the replica count and the schedule apply under `up`.
 
-use model::{EndpointMode, FailureAction, LoadBalancingPolicy, ServiceMode, ServiceSpec, UpdateConfig};
+use model::{EndpointMode, FailureAction, LoadBalancingPolicy, ServiceKind, ServiceMode, ServiceSpec, UpdateConfig};
 
 use super::diagnostics::Diagnostics;
 use super::fields::Fields;
@@ -16,7 +16,7 @@ const PROGRESS_DEADLINE: &str = "x-orca-progress-deadline";
 pub fn apply(fields: &Fields, is_stack: bool, replicas: u32, spec: &mut ServiceSpec, diagnostics: &mut Diagnostics) {
     spec.mode = ServiceMode::Replicated { replicas };
     if is_stack {
-        (spec.update, spec.rollback) = (Some(UpdateConfig::default()), Some(UpdateConfig::default()));
+        (spec.kind, spec.rollback) = (ServiceKind::Swarm(UpdateConfig::default()), Some(UpdateConfig::default()));
     }
     let Some(deploy) = fields.nested("deploy") else { return };
     // These keys are translated elsewhere, so only mark them as read.
@@ -79,7 +79,7 @@ fn scheduling(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
         placement(&section, spec, diagnostics);
         section.finish(diagnostics);
     }
-    for (key, slot) in [("update_config", &mut spec.update), ("rollback_config", &mut spec.rollback)] {
+    for key in ["update_config", "rollback_config"] {
         let Some(section) = deploy.nested(key) else { continue };
         let config = update_config(&section, diagnostics);
         if key == "rollback_config" && config.failure_action == FailureAction::Rollback {
@@ -90,7 +90,11 @@ fn scheduling(deploy: &Fields, spec: &mut ServiceSpec, diagnostics: &mut Diagnos
             );
         }
         section.finish(diagnostics);
-        *slot = Some(config);
+        if key == "update_config" {
+            spec.kind = ServiceKind::Swarm(config);
+        } else {
+            spec.rollback = Some(config);
+        }
     }
 
     match deploy.take(MIN_AVAILABLE).map(|node| node.scalar_text().unwrap_or_default().parse()) {

@@ -203,14 +203,14 @@ services:
     assert_eq!((a.mode, a.placement.max_replicas), (ServiceMode::Global, 2));
     assert_eq!(a.placement.constraints[0].to_string(), "node.role==worker");
     assert_eq!(a.placement.preferences[0].to_string(), "node.labels.rack");
-    let update = a.update.unwrap();
+    let update = a.update_config().unwrap();
     assert_eq!((update.parallelism, update.max_failure_ratio, update.order.as_str()), (3, 250_000, "start-first"));
     assert_eq!((update.failure_action.as_str(), update.delay.as_secs()), ("rollback", 2));
     assert_eq!(a.rollback, Some(model::UpdateConfig::default()));
     assert_eq!(a.container.resources.reservations.generic["gpu"], 2);
     let job = ServiceMode::ReplicatedJob { max_concurrent: 4, total_completions: 4 };
     assert_eq!(stack.services[1].mode, job);
-    let (update, rollback) = (stack.services[2].update, stack.services[2].rollback.unwrap());
+    let (update, rollback) = (stack.services[2].update_config(), stack.services[2].rollback.unwrap());
     assert_eq!((update, rollback.parallelism, rollback.delay.as_secs()), (Some(model::UpdateConfig::default()), 0, 3));
     assert_eq!((rollback.failure_action.as_str(), rollback.order.as_str()), ("continue", "start-first"));
     let bad = "services: {a: {image: x, deploy: {rollback_config: {failure_action: rollback}}}}";

@@ -114,7 +114,7 @@ impl Session {
 
 /// Fails if `view` shows a stack, which Compose commands must not change.
 pub(crate) fn check_not_a_stack(view: &ProjectState, project: &str) -> Result<()> {
-    if view.services.iter().any(|service| service.spec.uses_rolling_updates() && !service.removing) {
+    if view.services.iter().any(|service| service.spec.is_swarm() && !service.removing) {
         return Err(Error::Stack(project.to_owned()));
     }
     Ok(())

@@ -6,7 +6,7 @@ use model::{Service, Task};
 
 /// Returns Docker's name for a task: the service name followed by the slot number or node ID.
 pub fn short_name(service: &Service, task: &Task) -> String {
-    match (service.spec.uses_rolling_updates(), task.pinned_node) {
+    match (service.spec.is_swarm(), task.pinned_node) {
         (false, _) => task.name.clone(),
         (true, Some(node)) => format!("{}.{node}", service.spec.name),
         (true, None) => format!("{}.{}", service.spec.name, model::slot_name(task.slot)),

@@ -30,7 +30,7 @@ impl ServiceSpec {
     /// Returns the reason, and what to change.
     pub fn validate_min_available(&self) -> Result<(), String> {
         let Some(minimum @ 1..) = self.min_available else { return Ok(()) };
-        let Some(update) = self.update.filter(|_| !self.mode.is_job()) else {
+        let Some(update) = self.update_config().filter(|_| !self.mode.is_job()) else {
             return Err("a minimum of available replicas applies only to services with rolling updates".into());
         };
         let Some(replicas @ 1..) = self.mode.slots() else { return Ok(()) };
@@ -52,7 +52,7 @@ impl Service {
     /// otherwise those of updates.
     pub fn active_config(&self) -> UpdateConfig {
         let is_rollback = self.update.as_ref().is_some_and(|it| it.state.is_rollback() && !it.state.is_finished());
-        let config = if is_rollback { self.spec.rollback } else { self.spec.update }.unwrap_or_default();
+        let config = if is_rollback { self.spec.rollback } else { self.spec.update_config() }.unwrap_or_default();
         UpdateConfig { order: self.spec.effective_order(config.order), ..config }
     }
 

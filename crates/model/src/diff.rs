@@ -39,7 +39,7 @@ impl ServiceSpec {
             schedule: "deploy.x-orca-schedule", routes: "x-orca-routes",
             container_prefix: "container_name", ports: "ports", endpoint_mode: "deploy.endpoint_mode",
             min_available: "deploy.x-orca-min-available",
-            depends_on: "depends_on", step_of: "pre_start", update: "deploy.update_config",
+            depends_on: "depends_on", step_of: "pre_start", kind: "deploy.update_config",
             rollback: "deploy.rollback_config", force_update: "force", singleton: "x-orca-singleton";
             container, network, placement, balancing, verbatim
         );

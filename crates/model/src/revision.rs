@@ -92,7 +92,7 @@ impl Service {
             mode: self.spec.mode,
             placement: self.placement_for(serving.spec_version).clone(),
             schedule: self.spec.schedule.clone(),
-            update: self.spec.update,
+            kind: self.spec.kind,
             min_available: self.spec.min_available,
             ..serving.spec.clone()
         };

@@ -8,6 +8,18 @@ use crate::{
     ContainerSpec, MountSource, NetworkMode, NetworkSpec, Placement, PortSpec, PublishMode, SecretData, UpdateConfig,
 };
 
+/// Whether a service follows the rules of Compose or those of Swarm.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceKind {
+    /// A service of a Compose project. Its containers are replaced together, and each is removed before its replacement
+    /// is created.
+    #[default]
+    Project,
+    /// A swarm service, alone or in a stack. It keeps a task history, and has rolling updates with these settings.
+    Swarm(UpdateConfig),
+}
+
 /// The user-specified configuration of a service. Orca never modifies it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -46,9 +58,7 @@ pub struct ServiceSpec {
     /// For a `pre_start` step, the key of the service that owns it. The step runs to completion once, before that
     /// service's containers start, and is removed with that service.
     pub step_of: Option<String>,
-    /// The rolling update settings. With `None`, all tasks are replaced together and each old container is removed
-    /// before its replacement is created, as in Compose.
-    pub update: Option<UpdateConfig>,
+    pub kind: ServiceKind,
     /// The settings for a rollback.
     pub rollback: Option<UpdateConfig>,
     /// The number of replicas that updates, drains and moves leave available. With `None`, at most the update's
@@ -104,9 +114,25 @@ impl ServiceSpec {
         self.placement.node.is_some()
     }
 
-    /// Returns whether the service uses rolling updates and keeps a task history, as in Swarm.
-    pub fn uses_rolling_updates(&self) -> bool {
-        self.update.is_some()
+    /// Returns whether this is a [swarm service](ServiceKind::Swarm).
+    pub fn is_swarm(&self) -> bool {
+        matches!(self.kind, ServiceKind::Swarm(_))
+    }
+
+    /// Returns the settings for rolling updates, which a project's service does not have.
+    pub fn update_config(&self) -> Option<UpdateConfig> {
+        match self.kind {
+            ServiceKind::Project => None,
+            ServiceKind::Swarm(config) => Some(config),
+        }
+    }
+
+    /// Like [`update_config`](Self::update_config), for changing the settings.
+    pub fn update_config_mut(&mut self) -> Option<&mut UpdateConfig> {
+        match &mut self.kind {
+            ServiceKind::Project => None,
+            ServiceKind::Swarm(config) => Some(config),
+        }
     }
 
     /// Returns whether the service is a replicated job whose tasks must not be repeated, even on another node.
@@ -146,7 +172,7 @@ impl ServiceSpec {
         match self.mode {
             ServiceMode::Global | ServiceMode::GlobalJob => Some("it has a task on every node"),
             ServiceMode::ReplicatedJob { .. } => Some("it is a job"),
-            _ if self.placement.node.is_some() || !self.uses_rolling_updates() => {
+            _ if self.placement.node.is_some() || !self.is_swarm() => {
                 Some("it is pinned to the node where it was deployed")
             }
             _ if self.container.mounts.iter().any(is_local_volume) => Some("it uses node-local volumes"),

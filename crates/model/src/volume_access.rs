@@ -73,7 +73,7 @@ impl ServiceSpec {
 /// Returns the names on `node` of the volumes in which either revision of a global service keeps data. Compose projects
 /// have none, because their volumes follow Docker's rules.
 pub fn global_volumes(service: &Service, node: &Node) -> BTreeSet<String> {
-    if !service.spec.mode.is_global() || !service.spec.uses_rolling_updates() || service.removing {
+    if !service.spec.mode.is_global() || !service.spec.is_swarm() || service.removing {
         return BTreeSet::new();
     }
 

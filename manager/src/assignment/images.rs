@@ -40,7 +40,7 @@ pub(super) fn of_rollback<'a>(state: &'a State, stack: &str) -> BTreeSet<(&'a st
 
 /// Returns whether `service` protects its images. Compose projects do not, because they follow Docker's rules.
 fn keeps_images(service: &Service) -> bool {
-    service.spec.uses_rolling_updates() && !service.removing
+    service.spec.is_swarm() && !service.removing
 }
 
 fn of_spec(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {

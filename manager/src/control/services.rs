@@ -22,7 +22,7 @@ fn parse_spec(spec: Option<api::types::ServiceSpec>) -> Result<Box<ServiceSpec>,
         spec.ok_or_else(|| Status::invalid_argument("cannot create or update the service: the request has no spec"))?;
     let spec = ServiceSpec::try_from(spec)?;
     super::jobs::validate_schedule(&spec)?;
-    match invalid_setting(&spec.container).filter(|_| spec.uses_rolling_updates()) {
+    match invalid_setting(&spec.container).filter(|_| spec.is_swarm()) {
         Some(reason) => Err(Status::invalid_argument(format!("service {}: {reason}", spec.name))),
         None => Ok(Box::new(spec)),
     }

@@ -1,7 +1,7 @@
 //! The service settings that a deployer may use, and the objects that its services may refer to.
 
 use model::confinement::CONFINED_LABEL;
-use model::{MountSource, STACK_LABEL, ServiceSpec, VolumeSpec};
+use model::{MountSource, STACK_LABEL, ServiceKind, ServiceSpec, VolumeSpec};
 
 use super::ownership::{Object, check_labels, check_name};
 use super::{Refusal, Verdict, container, forbid, network, template};
@@ -17,7 +17,7 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
         mode: _, endpoint_mode: _, balancing: _, depends_on: _, step_of: _, rollback: _, force_update: _, singleton: _,
         min_available: _,
         container_prefix: _, schedule: _, verbatim: _,
-        labels, container, network, placement, update,
+        labels, container, network, placement, kind,
     } = spec;
     container::check(container, stack)?;
     network::check_mode(network)?;
@@ -27,7 +27,10 @@ pub fn check_settings(spec: &ServiceSpec, stack: &str) -> Verdict {
         |route: &model::RouteSpec| route.tls == model::RouteTls::Local && !model::is_local_name(&route.host);
     forbid([(spec.routes.iter().any(is_forged), "`tls: local` for a public host name")])?;
     check_labels(labels, stack)?;
-    forbid([(update.is_none() || placement.node.is_some(), "a Compose project (`orca up`) in place of a stack")])
+    forbid([(
+        *kind == ServiceKind::Project || placement.node.is_some(),
+        "a Compose project (`orca up`) in place of a stack",
+    )])
 }
 
 /// Checks the secrets, configs, networks, volumes and ports of `spec`, a service of `stack` in the state `after`.

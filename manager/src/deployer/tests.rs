@@ -1,7 +1,8 @@
 use model::confinement::SHARED_WITH_LABEL;
 use model::{
     CgroupnsMode, ContainerSpec, Hook, HostAddress, HostEntry, IpcMode, LogDriver, Mount, MountSource, NamespaceMode,
-    NetworkMode, NetworkSpec, PidMode, STACK_LABEL, SeccompProfile, SecretSpec, Stack, StackMember, VolumeSpec,
+    NetworkMode, NetworkSpec, PidMode, STACK_LABEL, SeccompProfile, SecretSpec, ServiceKind, Stack, StackMember,
+    VolumeSpec,
 };
 
 use super::*;
@@ -178,7 +179,7 @@ fn objects_names_and_labels_of_other_stacks_are_denied() {
         ("the label", |it| it.container.labels = pair(model::compose_label::PROJECT, "blog")),
         ("the label", |it| it.container.labels = pair("io.orca.build", "")),
         ("port 2378", |it| it.ports = vec![port(Some(2378))]),
-        ("Compose project", |it| it.update = None),
+        ("Compose project", |it| it.kind = ServiceKind::Project),
     ];
     let mut world = cluster();
     for (expected, change) in cases {
@@ -279,8 +280,8 @@ fn deployer_promotes_only_canaries_of_its_own_stacks() {
     let canary = Some(model::CanaryConfig { weight: 0, promote: model::Promotion::Manual, ..Default::default() });
     let mut world = TestCluster::new(1);
     for force_update in [0, 1] {
-        let update = Some(model::UpdateConfig { canary, ..Default::default() });
-        deploy(&mut world, stack([ServiceSpec { update, force_update, ..web(|_| ()) }])).unwrap();
+        let kind = ServiceKind::Swarm(model::UpdateConfig { canary, ..Default::default() });
+        deploy(&mut world, stack([ServiceSpec { kind, force_update, ..web(|_| ()) }])).unwrap();
         world.finish();
     }
     let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);

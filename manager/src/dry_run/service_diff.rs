@@ -160,7 +160,7 @@ fn slot_action(old: Option<&Task>, new: Option<&Task>) -> Option<Action> {
 
 fn display_name(state: &State, spec: &ServiceSpec, task: &Task) -> String {
     match task.slot_key() {
-        _ if !spec.uses_rolling_updates() => task.name.clone(),
+        _ if !spec.is_swarm() => task.name.clone(),
         SlotKey::Slot(slot) => format!("{}.{slot}", spec.name),
         SlotKey::Node(node) => {
             let known = state.nodes.get(&node).map(|node| node.description.hostname.clone());

@@ -90,7 +90,7 @@ impl Release<'_> {
     /// Returns the result of the observation once its time is over.
     fn conclude(&self, plan: &mut Plan) -> Option<(CanaryPhase, String)> {
         let observation = self.config.observation();
-        let duration = observation.unwrap_or(self.service.spec.update.unwrap_or_default().monitor);
+        let duration = observation.unwrap_or(self.service.spec.update_config().unwrap_or_default().monitor);
         if !plan.has_elapsed(self.status.observed_since, duration, self.now) {
             return None;
         }

@@ -43,7 +43,7 @@ pub fn check_start(state: &State, service: &Service) -> DependencyStatus {
     let is_released = |task: &Task| task.spec_version == service.spec_version && task.desired == TaskState::Running;
     let has_started =
         || service.has_started() && !service.is_scheduled() || state.tasks_of(service.id).any(is_released);
-    if service.spec.depends_on.is_empty() || service.spec.uses_rolling_updates() && has_started() {
+    if service.spec.depends_on.is_empty() || service.spec.is_swarm() && has_started() {
         return DependencyStatus::Met;
     }
     evaluate(state, service)
@@ -128,7 +128,7 @@ fn evaluate_dependency(state: &State, service: &Service, other: &Service, depend
     }
 
     let key = other.spec.key();
-    if service.spec.uses_rolling_updates() && !dependency.required && is_started(dependency.condition) {
+    if service.spec.is_swarm() && !dependency.required && is_started(dependency.condition) {
         return match is_about_to_start(state, other) {
             true => DependencyStatus::Waiting(format!("waiting for {key} to start")),
             false => DependencyStatus::Met,
@@ -198,7 +198,7 @@ fn is_restarting_forever(service: &Service, task: &Task, condition: DependencyCo
 /// unless the dependency must complete successfully, as a migration does.
 fn failed_dependency_update(service: &Service, other: &Service, condition: DependencyCondition) -> Option<String> {
     let continues_on_failure =
-        service.spec.update.is_some_and(|update| update.failure_action == FailureAction::Continue);
+        service.spec.update_config().is_some_and(|update| update.failure_action == FailureAction::Continue);
     if continues_on_failure && condition != DependencyCondition::ServiceCompletedSuccessfully {
         return None;
     }
@@ -255,7 +255,7 @@ fn evaluate_task(state: &State, service: &Service, task: &Task, condition: Depen
             DependencyStatus::Failed(format!("{key} could not be started: {}", reason()))
         }
         // A container of `up` keeps running after a post-start hook has failed.
-        _ if task.status.is_running_with_error() && !service.spec.uses_rolling_updates() => {
+        _ if task.status.is_running_with_error() && !service.spec.is_swarm() => {
             DependencyStatus::Failed(format!("{key} could not be started: {}", reason()))
         }
         DependencyCondition::ServiceStarted if task.status.state >= TaskState::Running => DependencyStatus::Met,

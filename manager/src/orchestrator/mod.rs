@@ -153,7 +153,7 @@ fn reconcile_service(state: &State, service: &Service, now: Timestamp, ids: &mut
         return plan.wake(at);
     }
 
-    match (service.spec.uses_rolling_updates(), service.spec.mode.is_job()) {
+    match (service.spec.is_swarm(), service.spec.mode.is_job()) {
         _ if service.removing => return retire::remove_service(state, service, plan),
         _ if service.is_scheduled() => scheduled::reconcile(state, service, now, ids, plan),
         (false, _) => recreate::reconcile(state, service, now, ids, plan),

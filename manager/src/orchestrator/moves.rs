@@ -68,7 +68,7 @@ fn stop(state: &State, task: &Task, plan: &mut Plan) {
     if plan.commands.iter().any(|it| matches!(it, Command::SetDesired { task: id, .. } if *id == task.id)) {
         return;
     }
-    plan.commands.push(if service.spec.uses_rolling_updates() { shut_down(task) } else { remove(task) });
+    plan.commands.push(if service.spec.is_swarm() { shut_down(task) } else { remove(task) });
 }
 
 fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {

@@ -33,7 +33,7 @@ pub fn replacement_delay(state: &State, service: &Service, task: &Task) -> Optio
     };
 
     let policy = &task.spec.container.restart;
-    let is_swarm = service.spec.uses_rolling_updates();
+    let is_swarm = service.spec.is_swarm();
     let restarts = policy.condition != RestartCondition::No;
     let limit = policy.max_attempts.filter(|_| is_swarm || service.is_scheduled());
     let may_retry = restarts && limit.is_none_or(|limit| u64::from(consecutive_failures(task)) < limit);
@@ -106,7 +106,7 @@ fn should_leave_node(state: &State, service: &Service, task: &Task) -> bool {
         && last_run(task) < STABLE_RUN;
 
     keeps_crashing
-        && service.spec.uses_rolling_updates()
+        && service.spec.is_swarm()
         && task.spec.container.restart.may_restart_forever(container.restart_count)
         && !task.is_tied_to_node()
         && scheduler::fits_elsewhere(state, task)

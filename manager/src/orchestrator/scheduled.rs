@@ -19,7 +19,7 @@ use crate::state::{Command, IdSource, State};
 /// Reconciles one scheduled job. Changes the schedule state at most once, and leaves further steps to the next round.
 pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdSource, plan: &mut Plan) {
     let has_dependencies = !service.spec.depends_on.is_empty() || service.has_candidate();
-    let awaits_dependencies = service.spec.uses_rolling_updates() && has_dependencies && !service.has_started();
+    let awaits_dependencies = service.spec.is_swarm() && has_dependencies && !service.has_started();
     if awaits_dependencies && dependencies::have_succeeded(state, service) {
         return plan
             .commands

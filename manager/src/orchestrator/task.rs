@@ -47,7 +47,7 @@ pub fn reconcile_task(
     ids: &mut IdSource,
     plan: &mut Plan,
 ) {
-    let is_swarm = service.spec.uses_rolling_updates();
+    let is_swarm = service.spec.is_swarm();
     let is_fresh_attempt = is_retried_by_update(service, task);
     let delay = if is_fresh_attempt { Some(Duration::ZERO) } else { replacement_delay(state, service, task) };
     // With stop-first, the slot's previous task must have stopped, as in Docker.
@@ -89,7 +89,7 @@ pub fn reconcile_task(
 /// Returns whether a retry starts the task's container again. A project's container keeps its files and its log.
 fn is_retried_in_place(service: &Service, task: &Task) -> bool {
     let was_started = task.desired == TaskState::Running && task.status.state == TaskState::Failed;
-    was_started && !service.spec.uses_rolling_updates() && !service.is_scheduled()
+    was_started && !service.spec.is_swarm() && !service.is_scheduled()
 }
 
 /// Returns the command that starts the container of a terminated task.
@@ -217,15 +217,15 @@ pub fn new_task(
     let id = TaskId::from_random(ids.next_id());
     let (slot, pinned_node) = match slot_key {
         SlotKey::Slot(slot) => (slot, None),
-        SlotKey::Node(node) => (u32::from(!service.spec.uses_rolling_updates()), Some(node)),
+        SlotKey::Node(node) => (u32::from(!service.spec.is_swarm()), Some(node)),
     };
     let run = service.runs.in_state(RunState::Running).map(|run| run.number);
     let name = match (fixed_name(state, service).filter(|_| run.is_none()), pinned_node) {
         (Some(name), _) => name.clone(),
-        (None, None) if service.spec.uses_rolling_updates() => {
+        (None, None) if service.spec.is_swarm() => {
             format!("{}.{}.{id}", service.spec.name, model::slot_name(slot))
         }
-        (None, Some(node)) if service.spec.uses_rolling_updates() => format!("{}.{node}.{id}", service.spec.name),
+        (None, Some(node)) if service.spec.is_swarm() => format!("{}.{node}.{id}", service.spec.name),
         (None, _) => match run {
             Some(run) => service.spec.run_container_name(slot, run),
             None => service.spec.container_name_of(slot),
@@ -242,7 +242,7 @@ pub fn new_task(
         spec_version: service.spec_version,
         node: None,
         desired,
-        intent: stopped(service.create_only && !service.spec.uses_rolling_updates()),
+        intent: stopped(service.create_only && !service.spec.is_swarm()),
         predecessor: None,
         // A slot's next container can only reuse the previous container's volumes if the service is pinned to one node.
         volumes_since: service.spec.placement.node.map(|_| volumes_since),
@@ -265,7 +265,7 @@ fn fixed_name<'a>(state: &State, service: &'a Service) -> Option<&'a String> {
             && (other.meta.created_at < service.meta.created_at || state.tasks_of(other.id).any(|it| it.name == *name))
     };
     let is_free = || service.spec.mode.slots() == Some(1) && !state.services.values().any(has_precedence);
-    (!service.spec.uses_rolling_updates() || is_free()).then_some(name)
+    (!service.spec.is_swarm() || is_free()).then_some(name)
 }
 
 fn stopped(stopped: bool) -> RunRequest {
@@ -276,7 +276,7 @@ fn stopped(stopped: bool) -> RunRequest {
 fn task_spec(state: &State, service: &Service) -> TaskSpec {
     let mut spec = TaskSpec::from(&service.spec);
     let container = &mut spec.container;
-    container.restart.ends_unhealthy = service.spec.uses_rolling_updates();
+    container.restart.ends_unhealthy = service.spec.is_swarm();
     if service.is_scheduled() && container.restart.condition == RestartCondition::OnFailure {
         container.restart.max_attempts.get_or_insert(DEFAULT_RUN_RETRIES);
     }

@@ -88,7 +88,7 @@ fn live_tasks_per_slot(state: &State) -> Result<(), Violation> {
     let mut slots: BTreeMap<(ServiceId, SlotKey), usize> = BTreeMap::new();
     for task in state.tasks.values().filter(|task| task.is_live()) {
         let service = state.services.get(&task.service);
-        let rolls = service.is_some_and(|service| service.spec.uses_rolling_updates());
+        let rolls = service.is_some_and(|service| service.spec.is_swarm());
         let count = slots.entry((task.service, task.slot_key())).or_default();
         *count += 1;
         if *count > 1 + usize::from(rolls) {

@@ -356,7 +356,7 @@ impl State {
     }
 
     fn is_awaited_migration(&self, service: &Service) -> bool {
-        service.spec.uses_rolling_updates() && !service.is_scheduled() && self.has_completion_dependents(service)
+        service.spec.is_swarm() && !service.is_scheduled() && self.has_completion_dependents(service)
     }
 
     fn put_service(&mut self, service: Service) {

@@ -62,7 +62,7 @@ pub(super) fn has_same_process(one: &ContainerSpec, other: &ContainerSpec) -> bo
 
 /// Returns whether the service could be waiting for a predecessor.
 pub fn may_be_successor(service: &Service) -> bool {
-    service.spec.uses_rolling_updates() && !service.has_started() && !service.removing && !service.retiring
+    service.spec.is_swarm() && !service.has_started() && !service.removing && !service.retiring
 }
 
 /// Something that a service must not have together with its successor.

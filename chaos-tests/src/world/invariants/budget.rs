@@ -44,7 +44,7 @@ impl Budget {
     fn check_stop(&self, state: &State, task: &Task, stopped: &[TaskId], now: Duration) -> Result<(), String> {
         let Some(service) = state.services.get(&task.service) else { return Ok(()) };
         // No simulated service has a rollback configuration with other limits.
-        let Some(config) = service.spec.update else { return Ok(()) };
+        let Some(config) = service.spec.update_config() else { return Ok(()) };
         let is_overdue = |other: &Task| {
             must_leave(state, other) && self.0.get(&other.id).is_some_and(|at| *at + config.progress_deadline <= now)
         };

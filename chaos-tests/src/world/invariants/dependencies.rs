@@ -84,7 +84,7 @@ impl Dependencies {
         // replacements and successors.
         let has_started = |other: &Task| other.spec_version == task.spec_version && other.desired == TaskState::Running;
         let has_run = self.started.contains(&(service.id, task.spec_version));
-        if service.spec.uses_rolling_updates() && (has_run || before.tasks_of(service.id).any(has_started)) {
+        if service.spec.is_swarm() && (has_run || before.tasks_of(service.id).any(has_started)) {
             return Ok(());
         }
         // The leader completes a user's restart that raced with the container's exit. As with `docker restart`, such a

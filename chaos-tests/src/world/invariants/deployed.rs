@@ -40,7 +40,7 @@ impl Invariant for Deployed {
 }
 
 fn has_succeeded(service: &Service) -> bool {
-    let config = service.spec.update.unwrap_or_default();
+    let config = service.spec.update_config().unwrap_or_default();
     let is_strict = config.failure_action != FailureAction::Continue && config.max_failure_ratio == 0;
     // The update of a job covers only its wait for an earlier run.
     is_strict

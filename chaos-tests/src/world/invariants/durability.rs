@@ -64,7 +64,8 @@ fn updated_stack<'a>(before: &'a State, author: Author, command: &Command) -> Op
         return None;
     };
     let service = before.services.get(service)?;
-    let is_requested = service.spec.update.is_some_and(|update| update.failure_action == FailureAction::Rollback);
+    let is_requested =
+        service.spec.update_config().is_some_and(|update| update.failure_action == FailureAction::Rollback);
     let rolls_back = (is_requested || service.stable().is_some()) && matches!(command, Command::RollbackService { .. });
     let member = service.spec.stack.as_ref()?;
     (author == Author::User || rolls_back).then_some(&member.stack)

@@ -74,7 +74,7 @@ fn should_keep_running(state: &State, task: &Task) -> bool {
     let container = task.status.container.as_ref();
     let keeps_crashing = container.is_some_and(|it| it.phase == ContainerPhase::Restarting && it.restart_count > 2);
     task.is_live()
-        && !(keeps_crashing && service.spec.uses_rolling_updates())
+        && !(keeps_crashing && service.spec.is_swarm())
         && task.status.state == TaskState::Running
         && health != Health::Unhealthy
         && task.spec_version == service.stable().map_or(service.spec_version, |stable| stable.spec_version)

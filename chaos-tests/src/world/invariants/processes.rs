@@ -20,8 +20,9 @@ impl Invariant for Processes {
                 Event::Service(id) => world.state().services.get(id),
                 _ => None,
             });
-            let starts_first =
-                |service: &&Service| service.spec.update.is_some_and(|update| update.order == UpdateOrder::StartFirst);
+            let starts_first = |service: &&Service| {
+                service.spec.update_config().is_some_and(|update| update.order == UpdateOrder::StartFirst)
+            };
             self.0.extend(services.filter(starts_first).map(|service| (service.id, service.spec_version)));
         }
         let Observation::Node(index) = *observation else { return Ok(()) };
@@ -65,7 +66,7 @@ impl Processes {
         let state = world.state();
         // If the service was removed, all of its tasks are being removed too.
         let Some(service) = state.services.get(&record.service) else { return true };
-        if !service.spec.uses_rolling_updates() {
+        if !service.spec.is_swarm() {
             // A schedule does not wait for a run that was lost with its node.
             let is_lost = state.tasks.get(&record.task).is_none_or(|task| task.status.state == TaskState::Orphaned);
             return service.is_scheduled() && is_lost;
@@ -73,7 +74,7 @@ impl Processes {
         let Some(task) = state.tasks.get(&record.task) else { return true };
         let is_orphaned = task.status.state == TaskState::Orphaned;
         let declared = std::iter::once(&service.spec).chain(service.previous_spec());
-        let mut orders = declared.map(|spec| spec.update.map(|update| update.order));
+        let mut orders = declared.map(|spec| spec.update_config().map(|update| update.order));
         // The next run of a job does not wait for the previous run to exit.
         is_orphaned
             || service.spec.mode.is_job()

@@ -20,7 +20,7 @@ impl Invariant for ScaleDown {
             else {
                 continue;
             };
-            if to >= from || !new.spec.uses_rolling_updates() || !new.spec.container.mounts.is_empty() {
+            if to >= from || !new.spec.is_swarm() || !new.spec.container.mounts.is_empty() {
                 continue;
             }
             let kept: Vec<_> = new.slots.numbers(to).map(|slot| serving_node(before, old, slot)).collect();

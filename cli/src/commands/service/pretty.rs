@@ -61,7 +61,7 @@ pub fn pretty(service: &Service) -> String {
     if placement.max_replicas > 0 {
         line(" Max Replicas Per Node:\t", &placement.max_replicas.to_string());
     }
-    for (title, config) in [("UpdateConfig:", spec.update), ("RollbackConfig:", spec.rollback)] {
+    for (title, config) in [("UpdateConfig:", spec.update_config()), ("RollbackConfig:", spec.rollback)] {
         if let Some(config) = config.filter(|_| !spec.mode.is_job()) {
             line(title, "");
             update_config(config).iter().for_each(|words| line(" ", words));

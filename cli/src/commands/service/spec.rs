@@ -1,6 +1,6 @@
 //! Builds a `ServiceSpec` from command-line flags.
 
-use model::{ContainerSpec, HealthTest, Healthcheck, RestartCondition, ServiceSpec, UpdateConfig};
+use model::{ContainerSpec, HealthTest, Healthcheck, RestartCondition, ServiceKind, ServiceSpec, UpdateConfig};
 
 use super::args::{CommonFlags, CreateArgs, RollbackFlags, UpdateFlags};
 use crate::error::{Error, Result};
@@ -24,9 +24,11 @@ impl CommonFlags {
                 .map_err(|_| invalid("--min-available", text)("expected a number of replicas, or none".into()))?;
         }
 
-        let unsupported = match &mut spec.update {
-            Some(_) if spec.mode.is_job() => Some("jobs do not support rolling updates: each change starts a new run"),
-            Some(update) => {
+        let unsupported = match &mut spec.kind {
+            ServiceKind::Swarm(_) if spec.mode.is_job() => {
+                Some("jobs do not support rolling updates: each change starts a new run")
+            }
+            ServiceKind::Swarm(update) => {
                 self.update.apply(update);
                 if let Some(settings) = &self.update.update_canary {
                     update.canary = edit_canary(update.canary, settings)
@@ -37,7 +39,7 @@ impl CommonFlags {
             }
             // Reject the flags instead of enabling rolling updates, which would cause the next `orca up` to be
             // rejected.
-            None => {
+            ServiceKind::Project => {
                 Some("containers created by `orca up` do not support rolling updates: they are all replaced together")
             }
         };
@@ -163,7 +165,7 @@ impl CreateArgs {
             name,
             mode,
             labels: flags::labels(&self.label),
-            update: Some(UpdateConfig::default()),
+            kind: ServiceKind::Swarm(UpdateConfig::default()),
             ..ServiceSpec::default()
         };
         spec.placement.constraints = self.constraint;

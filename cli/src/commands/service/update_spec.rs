@@ -350,7 +350,7 @@ impl UpdateArgs {
 mod tests {
     use super::*;
     use clap::Parser;
-    use model::{FailureAction, Meta, ServiceId, UpdateConfig, UpdateOrder};
+    use model::{FailureAction, Meta, ServiceId, ServiceKind, UpdateConfig, UpdateOrder};
     use std::time::Duration;
 
     #[derive(Debug, Parser)]
@@ -368,14 +368,14 @@ mod tests {
     #[test]
     fn no_flags_leave_spec_unchanged() {
         let mut spec = ServiceSpec::default();
-        (spec.update, spec.rollback) = (Some(Default::default()), Some(Default::default()));
+        (spec.kind, spec.rollback) = (ServiceKind::Swarm(Default::default()), Some(Default::default()));
         assert_eq!(edited(spec.clone(), "").unwrap(), spec);
     }
 
     #[test]
     fn compose_services_reject_rolling_update_flags() {
         let compose_spec = edited(ServiceSpec::default(), "--env-add A=1").unwrap();
-        assert_eq!((compose_spec.update, compose_spec.rollback), (None, None));
+        assert_eq!((compose_spec.update_config(), compose_spec.rollback), (None, None));
         for flag in ["--update-delay 1s", "--rollback-delay 1s", "--update-parallelism 1"] {
             assert!(
                 edited(compose_spec.clone(), flag).unwrap_err().to_string().contains("do not support rolling updates"),
@@ -432,11 +432,14 @@ mod tests {
             canary: None,
             order: UpdateOrder::StartFirst,
         };
-        let rolling = || ServiceSpec { update: Some(UpdateConfig::default()), ..ServiceSpec::default() };
+        let rolling = || ServiceSpec { kind: ServiceKind::Swarm(UpdateConfig::default()), ..ServiceSpec::default() };
         let with_update = edited(rolling(), flags).unwrap();
-        assert_eq!((with_update.update, with_update.rollback), (Some(config), Some(UpdateConfig::default())));
+        assert_eq!((with_update.update_config(), with_update.rollback), (Some(config), Some(UpdateConfig::default())));
         let with_rollback = edited(rolling(), &flags.replace("--update", "--rollback")).unwrap();
-        assert_eq!((with_rollback.update, with_rollback.rollback), (Some(UpdateConfig::default()), Some(config)));
+        assert_eq!(
+            (with_rollback.update_config(), with_rollback.rollback),
+            (Some(UpdateConfig::default()), Some(config))
+        );
         let invalid_args = ["update", "--rollback-failure-action", "rollback", "web"];
         assert!(TestCli::try_parse_from(invalid_args).is_err(), "a failed rollback cannot be rolled back");
     }
@@ -447,7 +450,7 @@ mod tests {
         assert!(edited(global, "--replicas 2").unwrap_err().to_string().contains("--replicas"));
         assert!(edited(ServiceSpec::default(), "--max-concurrent 2").unwrap_err().to_string().contains("concurrent"));
         let mode = ServiceMode::ReplicatedJob { max_concurrent: 1, total_completions: 1 };
-        let job = ServiceSpec { mode, update: Some(UpdateConfig::default()), ..ServiceSpec::default() };
+        let job = ServiceSpec { mode, kind: ServiceKind::Swarm(UpdateConfig::default()), ..ServiceSpec::default() };
         assert!(
             edited(job, "--update-delay 1s").unwrap_err().to_string().contains("jobs do not support rolling updates")
         );

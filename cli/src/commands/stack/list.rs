@@ -25,7 +25,7 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
     let mut stacks: BTreeMap<String, usize> = BTreeMap::new();
     for service in services::list_all(&mut client, None).await? {
         // Skip Compose projects that were started with `orca up`, because they are not stacks.
-        if let Some(member) = service.spec.stack.as_ref().filter(|_| service.spec.uses_rolling_updates()) {
+        if let Some(member) = service.spec.stack.as_ref().filter(|_| service.spec.is_swarm()) {
             *stacks.entry(member.stack.clone()).or_default() += 1;
         }
     }

@@ -27,7 +27,7 @@ impl From<model::ServiceSpec> for types::ServiceSpec {
             depends_on,
             placement,
             step_of,
-            update,
+            kind,
             rollback,
             min_available,
             force_update,
@@ -51,7 +51,10 @@ impl From<model::ServiceSpec> for types::ServiceSpec {
             depends_on: depends_on.into_iter().map(|(key, dependency)| (key, dependency.into())).collect(),
             placement: Some(placement.into()),
             step_of,
-            update: update.map(Into::into),
+            update: match kind {
+                model::ServiceKind::Project => None,
+                model::ServiceKind::Swarm(update) => Some(update.into()),
+            },
             rollback: rollback.map(Into::into),
             min_available,
             force_update,
@@ -106,7 +109,10 @@ impl TryFrom<types::ServiceSpec> for model::ServiceSpec {
             depends_on: map_values(depends_on)?,
             placement: or_default(placement)?,
             step_of,
-            update: update.map(TryInto::try_into).transpose()?,
+            kind: update
+                .map(TryInto::try_into)
+                .transpose()?
+                .map_or(model::ServiceKind::Project, model::ServiceKind::Swarm),
             rollback: rollback.map(TryInto::try_into).transpose()?,
             min_available,
             force_update,

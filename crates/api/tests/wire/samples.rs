@@ -187,7 +187,7 @@ pub fn service_spec() -> ServiceSpec {
         depends_on: map([("db", dependency)]),
         placement: Placement { node: Some(NodeId::from_random(13)), ..Placement::default() },
         step_of: None,
-        update: None,
+        kind: ServiceKind::Project,
         rollback: None,
         min_available: None,
         force_update: 0,

@@ -94,7 +94,7 @@ pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
         )));
     }
     let spec = ServiceSpec { mode, ..service.spec.clone() };
-    let is_project = !spec.uses_rolling_updates();
+    let is_project = !spec.is_swarm();
     // Unlike `orca compose scale`, this command needs no Compose file.
     Ok(propose(service, replace_spec(service, spec.clone()), &["service", "scale", &argument])
         .compare(&service.spec, &spec)
@@ -110,7 +110,7 @@ pub fn scale(service: &Service, replicas: u32) -> Result<Proposal> {
 }
 
 pub async fn restart(app: &App, service: &Service) -> Result<Proposal> {
-    let Some(project) = stack_of(service).filter(|_| !service.spec.uses_rolling_updates()) else {
+    let Some(project) = stack_of(service).filter(|_| !service.spec.is_swarm()) else {
         return Ok(force_update(service));
     };
     let state = ProjectState::current(&app.client().for_projects(), &project).await?;
@@ -126,7 +126,7 @@ pub async fn restart(app: &App, service: &Service) -> Result<Proposal> {
 
 fn force_update(service: &Service) -> Proposal {
     let spec = ServiceSpec { force_update: service.spec.force_update.wrapping_add(1), ..service.spec.clone() };
-    let pace = match spec.update.unwrap_or_default().parallelism {
+    let pace = match spec.update_config().unwrap_or_default().parallelism {
         0 => "all in one batch".to_owned(),
         count => format!("{count} at a time"),
     };

@@ -1,14 +1,19 @@
 use api::control::{PlanAction, PlanResponse, ServicePlan, TaskPlan};
 use model::{
-    CanaryPhase, CanaryStatus, Meta, Revision, Service, ServiceId, ServiceMode, ServiceSpec, Timestamp, UpdateConfig,
-    UpdateState, UpdateStatus,
+    CanaryPhase, CanaryStatus, Meta, Revision, Service, ServiceId, ServiceKind, ServiceMode, ServiceSpec, Timestamp,
+    UpdateConfig, UpdateState, UpdateStatus,
 };
 
 use super::preview::{Effect, MAX_TASKS, Preview, quote};
 use super::service::{self, applicable, revision_of};
 
 fn web(mode: ServiceMode) -> Service {
-    let spec = ServiceSpec { name: "web".into(), mode, update: Some(UpdateConfig::default()), ..Default::default() };
+    let spec = ServiceSpec {
+        name: "web".into(),
+        mode,
+        kind: ServiceKind::Swarm(UpdateConfig::default()),
+        ..Default::default()
+    };
     Service::new(ServiceId::from_random(1), Meta::default(), spec, false)
 }
 

@@ -9,7 +9,7 @@ use std::mem::take;
 use docker_types::convert::human::{binary_size, command_line};
 use model::{
     ContainerSpec, FileTarget, HealthTest, Mount, MountSource, NetworkMode, NetworkSpec, PortSpec, Propagation,
-    PublishMode, Recursive, Resources, RouteSpec, ServiceMode, ServiceSpec, UpdateConfig,
+    PublishMode, Recursive, Resources, RouteSpec, ServiceKind, ServiceMode, ServiceSpec, UpdateConfig,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -48,11 +48,17 @@ pub(super) struct Settings(pub BTreeMap<String, Entry>);
 pub(super) fn service(spec: &ServiceSpec) -> Settings {
     let mut settings = Settings::default();
     // These fields identify the service or repeat other fields.
-    let mut rest = ServiceSpec { name: String::new(), stack: None, verbatim: String::new(), ..spec.clone() };
+    let mut rest = ServiceSpec {
+        name: String::new(),
+        stack: None,
+        kind: ServiceKind::default(),
+        verbatim: String::new(),
+        ..spec.clone()
+    };
     settings.container(take(&mut rest.container));
     settings.mode(take(&mut rest.mode));
     settings.labels("deploy.labels", take(&mut rest.labels));
-    settings.update("deploy.update_config", rest.update.take());
+    settings.update("deploy.update_config", spec.update_config());
     settings.update("deploy.rollback_config", rest.rollback.take());
     take(&mut rest.ports).iter().for_each(|port| settings.set("ports", port_text(port)));
     for mut route in take(&mut rest.routes) {

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use model::{Hook, Mount, MountSource, NetworkSpec, VolumeSpec};
+use model::{Hook, Mount, MountSource, NetworkSpec, ServiceKind, VolumeSpec};
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn settings_use_compose_keys_and_omit_defaults() {
     web.container.resources.limits.memory = Some(64 << 20);
     web.container.restart.delay = Some(Duration::from_secs(90));
     web.container.mounts = vec![volume(VolumeSpec::default())];
-    web.update = Some(model::UpdateConfig { parallelism: 0, ..Default::default() });
+    web.kind = ServiceKind::Swarm(model::UpdateConfig { parallelism: 0, ..Default::default() });
     let lines = Vec::from_iter(settings(&web, false).iter().map(|it| format!("{}: {}", it.key, it.value)));
     let expected = [
         "cap_add: NET_ADMIN\nSYS_TIME",

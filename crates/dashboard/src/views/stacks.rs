@@ -64,7 +64,7 @@ fn row(snapshot: &Snapshot, name: &str, services: &[&Service]) -> Option<StackRo
     let worst = summaries.iter().max_by_key(|service| (service.health, service.running > 0))?;
     Some(StackRow {
         name: name.to_owned(),
-        kind: if services.iter().any(|service| service.spec.uses_rolling_updates()) { "stack" } else { "project" },
+        kind: if services.iter().any(|service| service.spec.is_swarm()) { "stack" } else { "project" },
         health: worst.health,
         status: worst.status,
         service_count: services.len(),
@@ -77,7 +77,7 @@ fn row(snapshot: &Snapshot, name: &str, services: &[&Service]) -> Option<StackRo
 
 #[cfg(test)]
 mod tests {
-    use model::{StackMember, UpdateConfig};
+    use model::{ServiceKind, StackMember, UpdateConfig};
 
     use super::*;
     use crate::cluster::test_fixture::{cluster, pending_task, service};
@@ -88,7 +88,8 @@ mod tests {
         for (number, stack) in [(1, "shop"), (2, "shop"), (3, "blog")] {
             let mut member = service(number);
             member.spec.stack = Some(StackMember { stack: stack.into(), key: number.to_string() });
-            member.spec.update = (stack == "shop").then(UpdateConfig::default);
+            member.spec.kind =
+                if stack == "shop" { ServiceKind::Swarm(UpdateConfig::default()) } else { ServiceKind::Project };
             snapshot.state.put_service(member);
         }
         snapshot.state.put_service(service(4));

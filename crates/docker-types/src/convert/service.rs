@@ -54,7 +54,7 @@ pub fn service_spec(spec: &model::ServiceSpec, networks: &[Network]) -> ServiceS
         endpoint_spec: endpoint_spec(spec),
         singleton: spec.singleton.then_some(true),
         routes: spec.routes.iter().map(super::route).collect(),
-        update_config: unless_job(spec.update),
+        update_config: unless_job(spec.update_config()),
         rollback_config: unless_job(spec.rollback),
     }
 }

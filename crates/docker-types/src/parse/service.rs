@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{EndpointMode, Network, PortSpec, Protocol, PublishMode};
+use model::{EndpointMode, Network, PortSpec, Protocol, PublishMode, ServiceKind};
 
 use super::fields::{non_zero, optional};
 use super::task_spec;
@@ -32,7 +32,7 @@ pub fn service_spec(
             other => return Err(format!("invalid resolution mode {other:?}: expected vip or dnsrr").into()),
         },
         placement: task_spec::placement(&task.placement, warnings)?,
-        update: Some(given.update_config.as_ref().map(update_config).transpose()?.unwrap_or_default()),
+        kind: ServiceKind::Swarm(given.update_config.as_ref().map(update_config).transpose()?.unwrap_or_default()),
         rollback: given.rollback_config.as_ref().map(update_config).transpose()?,
         force_update: task.force_update,
         singleton: given.singleton.unwrap_or_default(),

@@ -17,7 +17,7 @@ macro_rules! take_changed {
 
 pub fn service(mut stored: ServiceSpec, unchanged: &ServiceSpec, given: ServiceSpec) -> ServiceSpec {
     take_changed!(
-        stored, unchanged, given: name, labels, mode, endpoint_mode, update, force_update, placement.constraints,
+        stored, unchanged, given: name, labels, mode, endpoint_mode, kind, force_update, placement.constraints,
         placement.preferences, placement.max_replicas, placement.platforms
     );
     // `insertDefaults` makes the default explicit.

@@ -8,7 +8,7 @@ mod merge;
 mod tests;
 mod verbatim;
 
-use model::Network;
+use model::{Network, UpdateConfig};
 
 use crate::convert;
 use crate::parse::ValueError;
@@ -43,14 +43,17 @@ pub fn accept(
         let unchanged = service_spec(&shown, networks, &mut Vec::new()).unwrap_or_else(|_| current.clone());
         spec = merge::service(current.clone(), &unchanged, spec);
         spec.singleton = given.singleton.unwrap_or(current.singleton);
-        // Docker's format has no fields for these settings.
-        for (config, current) in [(&mut spec.update, current.update), (&mut spec.rollback, current.rollback)] {
-            if let Some((config, current)) = config.as_mut().zip(current) {
-                config.canary = current.canary;
-                config.progress_deadline = current.progress_deadline;
-            }
-        }
+        keep_extensions(spec.update_config_mut(), current.update_config());
+        keep_extensions(spec.rollback.as_mut(), current.rollback);
     }
     spec.verbatim = verbatim::record(given, &convert::service_spec(&spec, networks));
     Ok(spec)
+}
+
+/// Copies the settings for which Docker's format has no fields.
+fn keep_extensions(config: Option<&mut UpdateConfig>, current: Option<UpdateConfig>) {
+    if let Some((config, current)) = config.zip(current) {
+        config.canary = current.canary;
+        config.progress_deadline = current.progress_deadline;
+    }
 }

@@ -1,4 +1,4 @@
-use model::{AttachmentSpec, MountSource, NetworkMode, PortSpec, RestartCondition, ServiceId, VolumeSpec};
+use model::{AttachmentSpec, MountSource, NetworkMode, PortSpec, RestartCondition, ServiceId, ServiceKind, VolumeSpec};
 use serde_json::{Value, json};
 
 use super::*;
@@ -13,7 +13,8 @@ fn submit(json: Value, current: Option<&model::ServiceSpec>) -> Result<model::Se
 
 /// Returns a spec with settings that Docker's format cannot express.
 fn orca_spec() -> model::ServiceSpec {
-    let mut spec = model::ServiceSpec { update: Some(Default::default()), singleton: true, ..Default::default() };
+    let mut spec =
+        model::ServiceSpec { kind: ServiceKind::Swarm(Default::default()), singleton: true, ..Default::default() };
     spec.balancing.affinity = true;
     spec.ports = vec![PortSpec { target: 80, snat: true, ..PortSpec::default() }];
     let attachment = AttachmentSpec { network: "front".into(), gateway_priority: 3, ..AttachmentSpec::default() };

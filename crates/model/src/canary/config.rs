@@ -125,7 +125,7 @@ fn millionths(text: &str, max_percent: f64) -> Result<u32, String> {
 impl ServiceSpec {
     /// Returns the settings of the service's canary releases.
     pub fn canary(&self) -> Option<CanaryConfig> {
-        self.update?.canary
+        self.update_config()?.canary
     }
 
     /// Returns the number of canary tasks. The default is one, or a full set of replicas for a blue-green release.

@@ -116,7 +116,7 @@ fn minimum_must_permit_an_update_but_does_not_prevent_scaling() {
 #[test]
 fn update_that_continues_on_failure_without_a_minimum_leaves_no_old_task() {
     let mut spec = ServiceSpec { min_available: Some(0), ..web(2, UpdateOrder::StartFirst) };
-    spec.update.as_mut().unwrap().failure_action = model::FailureAction::Continue;
+    spec.update_config_mut().unwrap().failure_action = model::FailureAction::Continue;
     let mut world = running(2, spec);
     world.update("web", |spec| spec.force_update += 1);
 

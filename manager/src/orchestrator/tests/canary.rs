@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::proxy::{CanaryStats, RequestCounts};
 use model::{
     Availability, CanaryConfig, CanaryPhase, DependencyCondition, Health, NodeSpec, Promotion, RouteSpec, RouteTls,
-    ServiceSpec, Task, TaskId, TaskState, UpdateState,
+    ServiceKind, ServiceSpec, Task, TaskId, TaskState, UpdateState,
 };
 
 use crate::assignment::assignments;
@@ -22,7 +22,7 @@ fn web(image: &str) -> ServiceSpec {
 
 fn blue_green(image: &str) -> ServiceSpec {
     let canary = Some(CanaryConfig { weight: 0, promote: Promotion::Manual, ..CanaryConfig::default() });
-    ServiceSpec { update: Some(model::UpdateConfig { canary, ..Default::default() }), ..web(image) }
+    ServiceSpec { kind: ServiceKind::Swarm(model::UpdateConfig { canary, ..Default::default() }), ..web(image) }
 }
 
 fn deploy(world: &mut TestCluster, spec: ServiceSpec) {

@@ -90,7 +90,7 @@ fn drain_does_not_wait_for_the_update_delay() {
     let mut world = running(3, web(3, UpdateOrder::StopFirst));
     world.update("web", |spec| {
         spec.force_update += 1;
-        spec.update.as_mut().unwrap().delay = std::time::Duration::from_secs(3600);
+        spec.update_config_mut().unwrap().delay = std::time::Duration::from_secs(3600);
     });
     world.converge();
     set_availability(&mut world, node(3), Availability::Drain);

@@ -141,7 +141,7 @@ fn release_whose_new_service_never_worked_has_not_converged() {
 fn rename_does_not_skip_a_canary() {
     let mut world = running(1, with("web", &["a.test"]));
     let mut renamed = with("next", &["a.test"]);
-    renamed.update.as_mut().unwrap().canary = Some(Default::default());
+    renamed.update_config_mut().unwrap().canary = Some(Default::default());
 
     let error = world.up_with(stack([renamed]), |apply| apply.remove_orphans = true).unwrap_err();
     assert!(error.to_string().contains("without a canary"), "{error}");

@@ -67,7 +67,7 @@ fn tolerated_failures_spend_the_budget_and_do_not_prove_a_release() {
     for tolerate in tolerances {
         for (count, order) in ORDERS.into_iter().flat_map(|order| [(1, order), (3, order)]) {
             let mut spec = web(count, order);
-            tolerate(spec.update.as_mut().unwrap());
+            tolerate(spec.update_config_mut().unwrap());
             let mut world = running(3, spec);
 
             let fewest = count as usize - usize::from(order == UpdateOrder::StopFirst);

@@ -93,7 +93,7 @@ fn serving_revision_heals_during_and_after_a_failed_migration() {
     let singleton = ServiceSpec { singleton: true, ..web(1, UpdateOrder::StopFirst) };
     for mut spec in ORDERS.map(|order| web(1, order)).into_iter().chain([singleton]) {
         for action in [FailureAction::Pause, FailureAction::Continue, FailureAction::Rollback] {
-            spec.update.as_mut().unwrap().failure_action = action;
+            spec.update_config_mut().unwrap().failure_action = action;
             let mut world = migrating(spec.clone(), spec.clone());
             assert_heals(&world, "v1");
             end_migration(&mut world, 1);
@@ -184,7 +184,7 @@ fn candidate_that_fits_nowhere_stops_nothing_and_fails_at_its_deadline() {
         let task = world.task("web");
         world.update("web", |spec| {
             spec.placement.constraints = vec!["node.labels.disk==sdd".parse().unwrap()];
-            spec.update.as_mut().unwrap().failure_action = FailureAction::Rollback;
+            spec.update_config_mut().unwrap().failure_action = FailureAction::Rollback;
         });
         world.converge();
         assert_heals(&world, "orca/demo");
@@ -334,7 +334,7 @@ fn renamed_service_is_removed_only_when_its_successor_serves() {
 fn dropped_candidate_is_not_placed_under_the_next_constraints() {
     for is_corrected in [false, true] {
         let mut spec = web(1, UpdateOrder::StartFirst);
-        spec.update.as_mut().unwrap().failure_action = FailureAction::Rollback;
+        spec.update_config_mut().unwrap().failure_action = FailureAction::Rollback;
         let mut world = running(1, spec);
         world.update("web", |spec| {
             spec.force_update += 1;

@@ -328,7 +328,7 @@ fn rollback_skips_spec_that_never_converged() {
     assert_eq!(state(&world), UpdateState::Paused);
     world.update("web", |spec| {
         image(spec, "worse");
-        spec.update.as_mut().unwrap().failure_action = FailureAction::Rollback;
+        spec.update_config_mut().unwrap().failure_action = FailureAction::Rollback;
     });
     world.reconcile();
     fail(&mut world, TaskState::Rejected);

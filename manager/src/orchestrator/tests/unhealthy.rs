@@ -97,7 +97,7 @@ fn permanently_unhealthy_tasks_do_not_block_update() {
     let mut world = start(always());
     world.update("web", |spec| {
         spec.container.image = "sick".into();
-        spec.update.as_mut().unwrap().monitor = 60 * SECOND;
+        spec.update_config_mut().unwrap().monitor = 60 * SECOND;
     });
     world.converge();
     for _ in 0..6 {

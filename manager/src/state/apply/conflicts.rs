@@ -17,7 +17,9 @@ fn singleton_violation(spec: &ServiceSpec) -> Option<&'static str> {
         |config: &Option<model::UpdateConfig>| config.is_some_and(|c| c.order == UpdateOrder::StartFirst);
     match spec.mode {
         _ if !spec.singleton => None,
-        ServiceMode::Replicated { replicas: 0 | 1 } if starts_first(&spec.update) || starts_first(&spec.rollback) => {
+        ServiceMode::Replicated { replicas: 0 | 1 }
+            if starts_first(&spec.update_config()) || starts_first(&spec.rollback) =>
+        {
             Some("it cannot use the start-first order; use stop-first")
         }
         ServiceMode::Replicated { replicas: 0 | 1 } => None,
@@ -52,7 +54,7 @@ impl Draft<'_> {
         if let Some(name) = &spec.container_name {
             model::check_object_name("container", name)?;
             // The replicas of a swarm service get generated names instead.
-            if is_many && !spec.uses_rolling_updates() {
+            if is_many && !spec.is_swarm() {
                 return Err(many("a container_name"));
             }
         }
@@ -69,7 +71,8 @@ impl Draft<'_> {
 
     fn check_update_settings(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
         let invalid = |reason| ApplyError::Invalid { kind: "service", name: spec.name.clone(), reason };
-        if [spec.update, spec.rollback].into_iter().flatten().any(|config| config.progress_deadline.is_zero()) {
+        if [spec.update_config(), spec.rollback].into_iter().flatten().any(|config| config.progress_deadline.is_zero())
+        {
             return Err(invalid("the progress deadline must be longer than 0s".into()));
         }
 

@@ -21,7 +21,7 @@ impl Draft<'_> {
     /// Records which traffic the stack's services must take over from each other, to get from what they served
     /// `before` to what they now declare.
     pub(super) fn plan_handover(&mut self, before: &State, stack: &str, unclaimed: Unclaimed) {
-        let is_member = |service: &&Service| !service.removing && service.spec.uses_rolling_updates();
+        let is_member = |service: &&Service| !service.removing && service.spec.is_swarm();
         let members = Vec::from_iter(self.state.services_of_stack(stack).filter(is_member).cloned());
 
         let staying = members.iter().filter(|service| service.spec.mode.slots() != Some(0));

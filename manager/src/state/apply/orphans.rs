@@ -42,10 +42,10 @@ impl Draft<'_> {
             }
 
             // Nothing is served by a job, or by a service that has not started, and neither may start now.
-            let retiring = orphan.spec.uses_rolling_updates()
+            let retiring = orphan.spec.is_swarm()
                 && !before.is_one_off(&orphan)
                 && (orphan.has_started() || orphan.has_candidate())
-                && specs.iter().any(ServiceSpec::uses_rolling_updates)
+                && specs.iter().any(ServiceSpec::is_swarm)
                 && !declared.iter().any(|service| is_in_the_way(before, &orphan, &service.spec));
             let mut after = Service { retiring, removing: !retiring, ..orphan.clone() };
             let is_wanted = |held: &PortSpec| specs.iter().flat_map(|it| &it.ports).any(|it| can_hand_over(held, it));
@@ -63,8 +63,7 @@ impl Draft<'_> {
 pub(super) fn check_renames(before: &State, after: &State, apply: &ApplyStack) -> Result<(), ApplyError> {
     let declared = BTreeSet::from_iter(apply.stack.services.iter().map(|spec| &spec.name));
     let is_orphan = |old: &ServiceSpec| {
-        !declared.contains(&old.name)
-            && (old.uses_rolling_updates() || apply.orphans.iter().any(|key| key == old.key()))
+        !declared.contains(&old.name) && (old.is_swarm() || apply.orphans.iter().any(|key| key == old.key()))
     };
 
     let mut added = apply.stack.services.iter().filter(|spec| before.service_named(&spec.name).is_none());
@@ -74,7 +73,7 @@ pub(super) fn check_renames(before: &State, after: &State, apply: &ApplyStack) -
                 return is_orphan(&twin.spec);
             }
             // The whole stack may have been renamed, or may replace a Compose project.
-            spec.uses_rolling_updates() && is_exclusive(spec, storage)
+            spec.is_swarm() && is_exclusive(spec, storage)
         })
     })
 }
@@ -107,7 +106,7 @@ fn check_no_twin(
 }
 
 fn second_writer(spec: &ServiceSpec, volume: &str, writer: &Service) -> ApplyError {
-    let remedy = match (is_same_stack(spec, &writer.spec), spec.uses_rolling_updates()) {
+    let remedy = match (is_same_stack(spec, &writer.spec), spec.is_swarm()) {
         (true, true) => "add `--prune`",
         (true, false) => "add `--remove-orphans`",
         (false, _) => "remove that one first",
@@ -132,7 +131,7 @@ fn check_one_writer(before: &State, orphan: &Service, service: &Service) -> Resu
 
 /// Returns the volumes that a revision of a swarm service writes, and that are not marked as shared.
 pub(super) fn exclusive_volumes(service: &Service) -> BTreeSet<&str> {
-    let runs = service.wants_containers() && service.spec.uses_rolling_updates();
+    let runs = service.wants_containers() && service.spec.is_swarm();
     let writers =
         [&service.spec, service.serving_spec()].into_iter().filter(|spec| runs && spec.has_exclusive_volume());
     writers.flat_map(|spec| &spec.container.mounts).filter_map(Mount::exclusive_volume).collect()
@@ -140,7 +139,7 @@ pub(super) fn exclusive_volumes(service: &Service) -> BTreeSet<&str> {
 
 /// Rejects the removal or replacement of a stack's running migration.
 fn check_not_migrating(before: &State, orphan: &Service) -> Result<(), ApplyError> {
-    let is_guarded = orphan.spec.uses_rolling_updates() && !orphan.is_scheduled();
+    let is_guarded = orphan.spec.is_swarm() && !orphan.is_scheduled();
     if !is_guarded || !before.tasks_of(orphan.id).any(|task| is_running_migration(before, orphan, task)) {
         return Ok(());
     }

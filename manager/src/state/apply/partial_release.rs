@@ -17,7 +17,7 @@ const OVERRIDE: &str = "or accept that risk with `deploy.x-orca-min-available: 0
 
 /// Checks the deployment of `stack` that leads from `before` to `after`.
 pub(super) fn check(before: &State, after: &State, stack: &str) -> Result<(), ApplyError> {
-    let members = Vec::from_iter(after.services_of_stack(stack).filter(|it| it.spec.uses_rolling_updates()));
+    let members = Vec::from_iter(after.services_of_stack(stack).filter(|it| it.spec.is_swarm()));
     let release = Release { before, after, members };
 
     for &new in &release.members {

@@ -24,7 +24,7 @@ impl Draft<'_> {
 
         let members = self.state.services_of_stack(stack).filter(|service| !service.removing && !service.retiring);
         let services: Vec<ServiceSpec> = members.map(|service| service.spec.clone()).collect();
-        if !services.iter().any(ServiceSpec::uses_rolling_updates) {
+        if !services.iter().any(ServiceSpec::is_swarm) {
             return;
         }
         let networks = self.state.networks.values().map(|network| &network.spec);

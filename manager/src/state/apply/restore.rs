@@ -53,7 +53,7 @@ impl State {
 impl Draft<'_> {
     pub(super) fn record_backup(&mut self) {
         let specs = self.state.services.values().flat_map(|service| [&service.spec, service.serving_spec()]);
-        let specs = specs.filter(|spec| spec.uses_rolling_updates());
+        let specs = specs.filter(|spec| spec.is_swarm());
         let images = specs.flat_map(|spec| spec.images().map(|image| (image.to_owned(), spec.name.clone()))).collect();
 
         if self.state.backup_images != images {
@@ -258,7 +258,7 @@ impl Draft<'_> {
 
     /// Empties the task's slot. The orchestrator fills it again, whatever the restart policy is.
     fn vacate_slot(&mut self, service: &Service, id: TaskId) {
-        let desired = if service.spec.uses_rolling_updates() { TaskState::Shutdown } else { TaskState::Remove };
+        let desired = if service.spec.is_swarm() { TaskState::Shutdown } else { TaskState::Remove };
         if let Some(task) = self.state.tasks.get(&id).map(|task| Task::clone(task)) {
             self.put_task(Task { desired, ..task });
         }

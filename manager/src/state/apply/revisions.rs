@@ -16,7 +16,7 @@ impl Draft<'_> {
     /// Returns the service with a new spec. `recreate` says whether its containers differ (`Changed`), must be replaced
     /// for another reason (`Force`), or stay (`Never`).
     pub(super) fn with_new_spec(&mut self, mut before: Service, spec: ServiceSpec, recreate: Recreate) -> Service {
-        if !spec.uses_rolling_updates() {
+        if !spec.is_swarm() {
             return self.with_compose_spec(before, spec, recreate != Recreate::Never);
         }
 
@@ -129,8 +129,7 @@ impl Draft<'_> {
 
     /// Rejects constraints that would stop every task of a global service, and start none that has its data.
     pub(super) fn check_global_placement(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
-        let is_guarded =
-            spec.mode == ServiceMode::Global && spec.uses_rolling_updates() && spec.min_available != Some(0);
+        let is_guarded = spec.mode == ServiceMode::Global && spec.is_swarm() && spec.min_available != Some(0);
         let is_changed =
             |before: &&Service| is_guarded && before.spec.placement.constraints != spec.placement.constraints;
         let Some(before) = self.state.service_named(&spec.name).filter(is_changed) else { return Ok(()) };
@@ -156,7 +155,7 @@ impl Draft<'_> {
 
     /// Rejects a new global service whose volume has data only on nodes that it may not use, as after a rename.
     pub(super) fn check_global_volumes(&self, spec: &ServiceSpec) -> Result<(), ApplyError> {
-        let is_guarded = spec.mode == ServiceMode::Global && spec.uses_rolling_updates() && spec.has_exclusive_volume();
+        let is_guarded = spec.mode == ServiceMode::Global && spec.is_swarm() && spec.has_exclusive_volume();
         if !is_guarded || self.state.service_named(&spec.name).is_some() {
             return Ok(());
         }
@@ -184,7 +183,7 @@ impl Draft<'_> {
     /// slots, so an update could neither replace them one by one nor fall back to them.
     pub(super) fn check_mode(&self, before: &Service, spec: &ServiceSpec) -> Result<(), ApplyError> {
         let is_changed = before.spec.mode.as_str() != spec.mode.as_str();
-        let is_guarded = before.spec.uses_rolling_updates() && !before.removing && !self.state.is_one_off(before);
+        let is_guarded = before.spec.is_swarm() && !before.removing && !self.state.is_one_off(before);
         let serves = || self.state.tasks_of(before.id).any(|task| task.is_live() && task.status.is_serving());
         let has_data = || before.has_started() && before.spec.has_exclusive_volume() && !spec.mode.is_job();
         if !is_changed || !is_guarded || !(serves() || has_data()) {
@@ -234,7 +233,7 @@ impl Draft<'_> {
     /// candidate has succeeded. The service keeps its version, so that a concurrent update or a saved plan stays valid.
     pub(super) fn record_start(&mut self, id: ServiceId, spec_version: u64) {
         let is_first = |service: &&Service| {
-            service.spec_version == spec_version && !service.has_started() && service.spec.uses_rolling_updates()
+            service.spec_version == spec_version && !service.has_started() && service.spec.is_swarm()
         };
         let Some(service) = self.state.services.get(&id).filter(is_first).cloned() else { return };
 

@@ -21,7 +21,7 @@ pub(super) fn reject(spec: &ServiceSpec, route: &RouteSpec, reason: impl ToStrin
 /// Describes the owner of `held`, a route of `holder`.
 pub(super) fn taken_by(holder: &ServiceSpec, held: &RouteSpec) -> String {
     let owner = match holder.owning_stack() {
-        Some(stack) if holder.uses_rolling_updates() => format!("stack {stack} (service {})", holder.name),
+        Some(stack) if holder.is_swarm() => format!("stack {stack} (service {})", holder.name),
         Some(project) => format!("project {project} (service {})", holder.name),
         None => format!("service {}", holder.name),
     };

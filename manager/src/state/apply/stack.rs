@@ -59,7 +59,7 @@ impl Draft<'_> {
             self.check_unchanged(&apply.stack, expected_version)?;
         }
         // A Compose project must not take over the objects of a stack that has the same name.
-        if apply.stack.services.iter().any(ServiceSpec::uses_rolling_updates) {
+        if apply.stack.services.iter().any(ServiceSpec::is_swarm) {
             self.adopt_labelled(&apply.stack.name);
         }
         let mut changed = ChangedObjects::default();
@@ -204,7 +204,7 @@ impl Draft<'_> {
         };
         let owner = |spec: &ServiceSpec| spec.stack.as_ref().map(|member| member.stack.clone());
         check_owner("service", &spec.name, owner(&before.spec).as_deref(), owner(&spec).as_deref())?;
-        if before.spec.uses_rolling_updates() && !spec.uses_rolling_updates() {
+        if before.spec.is_swarm() && !spec.is_swarm() {
             return Err(ApplyError::Immutable { service: spec.name, what: "update strategy" });
         }
         self.check_mode(&before, &spec)?;
@@ -249,7 +249,7 @@ impl Draft<'_> {
     /// Splits the tasks of a Compose service into those that have the definition in `spec` and those that are outdated.
     /// A service has both kinds after `up --no-recreate` has added replicas.
     fn partition_tasks(&self, service: &Service, spec: &ServiceSpec, stale: &[TaskId]) -> (Vec<&Task>, Vec<&Task>) {
-        if spec.uses_rolling_updates() || spec.schedule.is_some() {
+        if spec.is_swarm() || spec.schedule.is_some() {
             return Default::default();
         }
         let tasks =
@@ -314,8 +314,7 @@ impl Draft<'_> {
                 && !service.retiring
                 && restarting.any(|(key, _)| keys.contains(key) && !shares(key))
         };
-        let rolls =
-            |service: &Service| service.spec.uses_rolling_updates() && !service.spec.mode.is_job() && !service.removing;
+        let rolls = |service: &Service| service.spec.is_swarm() && !service.spec.mode.is_job() && !service.removing;
         let dependents = self.state.services_of_stack(stack).filter(depends).cloned();
         let (rolling, others): (Vec<Service>, Vec<Service>) = dependents.partition(rolls);
         for service in rolling {
@@ -341,7 +340,7 @@ impl Draft<'_> {
         for task in self.live_tasks(services).filter(is_stopped).collect::<Vec<_>>() {
             let Some(service) = self.state.services.get(&task.service) else { continue };
             // A completed `pre_start` step or deployment task runs only once per spec version.
-            let once = service.spec.step_of.is_some() || service.spec.uses_rolling_updates();
+            let once = service.spec.step_of.is_some() || service.spec.is_swarm();
             let passed = once && task.status.state == TaskState::Complete;
             if service.spec_version == task.spec_version && !passed {
                 self.set_run_request(task, IntentAction::Start, ids);
@@ -374,7 +373,7 @@ impl Draft<'_> {
         if let Some(unknown) = keys.iter().find(|key| !found.iter().any(|service| service.spec.key() == key.as_str())) {
             return Err(ApplyError::NotFound { kind: "service", name: format!("{stack}/{unknown}") });
         }
-        if keys.is_empty() && found.iter().all(|service| service.spec.uses_rolling_updates()) {
+        if keys.is_empty() && found.iter().all(|service| service.spec.is_swarm()) {
             self.adopt_labelled(stack);
         }
         let of = |service: &Service, key: &String| key == service.spec.key() || key == service.spec.owner();
@@ -428,11 +427,11 @@ pub(super) fn keep_replicas(spec: &mut ServiceSpec, before: Option<&Service>, ke
 fn keep_containers(spec: &mut ServiceSpec, before: &ServiceSpec) -> bool {
     spec.container_name.clone_from(&before.container_name);
     spec.placement.clone_from(&before.placement);
-    if spec.uses_rolling_updates() {
+    if spec.is_swarm() {
         spec.container.clone_from(&before.container);
         spec.network.clone_from(&before.network);
     }
-    spec.uses_rolling_updates()
+    spec.is_swarm()
 }
 
 /// Copies the labels that only describe how a container was created. As a result, `up --no-deps`, or deploying the same

@@ -67,7 +67,7 @@ impl Draft<'_> {
         }
         // During a rolling update, a slot can hold both the old task and its replacement.
         let place = task.slot_key();
-        let most = usize::from(service.spec.uses_rolling_updates() && !service.spec.mode.is_job());
+        let most = usize::from(service.spec.is_swarm() && !service.spec.mode.is_job());
         let taken = self.state.tasks_in_slot(task.service, place).filter(|other| other.is_live());
         if taken.count() > most {
             let name = format!("{} in slot {}", service.spec.name, task.slot);
@@ -177,7 +177,7 @@ impl Draft<'_> {
         for id in ids.iter().collect::<BTreeSet<_>>() {
             let mut task = self.task(*id)?;
             let Some(service) = self.state.services.get(&task.service) else { continue };
-            let rolls = service.spec.uses_rolling_updates();
+            let rolls = service.spec.is_swarm();
             match action {
                 IntentAction::Remove if rolls => {
                     return Err(ApplyError::TaskOfSwarmService { task: task.name });
@@ -316,7 +316,7 @@ impl Draft<'_> {
         let exists = |phase| ended.status.state != TaskState::Rejected || phase != model::ContainerPhase::Exited;
         let predecessor = ended.status.container.as_ref().filter(|it| exists(it.phase)).map(|_| ended.id);
         // During a rolling update, a replacement task must not start before its turn.
-        let rolls = self.state.services.get(&ended.service).is_some_and(|service| service.spec.uses_rolling_updates());
+        let rolls = self.state.services.get(&ended.service).is_some_and(|service| service.spec.is_swarm());
         let desired = if rolls { ended.desired } else { TaskState::Running };
         let is_retry = !rolls && ended.status.failed_to_start();
         let next = Task {

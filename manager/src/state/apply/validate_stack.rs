@@ -48,15 +48,12 @@ impl Draft<'_> {
         let name = &stack.name;
         let clash = stack.services.iter().find(|spec| {
             let held = self.state.service_of_stack(name, spec.key()).map(|service| &service.spec);
-            held.is_some_and(|it| it.name != spec.name && it.uses_rolling_updates() != spec.uses_rolling_updates())
+            held.is_some_and(|it| it.name != spec.name && it.is_swarm() != spec.is_swarm())
         });
         let Some(spec) = clash else { return Ok(()) };
 
-        let (kind, holder, removal) = if spec.uses_rolling_updates() {
-            ("stack", "Compose project", "down -p")
-        } else {
-            ("project", "stack", "stack rm")
-        };
+        let (kind, holder, removal) =
+            if spec.is_swarm() { ("stack", "Compose project", "down -p") } else { ("project", "stack", "stack rm") };
         let reason =
             format!("a {holder} has the same name; remove it with `orca {removal} {name}`, or choose another name");
         Err(ApplyError::Invalid { kind, name: name.clone(), reason })

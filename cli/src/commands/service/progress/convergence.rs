@@ -274,7 +274,7 @@ impl ConvergenceTracker {
         let why = || view.waiting.get(&task.id).map_or("a dependency has failed", String::as_str);
         let criteria = TaskCriteria {
             runs_to_completion,
-            monitor: service.spec.update.unwrap_or_default().monitor,
+            monitor: service.spec.update_config().unwrap_or_default().monitor,
             progress_deadline: service.active_config().progress_deadline,
             monitored_until: service.update.as_ref().map_or(Timestamp::NEVER, |update| update.completed_at),
             blocked_reason: view.blocked.contains(&task.id).then(why),
@@ -292,8 +292,12 @@ pub mod tests {
     const ID: ServiceId = ServiceId::from_random(1);
 
     fn service(mode: ServiceMode) -> Service {
-        let spec =
-            ServiceSpec { name: "web".into(), mode, update: Some(UpdateConfig::default()), ..ServiceSpec::default() };
+        let spec = ServiceSpec {
+            name: "web".into(),
+            mode,
+            kind: model::ServiceKind::Swarm(UpdateConfig::default()),
+            ..ServiceSpec::default()
+        };
         Service::new(ID, Meta::default(), spec, false)
     }
 

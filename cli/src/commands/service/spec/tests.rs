@@ -77,7 +77,7 @@ fn restart_health_and_update_flags_set_spec() {
         (seconds(1), seconds(2), UpdateOrder::StartFirst, FailureAction::Continue);
     let config =
         || Some(UpdateConfig { delay, monitor, parallelism: 3, order, failure_action, ..UpdateConfig::default() });
-    assert_sets(&flags("update"), |service| service.update = config());
+    assert_sets(&flags("update"), |service| service.kind = ServiceKind::Swarm(config().unwrap()));
     assert_sets(&flags("rollback"), |service| service.rollback = config());
 }
 

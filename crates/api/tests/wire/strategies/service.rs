@@ -188,7 +188,8 @@ prop_compose! {
         ServiceSpec {
             schedule, routes, min_available,
             name, labels, stack, mode, container, container_name, container_prefix, network, ports, endpoint_mode,
-            balancing, depends_on, placement, step_of, update, rollback, force_update, singleton, verbatim,
+            balancing, depends_on, placement, step_of, rollback, force_update, singleton, verbatim,
+            kind: update.map_or(ServiceKind::Project, ServiceKind::Swarm),
         }
     }
 }

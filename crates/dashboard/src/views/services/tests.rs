@@ -1,6 +1,6 @@
 use model::{
-    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, JobRun, Revision, TaskId, TaskState, UpdateConfig,
-    UpdateState, UpdateStatus,
+    CANARY_SLOT_BASE, CanaryConfig, CanaryPhase, CanaryStatus, JobRun, Revision, ServiceKind, TaskId, TaskState,
+    UpdateConfig, UpdateState, UpdateStatus,
 };
 use serde_json::{Value, json};
 
@@ -50,7 +50,8 @@ fn rejected_canary_keeps_its_evidence_but_not_its_criteria() {
         let (mut snapshot, mut web) = (cluster(), updating());
         let mut status = CanaryStatus { phase, ..CanaryStatus::default() };
         status.evidence.canary.responses = [0, 3, 0, 0, 1];
-        web.spec.update = Some(UpdateConfig { canary: Some(CanaryConfig::default()), ..UpdateConfig::default() });
+        web.spec.kind =
+            ServiceKind::Swarm(UpdateConfig { canary: Some(CanaryConfig::default()), ..UpdateConfig::default() });
         web.update = Some(UpdateStatus { canary: Some(Box::new(status)), ..UpdateStatus::started(state, NOW) });
         snapshot.state.put_service(web);
         snapshot.state.put_task(canary_task(), None);

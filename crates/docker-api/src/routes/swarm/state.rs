@@ -106,13 +106,13 @@ pub async fn all_services(engine: &mut Engine) -> Result<Vec<Service>> {
 pub async fn services_named(engine: &mut Engine, names: Vec<String>) -> Result<Vec<Service>> {
     require_manager(engine).await?;
     let mut services = client::services::list_named(engine, &names).await?;
-    services.retain(|service| service.spec.uses_rolling_updates());
+    services.retain(|service| service.spec.is_swarm());
     Ok(services)
 }
 
 /// Returns whether clients see a service. As in Swarm, a removed service is gone before its tasks have stopped.
 pub fn is_visible(service: &Service) -> bool {
-    service.spec.uses_rolling_updates() && !service.removing
+    service.spec.is_swarm() && !service.removing
 }
 
 /// Returns the services that clients see.

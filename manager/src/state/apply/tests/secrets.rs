@@ -1,6 +1,6 @@
 //! Tests of secret and config versioning and removal.
 
-use model::{ConfigSpec, SecretData, SecretSpec, ServiceSpec, Stack};
+use model::{ConfigSpec, SecretData, SecretSpec, ServiceKind, ServiceSpec, Stack};
 
 use crate::state::Command;
 use crate::test_fixture::{TestCluster, config, config_file, rolling, secret, secret_file, service, stack};
@@ -141,7 +141,7 @@ fn stack_can_use_but_not_redefine_external_secret() {
 fn configs_are_versioned_like_secrets() {
     let app = |value: &str| {
         let web = ServiceSpec { container: Default::default(), ..service("web") };
-        let mut web = ServiceSpec { update: Some(Default::default()), ..web };
+        let mut web = ServiceSpec { kind: ServiceKind::Swarm(Default::default()), ..web };
         web.container.configs = vec![config_file("shop_conf")];
         Stack { configs: vec![config("shop_conf", value)], ..stack([web]) }
     };

@@ -6,9 +6,9 @@ use model::{
     ContainerSpec, Endpoint, FailureAction, FirewallAction, FirewallMatch, FirewallRule, IpSubnet, MeshKey, Meta,
     Network, NetworkId, NetworkMode, NetworkSpec, Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState,
     Placement, PortSpec, Protocol, PublishMode, RaftMember, Revision, RootCa, RootRotation, RunRequest, Secret,
-    SecretData, SecretId, SecretSpec, Service, ServiceId, ServiceMode, ServiceSpec, Stack, StackMember, Task, TaskId,
-    TaskSpec, TaskState, TaskStatus, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus, Vip,
-    WireGuardEndpoint,
+    SecretData, SecretId, SecretSpec, Service, ServiceId, ServiceKind, ServiceMode, ServiceSpec, Stack, StackMember,
+    Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, UpdateConfig, UpdateOrder, UpdateState, UpdateStatus,
+    Vip, WireGuardEndpoint,
 };
 
 use crate::state::{ApplyStack, Command, ForceNewCluster, IdSource, InitSwarm, IntentAction, Recreate, State};
@@ -411,7 +411,7 @@ fn rolling_spec() -> ServiceSpec {
         platforms: Vec::new(),
     };
     spec.container.resources.reservations.generic = [("gpu".to_owned(), 1)].into();
-    ServiceSpec { update: Some(update), rollback: Some(rollback), force_update: 6, ..spec }
+    ServiceSpec { kind: ServiceKind::Swarm(update), rollback: Some(rollback), force_update: 6, ..spec }
 }
 
 fn update_status() -> UpdateStatus {
