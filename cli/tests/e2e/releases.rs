@@ -229,3 +229,17 @@ fn container_of_a_task_keeps_the_settings_that_healing_needs() {
     assert!(node.fails(1, &["network", "disconnect", "shop_default", id]).contains("belongs to a service"));
     node.ok(&["update", "--pids-limit", "50", id]);
 }
+
+#[test]
+fn stack_and_service_commands_leave_a_project_alone() {
+    let node = Node::start().with_busybox();
+    let file = node.file("compose.yml", "services: { db: { image: busybox, command: [sleep, '999'], init: true } }");
+    let file = file.to_str().unwrap();
+    node.ok(&["compose", "-p", "app", "-f", file, "up", "-d"]);
+    node.ok(&["stack", "deploy", "-d", "-c", file, "shop"]);
+    assert_eq!(node.ok(&["service", "ls", "--format", "{{.Name}}"]).trim(), "shop_db");
+
+    node.fails(1, &["service", "rm", "app-db"]);
+    node.ok(&["stack", "rm", "absent", "app", "shop"]);
+    assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]).trim(), "app-db-1");
+}

@@ -19,7 +19,9 @@ pub struct RemoveArgs {
 /// Removes services.
 pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let services = list_named(&mut client, &args.services).await?;
+    let mut services = list_named(&mut client, &args.services).await?;
+    services.retain(|service| service.spec.is_swarm());
+
     let mut failed = Vec::new();
     for name in &args.services {
         let removed = match find(&services, name) {

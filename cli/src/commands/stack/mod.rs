@@ -74,8 +74,8 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
 /// Returns the services of a stack. A stack without services is reported as not found.
 async fn services(client: &mut Client, stack: &str) -> Result<Vec<Service>> {
     let services = crate::client::services::list_all(client, Some(stack.to_owned())).await?;
-    match services.is_empty() {
-        true => Err(Error::NotFound { kind: "stack", name: stack.to_owned() }),
-        false => Ok(services),
+    match services.iter().any(|service| service.spec.is_swarm()) {
+        true => Ok(services),
+        false => Err(Error::NotFound { kind: "stack", name: stack.to_owned() }),
     }
 }

@@ -5,7 +5,7 @@ use compose::Progress;
 use compose::lifecycle::Lifecycle;
 
 use crate::client::{Client, DaemonTarget, services};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::output::{format, reporter};
 
 /// Arguments of `orca stack rm`.
@@ -23,9 +23,16 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
     for stack in args.stacks {
         let services = services::list_all(&mut client, Some(stack.clone())).await?;
-        if services.is_empty() && !has_labelled_objects(&mut client, &stack).await? {
-            return Err(Error::NotFound { kind: "stack", name: stack });
+        // Outside a swarm, the same manager has the Compose projects, which are not stacks.
+        let exists = match services.first() {
+            Some(service) => service.spec.is_swarm(),
+            None => has_labelled_objects(&mut client, &stack).await?,
+        };
+        if !exists {
+            eprintln!("Nothing found in stack: {stack}");
+            continue;
         }
+
         let keys: Vec<String> = services.iter().map(|service| service.spec.key().to_owned()).collect();
         let session = reporter::session(&client);
         let before = session.watch(&stack).await?.next().await?;

@@ -121,13 +121,13 @@ fn starting_a_run_of_a_scheduled_job_only_resumes_its_schedule() {
     node.ok(&["up", "-d", "-f", file.to_str().unwrap()]);
     node.ok(&["service", "run", "app-job"]);
 
-    let next_run = || node.ok(&["service", "ls", "--format", "{{.NextRun}}"]);
+    let paused = || node.ok(&["service", "inspect", "--format", "{{.Schedule.Paused}}", "app-job"]);
     node.ok(&["compose", "-p", "app", "stop"]);
-    let paused = next_run();
+    assert_eq!(paused(), "true\n");
 
     assert_eq!(api.call("POST /containers/app-job-1-run1/start").status, 304);
     assert_eq!(api.call("POST /containers/app-job-1-run1/restart").status, 204);
-    assert_ne!(next_run(), paused);
+    assert_eq!(paused(), "false\n");
     assert_eq!(node.ok(&["logs", "app-job-1-run1"]), "ran\n");
 }
 
