@@ -337,3 +337,17 @@ fn nonblocking_stdio_pipes_lose_no_data() {
         assert_eq!(text.len(), 4_000_011, "{command_args:?}");
     }
 }
+
+#[test]
+fn start_attached_repeats_a_finished_job_of_a_project() {
+    let node = Node::start().with_busybox();
+    let text = "name: app\nservices: { job: { image: busybox, command: [sh, -c, 'echo migrated; exit 3'] } }";
+    node.ok(&["up", "-d", "-f", node.file("compose.yml", text).to_str().unwrap()]);
+
+    for _ in 0..3 {
+        node.ok(&["wait", "app-job-1"]);
+        let output = node.orca(&["start", "-a", "app-job-1"]);
+        assert_eq!(output.status.code(), Some(3), "{output:?}");
+        assert_eq!(output.stdout, b"migrated\n");
+    }
+}

@@ -74,7 +74,12 @@ pub async fn attach_to(
     let signals = signals && !spec.tty;
     let options = stdio::AttachOptions { stdin, tty: spec.tty, signals, detach, ..stdio::AttachOptions::default() };
     let size = if spec.tty { terminal::size() } else { None };
-    match attach_streams(client, AttachStart { stdin, size, ..start }, options).await? {
+
+    // The managers start a task's container, which they must not do before the client is attached.
+    let starts_task = start.start_container && container.task.is_some();
+    let start_container = start.start_container && !starts_task;
+    let start = AttachStart { stdin, size, start_container, wait_for_start: starts_task, ..start };
+    match attach_and_start(client, start, options, starts_task.then_some(container)).await? {
         None => Err(Error::Detached),
         code => exit_result(code),
     }
@@ -110,6 +115,16 @@ pub async fn attach_streams(
     start: AttachStart,
     options: stdio::AttachOptions,
 ) -> Result<Option<i32>> {
+    attach_and_start(client, start, options, None).await
+}
+
+/// Like [`attach_streams`], and has the managers start `task_container` once the client is attached.
+async fn attach_and_start(
+    client: &mut Client,
+    start: AttachStart,
+    options: stdio::AttachOptions,
+    task_container: Option<&Container>,
+) -> Result<Option<i32>> {
     let (inputs, requests) = mpsc::channel::<AttachInput>(8);
     let id = start.container.clone();
     // The channel is empty, so this cannot fail.
@@ -118,7 +133,13 @@ pub async fn attach_streams(
     let mut waiter = client.node.clone();
     let wait = WaitContainerRequest { container: id, condition: WaitCondition::NextExit.into() };
     let exit = tokio::spawn(async move { waiter.wait_container(wait).await });
-    let connect = async { Ok(client.node.attach(ReceiverStream::new(requests)).await?.into_inner()) };
+    let connect = async {
+        let output = client.node.attach(ReceiverStream::new(requests)).await?.into_inner();
+        if let Some(container) = task_container {
+            client::containers::lifecycle::start(client, container).await?;
+        }
+        Ok(output)
+    };
     match stdio::attach(connect, inputs, None, options).await? {
         AttachEnd::Exited(code) => Ok(Some(code)),
         AttachEnd::Detached => Ok(None),

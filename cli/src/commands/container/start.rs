@@ -48,13 +48,12 @@ async fn start_attached(host: &DaemonTarget, args: &StartArgs) -> Result<()> {
     };
     let mut client = Client::connect(host).await?;
     let container = inspect(&mut client, name).await?;
-    let mut start = AttachStart { container: container.id.clone(), stdin: args.interactive, ..AttachStart::default() };
-    if container.task.is_none() {
-        start.start_container = !is_up(&container);
-    } else if !is_up(&container) {
-        lifecycle::start(&mut client, &container).await?;
-    }
-    let container = inspect(&mut client, name).await?;
+    let start = AttachStart {
+        container: container.id.clone(),
+        stdin: args.interactive,
+        start_container: !is_up(&container),
+        ..AttachStart::default()
+    };
     match attach::attach_to(&mut client, &container, start, &args.keys, true).await {
         // Unlike `run`, `start` exits with 1 whatever keeps the container from starting.
         Err(error @ Error::Daemon { .. }) => Err(error.with_exit_code(1)),
