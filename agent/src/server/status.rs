@@ -1,6 +1,7 @@
 //! Converts agent errors to gRPC statuses, with a code for programs and a message for users.
 
 use api::client::EXIT_CODE_KEY;
+use api::missing::Missing;
 use model::shim::ErrorClass;
 use tonic::{Code, Status};
 
@@ -12,6 +13,13 @@ impl From<Error> for Status {
         let mut status = Self::new(code(&error), error.to_string());
         if let Some(exit_code) = exit_code(&error) {
             status.metadata_mut().insert(EXIT_CODE_KEY, exit_code.into());
+        }
+
+        match error {
+            Error::Image(image::Error::NoSuchImage(_)) => Missing::Image.add_to(&mut status),
+            Error::NoSuchNetwork(_) | Error::NetworkNotOnNode(_) => Missing::Network.add_to(&mut status),
+            Error::NoSuchFile { .. } => Missing::File.add_to(&mut status),
+            _ => {}
         }
         status
     }

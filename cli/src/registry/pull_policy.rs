@@ -1,8 +1,8 @@
 //! Implements `--pull`: pulls the image of a container or service according to the pull policy.
 
+use api::missing::Missing;
 use api::node::{CreateContainerRequest, CreateContainerResponse, InspectImageRequest};
 use clap::{Args, ValueEnum};
-use tonic::Code;
 
 use super::pull::pull_image;
 use crate::client::Client;
@@ -40,9 +40,6 @@ impl PullFlags {
     }
 }
 
-/// The prefix of the daemon's error message for a missing image.
-const NO_SUCH_IMAGE: &str = "No such image: ";
-
 /// Creates a container, pulling its image first if the flags require it.
 pub async fn create_container(
     client: &mut Client,
@@ -57,14 +54,20 @@ pub async fn create_container(
     }
     match client.node.create_container(request.clone()).await {
         Ok(reply) => Ok(reply.into_inner()),
-        Err(status) if flags.policy == PullPolicy::Missing && lacks_image(&status) && could_be_pulled(&image) => {
+        Err(status)
+            if flags.policy == PullPolicy::Missing
+                && Missing::Image.is_cause_of(&status)
+                && could_be_pulled(&image) =>
+        {
             if !flags.quiet {
                 eprintln!("Unable to find image '{}' locally", familiar(&image));
             }
             pull_image(client, &image, platform, flags.quiet).await?;
             Ok(client.node.create_container(request).await?.into_inner())
         }
-        Err(status) if lacks_image(&status) => Err(invalid_reference(&image).unwrap_or_else(|| status.into())),
+        Err(status) if Missing::Image.is_cause_of(&status) => {
+            Err(invalid_reference(&image).unwrap_or_else(|| status.into()))
+        }
         Err(status) => Err(status.into()),
     }
 }
@@ -101,13 +104,9 @@ async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Re
 pub async fn find_image(client: &mut Client, image: &str) -> Result<Option<api::node::Image>> {
     match client.node.inspect_image(InspectImageRequest { image: image.to_owned() }).await {
         Ok(reply) => Ok(Some(reply.into_inner())),
-        Err(status) if lacks_image(&status) => Ok(None),
+        Err(status) if Missing::Image.is_cause_of(&status) => Ok(None),
         Err(status) => Err(status.into()),
     }
-}
-
-fn lacks_image(status: &tonic::Status) -> bool {
-    status.code() == Code::NotFound && status.message().starts_with(NO_SUCH_IMAGE)
 }
 
 /// Returns whether `image` is a reference that can be pulled, as opposed to an image ID.

@@ -27,6 +27,7 @@ pub mod feature_level;
 pub mod held_task;
 pub mod identity;
 pub mod listener;
+pub mod missing;
 mod network_requests;
 pub mod overload;
 pub mod reconnect;

@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use api::missing::Missing;
 use api::node::{AttachStart, CreateContainerRequest, CreateContainerResponse, StartContainerRequest};
 use clap::Args;
 use compose::DryRunStep;
@@ -178,11 +179,7 @@ async fn create_container(client: &mut Client, request: &CreateContainerRequest)
     loop {
         match client.node.create_container(request.clone()).await {
             Ok(created) => return Ok(created.into_inner()),
-            Err(status)
-                if status.code() == tonic::Code::NotFound
-                    && status.message().starts_with("network ")
-                    && tokio::time::Instant::now() < deadline =>
-            {
+            Err(status) if Missing::Network.is_cause_of(&status) && tokio::time::Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_millis(25)).await;
             }
             Err(status) => return Err(status.into()),

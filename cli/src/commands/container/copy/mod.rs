@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use api::files::copy_from_response::Part as FromPart;
 use api::files::copy_to_request::Part as ToPart;
 use api::files::{CopyFromRequest, CopyToHeader, CopyToRequest, PathStat, StatPathRequest};
+use api::missing::Missing;
 use clap::Args;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
@@ -83,7 +84,7 @@ pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
     Ok(())
 }
 
-async fn stat(client: &mut Client, container: &str, path: &str) -> Result<PathStat> {
+async fn stat(client: &mut Client, container: &str, path: &str) -> Result<PathStat, tonic::Status> {
     let request = StatPathRequest { container: container.into(), path: path.as_bytes().to_vec() };
     Ok(client.files.stat_path(request).await?.into_inner())
 }
@@ -271,8 +272,8 @@ async fn stat_destination(client: &mut Client, container: &str, path: &str) -> R
             (destination.exists, destination.is_dir) = (true, is_dir(&stat));
             Ok(destination)
         }
-        Err(error @ Error::Daemon { .. }) if !error.to_string().contains("could not find the file") => Err(error),
-        Err(_) => Ok(destination),
+        Err(status) if Missing::File.is_cause_of(&status) => Ok(destination),
+        Err(status) => Err(status.into()),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Creates containers and changes their settings.
 
+use api::missing::Missing;
 use api::node::{Image, InspectImageRequest, RenameContainerRequest};
 use axum::http::StatusCode;
 use client::containers::inspect;
@@ -42,7 +43,7 @@ pub async fn create(
         match engine.node.create_container(request).await {
             Ok(created) => Ok(created.into_inner()),
             // Clients take status 404 to mean that they must pull the image.
-            Err(status) if status.code() == Code::NotFound && !status.message().starts_with("No such image") => {
+            Err(status) if status.code() == Code::NotFound && !Missing::Image.is_cause_of(&status) => {
                 Err(ApiError::bad_request(status.message()))
             }
             Err(status) => Err(explain_name_conflict(&mut engine, &name, status).await),
