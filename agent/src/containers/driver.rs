@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::ContainerId;
 use model::event::EventType;
+use tracing::Instrument;
 
 use super::create::{complete_record, policy, volumes_pending_removal};
 use super::ports::has_dynamic_ports;
@@ -62,7 +63,9 @@ impl ContainerManagerInner {
             self.notify_changed(id, outcome.removed);
         }
         for action in outcome.actions {
-            self.spawn(self.clone().perform(id, action));
+            // Each action leads to the next, so a span with a parent would form an endless chain.
+            let span = tracing::info_span!(parent: None, "container", id = %id.short());
+            self.spawn(self.clone().perform(id, action).instrument(span));
         }
     }
 

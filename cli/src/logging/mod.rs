@@ -27,8 +27,20 @@ const DAEMON_LOG_MAX_BYTES: u64 = 10 << 20;
 const NETD_LOG_MAX_BYTES: u64 = 1 << 20;
 
 /// The crates that a log level without a module name, such as `debug`, applies to.
-const ORCA_CRATES: &[&str] =
-    &["agent", "builder", "compose", "daemon", "docker_api", "image", "manager", "net", "orca", "registry", "shim"];
+const ORCA_CRATES: &[&str] = &[
+    "agent",
+    "builder",
+    "client",
+    "compose",
+    "daemon",
+    "docker_api",
+    "image",
+    "manager",
+    "net",
+    "orca",
+    "registry",
+    "shim",
+];
 
 /// The logging flags of the CLI. Nothing is logged by default.
 #[derive(Debug, Clone, Default, Args)]

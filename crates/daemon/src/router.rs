@@ -15,6 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tower_service::Service;
+use tracing::Instrument;
 
 use crate::audit::Recorder;
 use crate::policy;
@@ -153,7 +154,9 @@ impl Service<Request<Body>> for Router {
                 return Ok(Status::unauthenticated("the connection has no authenticated client").into_http());
             };
             request.extensions_mut().insert(Actor(principal.name.clone()));
-            Ok(router.serve_client(principal, request).await)
+
+            let span = tracing::info_span!("request", method = request.uri().path(), user = %principal.name);
+            Ok(router.serve_client(principal, request).instrument(span).await)
         })
     }
 }
