@@ -109,7 +109,8 @@ impl Agent {
             api_sockets,
         } = config;
         let paths = Paths::new(&data_dir, &run_dir);
-        let (opening, own_paths) = (paths.clone(), paths.clone());
+        let opening = paths.clone();
+        let own_paths = paths.clone();
         let (identity, images, (db, mut contents)) = blocking("opening the data directory", move || {
             let identity = Identity::open(opening.data())?;
             crate::directories::create(&opening)?;
@@ -163,7 +164,9 @@ impl Agent {
         let (assigned, assignments) =
             watch::channel(contents.assigned.map(|saved| ManagerUpdates::restored(node_id, saved)));
         let (handled_tx, submitted) = watch::channel(Default::default());
-        let (db, host, images) = (Arc::new(db), Arc::new(host), Arc::new(images));
+        let db = Arc::new(db);
+        let host = Arc::new(host);
+        let images = Arc::new(images);
         let volumes = Arc::new(Volumes::new(paths.volumes(), paths.mounts(), contents.volumes));
         let scanned = volumes.clone();
         for record in blocking("scanning volumes", move || Ok(scanned.rediscover())).await? {
@@ -349,7 +352,9 @@ fn hold_writer(record: &mut ContainerRecord) {
 }
 
 fn tag_replicator(node: &Node) -> TagReplicator {
-    let (store, sources, containers) = (node.images.clone(), node.image_sources.clone(), node.containers.clone());
+    let store = node.images.clone();
+    let sources = node.image_sources.clone();
+    let containers = node.containers.clone();
     TagReplicator { store, sources, image_users: Arc::new(move || containers.image_users()) }
 }
 

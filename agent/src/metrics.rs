@@ -85,7 +85,8 @@ fn node_metrics(views: &[ContainerView], node: &Node, data_dir: &Path) -> Vec<Me
 /// Returns the WireGuard mesh metrics, which are empty if the node is not in a cluster.
 fn mesh_metrics(networks: &NetworkController, peers: &[PeerState], reader: &mut Reader) -> Vec<Metric> {
     let Some(device) = networks.mesh_device() else { return Vec::new() };
-    let (assigned, now) = (networks.assignments(), clock::wall());
+    let assigned = networks.assignments();
+    let now = clock::wall();
     let mut keys = Metric::gauge(
         "orca_mesh_handshake_time_seconds",
         "Unix time of the last WireGuard handshake with another node.",

@@ -163,7 +163,10 @@ impl Reader {
 
     fn legacy(&mut self, cgroup: &Cgroup) -> Sample {
         let at = |controller: &str| cgroup.directory(controller).unwrap_or_else(|| PathBuf::from("/nonexistent"));
-        let (memory, cpuacct, pids, blkio) = (at("memory"), at("cpuacct"), at("pids"), at("blkio"));
+        let memory = at("memory");
+        let cpuacct = at("cpuacct");
+        let pids = at("pids");
+        let blkio = at("blkio");
         let (block_read, block_written) = {
             let io = self.text(&blkio.join("blkio.throttle.io_service_bytes"));
             (v1_block_bytes(io, "Read"), v1_block_bytes(io, "Write"))

@@ -134,7 +134,8 @@ impl Host {
 
     pub(super) fn power_on(&mut self, switch: &Namespaces) {
         let namespaces = Namespaces::new(&self.name(), Some(switch));
-        let (port, init) = (switch_port(self.number), namespaces.init.to_string());
+        let port = switch_port(self.number);
+        let init = namespaces.init.to_string();
         let address = format!("{}/24", self.address());
         // The veth of a powered-off host disappears asynchronously, so retry.
         let start = Instant::now();

@@ -34,7 +34,8 @@ impl Cluster {
         // `add` keeps an existing table and chain.
         self.nft("add table bridge faults");
         self.nft("add chain bridge faults lost { type filter hook forward priority 0; }");
-        let (from, to) = (host::switch_port(from), host::switch_port(to));
+        let from = host::switch_port(from);
+        let to = host::switch_port(to);
         self.nft(&format!("add rule bridge faults lost iifname {from} oifname {to} drop"));
     }
 

@@ -22,7 +22,8 @@ const NAMES: u64 = 3;
 /// # Errors
 /// Returns the last events of the trace, followed by the first violated invariant.
 pub fn run(run: RunConfig) -> Result<(), String> {
-    let (mut world, mut random) = (World::new(run), Random::new(!run.seed));
+    let mut world = World::new(run);
+    let mut random = Random::new(!run.seed);
     for step in 1..=STEPS {
         world.run_until(STEP * step);
         let name = format!("user{}", random.below(NAMES));
@@ -31,7 +32,8 @@ pub fn run(run: RunConfig) -> Result<(), String> {
             1..4 => Command::RevokeUser { name },
             _ => {
                 let serial = if run.mutant == Some(Mutant::IdentifiesUsersByName) { 0 } else { step };
-                let (certificate, created_at) = (format!("{name}/{serial}"), world.leader_wall_time());
+                let certificate = format!("{name}/{serial}");
+                let created_at = world.leader_wall_time();
                 let expires_at = created_at.plus(random.millis(500, 5000));
                 let user = ApiUser { name, role: Role::Viewer, stacks: [].into(), certificate, created_at, expires_at };
                 Command::CreateUser { user: Box::new(user), ca: Box::<UserCa>::default() }

@@ -74,7 +74,8 @@ fn release_good_version(world: &mut World) -> Result<(), String> {
 
 fn version(image: &str, behaviour: Behaviour, random: &mut Random) -> ServiceSpec {
     let (weight, promote) = if random.chance(25) { (0, Promotion::Manual) } else { (50, Promotion::Auto) };
-    let (duration, start_timeout) = (Some(Duration::from_secs(3)), Duration::from_secs(20));
+    let duration = Some(Duration::from_secs(3));
+    let start_timeout = Duration::from_secs(20);
     let canary = Some(CanaryConfig { weight, promote, duration, start_timeout, ..CanaryConfig::default() });
     let rollback = UpdateConfig { order: UpdateOrder::StartFirst, monitor: REPORT_INTERVAL, ..UpdateConfig::default() };
     let mut spec = ServiceSpec {
@@ -95,7 +96,8 @@ fn version(image: &str, behaviour: Behaviour, random: &mut Random) -> ServiceSpe
 
 /// Reports counts that grow with the time.
 fn report_requests(world: &mut World, ledger: &mut CanaryLedger) -> Option<()> {
-    let (state, now) = (world.state(), world.now());
+    let state = world.state();
+    let now = world.now();
     let service = state.service_named(NAME).filter(|service| service.spec.container.image != IDLE)?;
     let counts = |class: usize| {
         let mut counts = RequestCounts::default();
@@ -112,7 +114,9 @@ fn report_requests(world: &mut World, ledger: &mut CanaryLedger) -> Option<()> {
 
 fn user_action(world: &mut World) {
     let Some(current) = world.state().service_named(NAME).cloned() else { return };
-    let (service, expected_version, random) = (current.id, current.meta.version, &mut world.random);
+    let service = current.id;
+    let expected_version = current.meta.version;
+    let random = &mut world.random;
     let update = |spec| Command::UpdateService { service, spec: Box::new(spec), expected_version };
     let command = match random.below(50) {
         0 | 1 => update(version(GOOD, Behaviour::Serves, random)),

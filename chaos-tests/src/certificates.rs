@@ -132,7 +132,8 @@ impl Simulation {
 
     /// Sends the next request of an order, which creates it, finalizes it or downloads its certificate.
     fn request(&mut self, host: &str, has_faults: bool) -> Result<(), String> {
-        let (now, record) = (self.now, self.record(host));
+        let now = self.now;
+        let record = self.record(host);
         let known = self.server.entry(host.into()).or_default();
         if now < known.limited_until {
             return Err(format!("a request for {host} was sent before Retry-After"));
@@ -144,7 +145,8 @@ impl Simulation {
             return self.fail(host, FailureKind::Unavailable { retry_after });
         }
         let Some(order) = &record.order else {
-            let (url, key) = (self.random.next_u64().to_string(), SecretData::default());
+            let url = self.random.next_u64().to_string();
+            let key = SecretData::default();
             let order = Some(AcmeOrder { account: String::new(), url, key, challenge: None });
             return self.put(host, Some(HostCertificate { order, ..record }));
         };

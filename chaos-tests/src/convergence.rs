@@ -116,7 +116,8 @@ impl World {
         }
         self.state().tasks_of(service.id).filter(is_current).find_map(|task| {
             let what = self.task_divergence(service, task)?;
-            let (id, others) = (short_id(&task.id), self.describe_tasks(service));
+            let id = short_id(&task.id);
+            let others = self.describe_tasks(service);
             Some(format!("task {id} ({}, {}): {what}; {others}", task.name, task.status.state))
         })
     }
@@ -140,7 +141,9 @@ impl World {
 
     pub(crate) fn describe_tasks(&self, service: &Service) -> String {
         let describe = |task: &Task| {
-            let (slot, version, status) = (task.slot_key(), task.spec_version, &task.status);
+            let slot = task.slot_key();
+            let version = task.spec_version;
+            let status = &task.status;
             let container = status.container.as_ref().map(|container| (container.phase, container.health));
             format!("{slot:?} v{version} {} {} {container:?}", task.desired, status.state)
         };

@@ -128,7 +128,8 @@ impl Event {
                 format!("commit term {} {:?}: {}", proposal.term, proposal.author, names.join(", "))
             }
             Self::Assign { node, session, full, diff, .. } => {
-                let (new, removed) = (diff.upserts.tasks.len(), diff.removed_tasks.len());
+                let new = diff.upserts.tasks.len();
+                let removed = diff.removed_tasks.len();
                 format!("assign node {node} session {session} full {full}: {new} tasks, {removed} removed")
             }
             Self::Report { node, session, reports } => {

@@ -38,14 +38,16 @@ pub fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
 
 fn next_change(state: &State, random: &mut Random, ids: IdSource) -> Command {
     let mut choose = |names: &[&'static str]| names[random.below(names.len() as u64) as usize];
-    let (name, routes) = (choose(&SERVICES), vec![RouteSpec { target: 80, ..RouteSpec::named(choose(&ROUTES)) }]);
+    let name = choose(&SERVICES);
+    let routes = vec![RouteSpec { target: 80, ..RouteSpec::named(choose(&ROUTES)) }];
     let Some(found) = state.service_named(name) else {
         let labels = name.split_once('_').map(|(stack, _)| (STACK_LABEL.into(), stack.into())).into_iter().collect();
         let kind = ServiceKind::Swarm(UpdateConfig::default());
         let spec = Box::new(ServiceSpec { name: name.into(), labels, routes, kind, ..ServiceSpec::default() });
         return Command::CreateService { spec, ids };
     };
-    let (service, expected_version) = (found.id, found.meta.version);
+    let service = found.id;
+    let expected_version = found.meta.version;
     match random.below(8) {
         0 => Command::WithdrawService { service, expected_version },
         1 => Command::RollbackService { service, failed: None, expected_version },

@@ -105,7 +105,8 @@ fn execute(rule: Rule, world: &mut World, mut spec: ServiceSpec) -> Result<(), S
 
 /// Creates or updates a service.
 fn deploy(world: &mut World, spec: &ServiceSpec) {
-    let (spec, ids) = (Box::new(spec.clone()), IdSource::new(world.random.next_u128()));
+    let spec = Box::new(spec.clone());
+    let ids = IdSource::new(world.random.next_u128());
     let command = match world.state().service_named(&spec.name) {
         Some(service) => Command::UpdateService { service: service.id, spec, expected_version: service.meta.version },
         None => Command::CreateService { spec, ids },

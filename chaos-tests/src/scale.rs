@@ -44,7 +44,8 @@ pub type Join = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 /// # Errors
 /// Fails if an entry is rejected or too large, or if the cluster does not converge.
 pub fn run(tasks: u32, join: Join) -> Result<ScaleStats, String> {
-    let (nodes, services) = (tasks.div_ceil(TASKS_PER_GROUP), tasks.div_ceil(TASKS_PER_GROUP));
+    let nodes = tasks.div_ceil(TASKS_PER_GROUP);
+    let services = tasks.div_ceil(TASKS_PER_GROUP);
     let mut cluster = Cluster::new(nodes)?;
     for number in 0..services {
         let ids = IdSource::new(cluster.ids.next_id());
@@ -105,7 +106,8 @@ impl Cluster {
             entries: 0,
             bytes: 0,
         };
-        let (id, bridge) = (ClusterId::from_random(1), NetworkId::from_random(2));
+        let id = ClusterId::from_random(1);
+        let bridge = NetworkId::from_random(2);
         cluster.commit(vec![Command::Bootstrap { cluster: id, bridge }])?;
         for _ in 0..nodes {
             let node = NodeId::from_random(cluster.ids.next_id());
@@ -147,9 +149,12 @@ impl Cluster {
 
     /// Runs one planning round concurrently with dispatching. Returns whether there is more work.
     fn step(&mut self, join: Join) -> Result<bool, String> {
-        let (mut agenda, mut ids) = (std::mem::take(&mut self.agenda), self.ids);
-        let (state, now) = (self.state.clone(), self.now);
-        let (mut planned, mut sent) = (Ok(None), Ok(()));
+        let mut agenda = std::mem::take(&mut self.agenda);
+        let mut ids = self.ids;
+        let state = self.state.clone();
+        let now = self.now;
+        let mut planned = Ok(None);
+        let mut sent = Ok(());
         join(&mut || planned = plan_entry(&mut agenda, &state, now, &mut ids), &mut || sent = self.dispatch());
         (self.agenda, self.ids) = (agenda, ids);
         if let Some(entry) = sent.and(planned)? {

@@ -114,7 +114,8 @@ fn service(
         depends_on.insert(other.key().to_owned(), dependency(&other, random));
     }
     let attachment = AttachmentSpec { network: network(stack), ..AttachmentSpec::default() };
-    let (mut mode, mut container) = (ServiceMode::Replicated { replicas: replicas(random) }, container(secret, random));
+    let mut mode = ServiceMode::Replicated { replicas: replicas(random) };
+    let mut container = container(secret, random);
     // Only the "jobs" stacks use swarm features such as rolling updates, global services and jobs.
     let update = stack.starts_with("jobs").then(|| update(random));
     if update.is_some() {
@@ -168,7 +169,8 @@ fn service(
 /// replica limit.
 fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) {
     let is = |attribute, value: &str| Constraint { attribute, equal: true, value: value.into() };
-    let (disk, zone) = (Attribute::EngineLabel("disk".into()), Attribute::NodeLabel("zone".into()));
+    let disk = Attribute::EngineLabel("disk".into());
+    let zone = Attribute::NodeLabel("zone".into());
     service.placement = Placement {
         constraints: random.chance(20).then(|| is(disk, "ssd")).into_iter().collect(),
         preferences: random.chance(10).then(|| zone.clone()).into_iter().collect(),
@@ -202,7 +204,8 @@ fn add_requirements(service: &mut ServiceSpec, index: u64, random: &mut Random) 
 fn update(random: &mut Random) -> UpdateConfig {
     let order = random.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]).unwrap_or_default();
     let parallelism = u32::try_from(random.below(3)).unwrap_or_default();
-    let (delay, monitor) = (Duration::from_secs(random.below(3)), Duration::from_secs(random.below(5)));
+    let delay = Duration::from_secs(random.below(3));
+    let monitor = Duration::from_secs(random.below(5));
     UpdateConfig {
         parallelism,
         delay,
@@ -250,7 +253,8 @@ fn container(secret: &SecretSpec, random: &mut Random) -> ContainerSpec {
     let file = FileTarget { path: "/run/secrets/key".into(), uid: "0".into(), gid: "0".into(), mode: 0o400 };
     let hook = Hook { command: vec!["hook".into()], ..Hook::default() };
     let mut hooks = || vec![hook.clone(); usize::try_from(random.below(8).saturating_sub(5)).unwrap_or_default()];
-    let (post_start, pre_stop) = (hooks(), hooks());
+    let post_start = hooks();
+    let pre_stop = hooks();
     let secrets =
         random.chance(30).then(|| SecretFile { secret: secret.name.clone(), id: None, template: false, file });
     ContainerSpec {

@@ -27,9 +27,11 @@ pub enum Bug {
 /// # Errors
 /// Fails if the healthy node is marked down, or if the dead one is not within two timeouts of running time.
 pub fn run(seed: u64, bug: Option<Bug>) -> Result<(), String> {
-    let (mut random, mut liveness) = (Random::new(seed), Liveness::default());
+    let mut random = Random::new(seed);
+    let mut liveness = Liveness::default();
     let [mut now, mut running, mut heartbeat_at] = [Duration::ZERO; 3];
-    let (mut stall_at, mut stall) = (random.millis(10, 4000), random.millis(0, 20_000));
+    let mut stall_at = random.millis(10, 4000);
+    let mut stall = random.millis(0, 20_000);
     step(&mut liveness, Event::Known(DEAD), now);
     let mut check_at = liveness.next_check(now);
     while running <= 2 * liveness.timeout() {

@@ -25,7 +25,8 @@ fn prompt_starts_cluster_injects_faults_and_cleans_up() {
     let mut up = up.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     up.stdin.take().unwrap().write_all(INPUT.as_bytes()).unwrap();
     let output = up.wait_with_output().unwrap();
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{stdout}{stderr}");
     let sockets: Vec<&str> = stdout.lines().filter_map(|line| line.split("ORCA_HOST=unix://").nth(1)).collect();
     assert_eq!(sockets.len(), 5, "{stdout}");

@@ -64,7 +64,8 @@ fn large_clusters_converge() {
 fn same_seed_produces_identical_run() {
     let run = |seed| simulate(RunConfig { seed, ..RunConfig::default() }).ok();
     for seed in 1000..1005 {
-        let (one, other) = (run(seed), run(seed));
+        let one = run(seed);
+        let other = run(seed);
         assert_eq!(one, other);
         assert!(one.is_some_and(|summary| summary.entries > 20), "seed {seed} produced too few log entries");
     }

@@ -26,7 +26,8 @@ pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, time_spec::TimeSpe
 /// # Errors
 /// Returns [`Error::Flag`] if a time is invalid.
 pub fn resolve_until(filters: &[String]) -> Result<Vec<String>, Error> {
-    let (now, zone) = (now(), TimeZone::system());
+    let now = now();
+    let zone = TimeZone::system();
     let resolve = |filter: &String| {
         model::filter::resolve_until(filter, now, &zone).map_err(|error| Error::Flag {
             flag: "--filter",

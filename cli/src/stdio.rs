@@ -181,7 +181,8 @@ impl Sink {
         mut rest: Streaming<StreamOutput>,
     ) -> Result<AttachEnd> {
         let error = |source| Error::Terminal { action: "write the container's output", source };
-        let (stdout, stderr) = (self.stdout.as_ref(), self.stderr.as_ref());
+        let stdout = self.stdout.as_ref();
+        let stderr = self.stderr.as_ref();
         let write = |file: Option<&File>, bytes: &[u8]| file.map_or(Ok(()), |file| blocking_io::write_all(file, bytes));
         if let Some(first) = first {
             first.copy_to(stdout, stderr).await.map_err(error)?;
@@ -308,7 +309,8 @@ fn forward_signals<T: From<Input> + Send + 'static>(
     let mut tasks = JoinSet::new();
     for number in forwarded_signals(tty) {
         let Ok(mut signals) = signal(SignalKind::from_raw(number)) else { continue };
-        let (inputs, request) = (inputs.clone(), request.clone());
+        let inputs = inputs.clone();
+        let request = request.clone();
         tasks.spawn(async move {
             while signals.recv().await.is_some() {
                 if [libc::SIGINT, libc::SIGTERM].contains(&number) {

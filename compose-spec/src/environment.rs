@@ -80,7 +80,8 @@ fn env_file(
     };
     match file.get("format").and_then(Node::as_str) {
         None | Some("") if options.is_stack => {
-            let (literal, mut interpreted) = (literal_variables(&bytes, lookup), Variables::new());
+            let literal = literal_variables(&bytes, lookup);
+            let mut interpreted = Variables::new();
             if dotenv::parse(&bytes, path, lookup, &mut interpreted, &mut Vec::new()).is_err() || interpreted != literal
             {
                 let message = format!(

@@ -159,7 +159,10 @@ impl Error {
     }
 
     pub(crate) fn wrong_type(node: &crate::node::Node, path: impl fmt::Display, expected: impl Into<String>) -> Self {
-        let (at, path, expected, found) = (node.span.into(), path.to_string(), expected.into(), node.kind());
+        let at = node.span.into();
+        let path = path.to_string();
+        let expected = expected.into();
+        let found = node.kind();
         let hint = suggest::type_hint(&expected, node);
         Error::Type { at, path, expected, found, hint }
     }

@@ -87,7 +87,8 @@ pub fn load_environment(options: &LoadOptions, files: &dyn Files) -> Result<BTre
 /// Returns all errors from the first stage that fails, each with its file, line, column and key path.
 pub fn load(options: &LoadOptions, files: &dyn Files) -> Result<LoadResult, Errors> {
     let plan = discover::plan(options, files)?;
-    let (env, main_files) = (plan.env.clone(), plan.files.clone());
+    let env = plan.env.clone();
+    let main_files = plan.files.clone();
     let recorded = RecordingFiles { files, read: Default::default() };
     let mut loader = Loader::new(&recorded, options.stdin.as_deref());
     loader.is_stack = options.is_stack;

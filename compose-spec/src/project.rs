@@ -81,8 +81,12 @@ impl Project {
             Some(Value::Map(map)) => map,
             _ => Map::new(),
         };
-        let (services, networks, volumes) = (section("services"), section("networks"), section("volumes"));
-        let (secrets, configs, models) = (section("secrets"), section("configs"), section("models"));
+        let services = section("services");
+        let networks = section("networks");
+        let volumes = section("volumes");
+        let secrets = section("secrets");
+        let configs = section("configs");
+        let models = section("models");
         top.retain(|key, _| key.starts_with("x-"));
         Self {
             name,

@@ -333,10 +333,13 @@ const END: &str = "<!-- end of keys -->\n";
 #[test]
 fn every_key_is_handled_as_documented() {
     let known = schema_keys();
-    let (mut statuses, mut notes, mut ignored) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let mut statuses = BTreeMap::new();
+    let mut notes = BTreeMap::new();
+    let mut ignored = Vec::new();
     for line in include_str!("attributes.tsv").lines() {
         let mut columns = line.split('\t');
-        let (target, sample) = (columns.next().unwrap(), columns.next().unwrap());
+        let target = columns.next().unwrap();
+        let sample = columns.next().unwrap();
         let sample = serde_json::from_str(sample).unwrap_or_else(|error| panic!("{line}: {error}"));
         classify_keys(target, &sample, &known, &mut statuses, &mut ignored);
         if let Some(note) = columns.next() {

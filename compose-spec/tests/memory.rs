@@ -75,7 +75,8 @@ fn peak(services: usize) -> usize {
 fn memory_use_is_linear_in_input_size() {
     // Warm up, so that one-time allocations are not measured.
     peak(10);
-    let (small, large) = (peak(200), peak(2000));
+    let small = peak(200);
+    let large = peak(2000);
     println!("peak bytes: 200 services {small}, 2000 services {large}");
     let ratio = large as f64 / small as f64;
     assert!(

@@ -31,7 +31,8 @@ type Sample = (String, Value);
 
 /// Returns the samples of service attributes and the samples of top-level resources.
 fn samples() -> (Vec<Sample>, Vec<Sample>) {
-    let (mut services, mut others) = (Vec::new(), Vec::new());
+    let mut services = Vec::new();
+    let mut others = Vec::new();
     for line in include_str!("attributes.tsv").lines() {
         let mut columns = line.split('\t');
         let path: Vec<&str> = columns.next().unwrap().split('.').collect();

@@ -40,7 +40,8 @@ fn loaded(name: &str, files: &MemoryFiles) -> Project {
 #[test]
 fn realistic_files_load_and_match_golden_output() {
     let samples_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
-    let (mut seen, mut wrong) = (0, Vec::new());
+    let mut seen = 0;
+    let mut wrong = Vec::new();
     for entry in std::fs::read_dir(&samples_dir).unwrap().flatten() {
         let path = entry.path();
         if path.extension().is_none_or(|extension| extension != "yaml") {

@@ -124,7 +124,8 @@ fn resolves_env_files_across_includes() {
     ]);
     let project = read(&files).unwrap().project;
     assert_eq!(project.name, "shop");
-    let (a, b) = (project.service("a").unwrap(), project.service("b").unwrap());
+    let a = project.service("a").unwrap();
+    let b = project.service("b").unwrap();
     assert_eq!((a.image(), b.image()), (Some("outer"), Some("inner-outer")));
     assert_eq!(a.node.get_path(&["environment", "FROM_FILE"]).unwrap().as_str(), Some("outer!"));
     assert_eq!(a.node.get_path(&["environment", "IMAGE"]).unwrap().as_str(), Some("outer"));
@@ -182,7 +183,8 @@ fn a_thousand_services_load_in_linear_time() {
         };
         (0..3).map(|_| run()).min().unwrap()
     };
-    let (small, large) = (time(250), time(1000));
+    let small = time(250);
+    let large = time(1000);
     println!("250 services: {small:?}, 1000 services: {large:?}");
     // Four times the input; a quadratic stage would take sixteen times as long.
     assert!(large < small * 9 + Duration::from_millis(50), "{small:?} {large:?}");

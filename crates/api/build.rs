@@ -19,7 +19,8 @@ fn write_log_fields(files: &FileDescriptorSet) -> Result<(), Box<dyn std::error:
         rest.extend(message.nested_type.iter().map(|nested| (format!("{name}.{}", nested.name()), nested)));
         messages.insert(name, message);
     }
-    let (mut text, mut seen) = (String::new(), BTreeSet::new());
+    let mut text = String::new();
+    let mut seen = BTreeSet::new();
     let mut rest = vec![".orca.log.v1.State", ".orca.log.v1.Entry"];
     while let Some(name) = rest.pop() {
         let Some(message) = messages.get(name).filter(|_| seen.insert(name)) else { continue };

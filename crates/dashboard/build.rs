@@ -12,7 +12,8 @@ use flate2::write::GzEncoder;
 const BUNDLE: &str = "web/dist";
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let (bundle, out) = (Path::new(BUNDLE), PathBuf::from(std::env::var("OUT_DIR")?));
+    let bundle = Path::new(BUNDLE);
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
     // Cargo runs this script again if a watched path is missing, or is newer than the start of the last run.
     if fs::create_dir(bundle).is_ok() {
         File::open(bundle)?.set_modified(UNIX_EPOCH)?;

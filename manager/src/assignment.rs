@@ -311,7 +311,9 @@ fn endpoint(state: &State, service: &Service, view: View) -> ServiceEndpoint {
     }
     let networks = service.attachments().filter_map(|attachment| {
         let found = state.network_of(attachment)?;
-        let (network, internal, bypasses_host) = (found.id, found.spec.internal, found.spec.bypasses_host());
+        let network = found.id;
+        let internal = found.spec.internal;
+        let bypasses_host = found.spec.bypasses_host();
         let vips = service.endpoint.vips.iter().filter(|vip| vip.network == network).map(|vip| vip.address);
         let vips = if service.spec.endpoint_mode == EndpointMode::Vip { vips.collect() } else { Vec::new() };
         let hostname = service.spec.container.hostname.iter();

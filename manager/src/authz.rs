@@ -284,8 +284,9 @@ mod tests {
 
     #[test]
     fn promoted_worker_may_use_raft_unless_removed() {
-        let (append, manager, mut state) =
-            ("/orca.swarm.v1.Raft/Append", peer(NodeRole::Manager), state(NodeRole::Worker));
+        let append = "/orca.swarm.v1.Raft/Append";
+        let manager = peer(NodeRole::Manager);
+        let mut state = state(NodeRole::Worker);
         assert!(may_be_new_manager(&state, &manager, append) && !is_from_known_leader(&state, &manager, append));
         assert!(!may_be_new_manager(&state, &manager, JOIN_RAFT));
         assert!(!may_be_new_manager(&state, &peer(NodeRole::Worker), append));

@@ -285,7 +285,8 @@ mod tests {
         }
         let backup = open(std::fs::File::open(&golden).unwrap(), &UnlockKey::new([1; 32])).unwrap();
         assert_eq!(backup.state, state);
-        let (metadata, client_identity) = (backup.metadata, backup.external_ca_identity.unwrap());
+        let metadata = backup.metadata;
+        let client_identity = backup.external_ca_identity.unwrap();
         assert_eq!(
             (metadata.cluster, metadata.version, metadata.created_at),
             (ClusterId::from_random(9), 5, Timestamp(7))
@@ -307,7 +308,8 @@ mod tests {
 
     #[test]
     fn bit_flips_and_truncation_are_detected() {
-        let (bytes, key) = (backup_bytes(&state(), 1), UnlockKey::new([1; 32]));
+        let bytes = backup_bytes(&state(), 1);
+        let key = UnlockKey::new([1; 32]);
         for length in 0..bytes.len() {
             assert!(open(&bytes[..length], &key).is_err(), "length {length}");
         }

@@ -149,7 +149,8 @@ impl DirtySet {
             // Removing a task frees nothing if its service references the same objects. The spec version proves that
             // only for rolling updates, because `up --no-recreate` changes a spec and keeps its version.
             let is_declared = |service: &Service| {
-                let (declared, own) = (&service.spec.container, &task.spec.container);
+                let declared = &service.spec.container;
+                let own = &task.spec.container;
                 service.spec_version == task.spec_version
                     && (service.spec.is_swarm()
                         || (&declared.secrets, &declared.configs, &service.spec.network)

@@ -295,7 +295,8 @@ fn compare<T: PartialEq>(
 /// Simulates the agents: advances each task of `services` by one step and returns the resulting status reports.
 fn simulate_agents(state: &State, services: &[&Service], steps: &mut Vec<Step>) -> Vec<Command> {
     let mut reports: BTreeMap<NodeId, Vec<(TaskId, TaskStatus)>> = BTreeMap::new();
-    let (mut health, mut end) = (BTreeSet::new(), BTreeSet::new());
+    let mut health = BTreeSet::new();
+    let mut end = BTreeSet::new();
     for (key, dependency) in services.iter().flat_map(|service| &service.spec.depends_on) {
         match dependency.condition {
             DependencyCondition::ServiceStarted => {}

@@ -226,7 +226,8 @@ mod tests {
 
     #[test]
     fn node_is_down_after_heartbeat_timeout() {
-        let (mut liveness, node) = (Liveness::default(), NodeId::from_random(1));
+        let mut liveness = Liveness::default();
+        let node = NodeId::from_random(1);
         step(&mut liveness, Event::Known(node), Duration::ZERO);
         step(&mut liveness, Event::Heartbeat(node), Duration::from_secs(10));
         step(&mut liveness, Event::Known(node), Duration::from_secs(20));
@@ -244,7 +245,8 @@ mod tests {
 
     #[test]
     fn repeated_timeout_changes_do_not_postpone_a_deadline() {
-        let (mut liveness, seconds) = (Liveness::default(), Duration::from_secs);
+        let mut liveness = Liveness::default();
+        let seconds = Duration::from_secs;
         step(&mut liveness, Event::Heartbeat(NodeId::from_random(1)), seconds(0));
         for now in 1..15 {
             liveness.set_timeout(seconds(15), seconds(now));
@@ -257,7 +259,8 @@ mod tests {
 
     #[test]
     fn timeout_follows_cluster_size_and_leases_outlast_a_removal() {
-        let (mut state, id) = (State::default(), NodeId::from_random);
+        let mut state = State::default();
+        let id = NodeId::from_random;
         state.cluster = Some(Cluster::new(ClusterId::from_random(1), Meta::default(), Vec::new()).into());
         let timeout = |state: &State| Timing::of(state).heartbeat_timeout.as_secs();
         for node in (1..=251).map(id) {
@@ -276,7 +279,9 @@ mod tests {
 
     #[test]
     fn shorter_timeout_counts_from_the_change() {
-        let (mut liveness, node, seconds) = (Liveness::default(), NodeId::from_random(1), Duration::from_secs);
+        let mut liveness = Liveness::default();
+        let node = NodeId::from_random(1);
+        let seconds = Duration::from_secs;
         liveness.set_timeout(seconds(60), seconds(0));
         step(&mut liveness, Event::Heartbeat(node), seconds(1));
         liveness.set_timeout(seconds(5), seconds(20));
@@ -287,7 +292,8 @@ mod tests {
 
     #[test]
     fn shortening_timeout_does_not_shorten_existing_leases() {
-        let (mut liveness, seconds) = (Liveness::default(), Duration::from_secs);
+        let mut liveness = Liveness::default();
+        let seconds = Duration::from_secs;
         liveness.set_timeout(seconds(60), seconds(1));
         assert_eq!(liveness.max_lease(seconds(6)), seconds(60));
         liveness.set_timeout(seconds(20), seconds(10));

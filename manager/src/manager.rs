@@ -233,13 +233,16 @@ impl Manager {
         spec: ClusterSpec,
         public_key: &[u8],
     ) -> Result<(RootCa, ca::IssuedCertificate), Error> {
-        let (cluster, now) = (self.store.cluster(), now());
+        let cluster = self.store.cluster();
+        let now = now();
         let is_initialized = self.store.snapshot().cluster.as_ref().is_some_and(|cluster| cluster.identity.is_some());
         if is_initialized {
             return Err(ApplyError::AlreadyExists { kind: "cluster", name: cluster.to_string() }.into());
         }
         let identity = ca::new_identity(cluster, now)?;
-        let (node, role, validity) = (self.store.node(), NodeRole::Manager, spec.certificate_expiry);
+        let node = self.store.node();
+        let role = NodeRole::Manager;
+        let validity = spec.certificate_expiry;
         let issued = ca::issue(&identity, ca::Request { node, role, cluster, public_key, validity }, now)?;
         Ok((identity, issued))
     }

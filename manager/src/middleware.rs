@@ -219,7 +219,8 @@ impl AuthProxyLayer {
     fn authorize_each_frame(&self, body: Body, origin: &Origin, path: String) -> Body {
         let Origin::Network(Some(certificate)) = origin else { return body };
         let Some(peer) = peer(certificate) else { return body };
-        let (store, leader_contact) = (Arc::downgrade(&self.shared.store), self.shared.leader_contact.clone());
+        let store = Arc::downgrade(&self.shared.store);
+        let leader_contact = self.shared.leader_contact.clone();
         let check = move |frame| {
             let store = store.upgrade().ok_or_else(|| Status::unavailable("this manager has stopped"))?;
             let allowed = leader_contact.identify(&store, &peer, &path).and_then(|caller| authz::check(&path, caller));
@@ -238,7 +239,8 @@ impl AuthProxyLayer {
     ) -> Response<Body> {
         let Origin::Network(Some(certificate)) = origin else { return reply };
         let Some(peer) = peer(certificate) else { return reply };
-        let (store, path) = (self.shared.store.clone(), path.to_owned());
+        let store = self.shared.store.clone();
+        let path = path.to_owned();
         let removed = async move {
             let mut changes = store.watch();
             loop {
@@ -275,7 +277,8 @@ impl AuthProxyLayer {
         };
         let body = body.map_err(failed)?.to_bytes();
         parts.extensions.insert(RequestBytes(body.len()));
-        let (deadline, mut is_retry) = (Instant::now() + LEADER_TIMEOUT, false);
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let mut is_retry = false;
         loop {
             let request = Request::from_parts(parts.clone(), Body::new(Full::new(body.clone())));
             let store = &self.shared.store;
@@ -476,8 +479,8 @@ fn add_forwarding_headers(mut request: Request<Body>, origin: &Origin) -> Result
 /// Moves the actor and request ID headers into request extensions. Discards the headers unless the sender is a manager.
 fn accept_forwarding_headers(request: &mut Request<Body>, is_manager: bool) {
     scope::accept_header(request, is_manager);
-    let (actor, request_id) =
-        (request.headers_mut().remove(ACTOR_HEADER), request.headers_mut().remove(REQUEST_ID_HEADER));
+    let actor = request.headers_mut().remove(ACTOR_HEADER);
+    let request_id = request.headers_mut().remove(REQUEST_ID_HEADER);
     if let Some(actor) = actor.filter(|_| is_manager) {
         request
             .extensions_mut()

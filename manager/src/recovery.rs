@@ -62,7 +62,9 @@ pub async fn issue_certificate(
     let not_swarm = || Error::Rejected(crate::state::ApplyError::NotInSwarm);
     let cluster = state.cluster.as_ref().ok_or_else(not_swarm)?;
     let identity = cluster.identity.as_ref().ok_or_else(not_swarm)?;
-    let (node, public_key, validity) = (seed.node, &seed.public_key, cluster.spec.certificate_expiry);
+    let node = seed.node;
+    let public_key = &seed.public_key;
+    let validity = cluster.spec.certificate_expiry;
     let request = ca::Request { node, role: NodeRole::Manager, cluster: cluster.id, public_key, validity };
     let issued = ca::external::issue(signers, identity, request, &seed.certificate_request, now()).await?;
     Ok((cluster.id, identity.trust_bundle(), ca::issuer_digest(identity)?, issued))
@@ -74,7 +76,8 @@ pub async fn issue_certificate(
 /// Fails if a file cannot be written. Returns [`Error::Rejected`] for a backup of a node that was never part of a
 /// swarm.
 pub async fn stage_restore(data_dir: &Path, backup: &Backup, seed: &SeedManager) -> Result<(), Error> {
-    let (partial, next) = (data_dir.join(PARTIAL), data_dir.join(NEXT));
+    let partial = data_dir.join(PARTIAL);
+    let next = data_dir.join(NEXT);
     remove(&partial)?;
     remove(&next)?;
     let state = |raft: u64| Ok(codec::encode_state(&restore(&backup.state, seed.command(raft)?, now())?));
@@ -111,7 +114,8 @@ pub async fn await_differences(store: &Store) -> Vec<String> {
 
 /// Deletes the Raft directory. It is renamed first, because a partly deleted one would count as damaged.
 pub(crate) fn remove_raft_dir(data_dir: &Path) -> Result<(), Error> {
-    let (raft, partial) = (data_dir.join(RAFT_DIR), data_dir.join(PARTIAL));
+    let raft = data_dir.join(RAFT_DIR);
+    let partial = data_dir.join(PARTIAL);
     remove(&partial)?;
     // A mount point cannot be renamed.
     remove(if sys::fs::rename(&raft, &partial).is_ok() { &partial } else { &raft })

@@ -45,9 +45,11 @@ impl State {
 impl TestCluster {
     /// Creates a cluster with `nodes` nodes, numbered from `node(1)`.
     pub fn new(nodes: u128) -> Self {
-        let (state, work_queue) = (State::default(), WorkQueue::default());
+        let state = State::default();
+        let work_queue = WorkQueue::default();
         let mut world = Self { state, now: Timestamp(1_000), ids: IdSource::new(7), work_queue, clock_offset: 0 };
-        let (cluster, bridge) = (ClusterId::from_random(1), NetworkId::from_random(2));
+        let cluster = ClusterId::from_random(1);
+        let bridge = NetworkId::from_random(2);
         world.apply([Command::Bootstrap { cluster, bridge }, Command::SetLevel { level: api::feature_level::LEVEL }]);
         for id in 1..=nodes {
             world.apply([Command::RegisterNode { node: node(id), description: description() }]);
@@ -68,8 +70,10 @@ impl TestCluster {
 
     /// Admits a worker.
     pub fn admit(&mut self, number: u128, address: &str) {
-        let (key, address) = (number.to_be_bytes().to_vec(), address.to_owned());
-        let (role, availability) = (model::NodeRole::Worker, model::Availability::Active);
+        let key = number.to_be_bytes().to_vec();
+        let address = address.to_owned();
+        let role = model::NodeRole::Worker;
+        let availability = model::Availability::Active;
         self.apply([Command::AdmitNode { node: node(number), key, role, address, availability }]);
     }
 

@@ -52,7 +52,8 @@ impl TestManager {
         // Remove the socket left by a previous manager.
         let _ = std::fs::remove_file(&socket);
         let listener = UnixListener::bind(&socket).unwrap();
-        let (control, dispatcher) = (manager.control_service(), manager.dispatcher_service());
+        let control = manager.control_service();
+        let dispatcher = manager.dispatcher_service();
         let (stop, stopped) = oneshot::channel::<()>();
         let server = tokio::spawn(async move {
             let router = Server::builder().add_service(control).add_service(dispatcher);
@@ -102,7 +103,8 @@ struct FakeAgent {
 fn hello(protocol: u32) -> AgentMessage {
     let description =
         NodeDescription { hostname: "host".into(), nano_cpus: 2_000_000_000, memory: 1 << 30, ..Default::default() };
-    let (node, description) = (node().to_string(), Some(description.into()));
+    let node = node().to_string();
+    let description = Some(description.into());
     let hello = Hello { protocol, node, description, ..Hello::default() };
     AgentMessage { message: Some(FromAgent::Hello(hello)) }
 }

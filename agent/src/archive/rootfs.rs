@@ -47,7 +47,8 @@ impl Rootfs {
         let fault = |action: &'static str| move |errno: nix::Error| failed(action, path, errno.into());
         setns(&users, CloneFlags::CLONE_NEWUSER).map_err(fault("enter"))?;
         nix::unistd::setgroups(&[]).map_err(fault("clear the supplementary groups in"))?;
-        let (uid, gid) = (nix::unistd::Uid::from_raw(0), nix::unistd::Gid::from_raw(0));
+        let uid = nix::unistd::Uid::from_raw(0);
+        let gid = nix::unistd::Gid::from_raw(0);
         nix::unistd::setresgid(gid, gid, gid).map_err(fault("become root in"))?;
         nix::unistd::setresuid(uid, uid, uid).map_err(fault("become root in"))?;
         (self.ids, self.root_ids) = (IdMap::default(), (0, 0));
@@ -106,7 +107,8 @@ pub fn open(source: &RootfsSource) -> Result<Rootfs, HelperError> {
 }
 
 fn rootfs_of_process(root: Option<Root>, process: &Process) -> Result<Rootfs, HelperError> {
-    let (uids, gids) = (process.text("uid_map")?, process.text("gid_map")?);
+    let uids = process.text("uid_map")?;
+    let gids = process.text("gid_map")?;
     let bad = |error| failed("read the id map of", &process.path, error);
     let ids = IdMap::parse(&uids, &gids).map_err(bad)?;
     let root_ids = ids.root().ok_or_else(|| bad(io::ErrorKind::InvalidData.into()))?;
@@ -290,7 +292,9 @@ fn create_first_missing(root: &OwnedFd, target: &str, is_dir: bool) -> Result<St
     let names: Vec<&str> = target.split('/').filter(|name| !name.is_empty() && *name != ".").collect();
     let index = (0..names.len()).find(|index| open_in_root(root, &names[..=*index].join("/")).is_err());
     let Some(index) = index else { return Ok(target.to_owned()) };
-    let (parent, name, rest) = (names[..index].join("/"), names[index], names[index + 1..].join("/"));
+    let parent = names[..index].join("/");
+    let name = names[index];
+    let rest = names[index + 1..].join("/");
     let above = open_in_root(root, &parent)?;
     if let Ok(link) = rustix::fs::readlinkat(&above, name, Vec::new()) {
         let link = link.into_string().map_err(|_| Errno::ILSEQ)?;

@@ -30,7 +30,8 @@ pub struct EffectiveSpec {
 impl EffectiveSpec {
     /// Removes the settings of `spec` that `host` cannot apply.
     pub fn new(spec: &ContainerSpec, host: &HostInfo) -> Self {
-        let (mut spec, mut log) = (spec.clone(), DiscardLog::default());
+        let mut spec = spec.clone();
+        let mut log = DiscardLog::default();
         spec.runtime.take_if(|name| host.is_built_in_runtime(name));
         log.memory(&mut spec, host);
         log.other_limits(&mut spec, host);

@@ -83,7 +83,9 @@ fn remote(
     attrs: &BTreeMap<String, String>,
     tag: String,
 ) -> Result<Option<RemoteLog>> {
-    let (record, hostname, no_tls) = (input.record, input.hostname.to_owned(), SyslogTlsOptions::default());
+    let record = input.record;
+    let hostname = input.hostname.to_owned();
+    let no_tls = SyslogTlsOptions::default();
     Ok(Some(match (record.spec.log.driver, &options.gelf.server) {
         (model::LogDriver::Journald, _) => {
             RemoteLog::Journald { socket: input.journal.into(), fields: journal_fields(input, attrs, &tag) }

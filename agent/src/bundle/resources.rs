@@ -105,7 +105,8 @@ fn quota(limits: &Limits, host: &HostInfo) -> Result<Option<(Option<i64>, u64)>>
         }
         let online = u64::try_from(host.cpus.len()).unwrap_or(u64::MAX);
         if online > 0 && nano_cpus > online.saturating_mul(1_000_000_000) {
-            let (value, reason) = (format_cpus(nano_cpus), format!("the node has {online} CPU(s)"));
+            let value = format_cpus(nano_cpus);
+            let reason = format!("the node has {online} CPU(s)");
             return Err(Error::Spec { key: Setting::Cpus, value, reason });
         }
         if period.is_some() || quota.is_some_and(|quota| quota > 0) {
@@ -153,7 +154,8 @@ pub fn parse_cpuset(text: &str) -> Option<BTreeSet<u32>> {
     let mut set = BTreeSet::new();
     for part in text.trim().split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+        let first: u32 = first.trim().parse().ok()?;
+        let last: u32 = last.trim().parse().ok()?;
         if first > last || last > MAX_ID {
             return None;
         }
@@ -228,7 +230,8 @@ pub fn rlimits(spec: &ContainerSpec) -> Result<Vec<PosixRlimit>> {
             value => u64::try_from(value)
                 .map_err(|_| invalid_spec(Setting::Ulimit, name, "a limit must be non-negative, or -1 for unlimited")),
         };
-        let (soft, hard) = (bound(limit.soft)?, bound(limit.hard)?);
+        let soft = bound(limit.soft)?;
+        let hard = bound(limit.hard)?;
         if soft > hard {
             return Err(invalid_spec(Setting::Ulimit, name, "the soft limit exceeds the hard limit"));
         }

@@ -28,7 +28,8 @@ pub fn labels(options: &[String], container: ContainerId) -> Option<Labels> {
     let lookup = |key: &str| options.iter().rev().find_map(|option| option.strip_prefix(key)?.strip_prefix(':'));
     let level = lookup("level").map_or_else(|| level(container), str::to_owned);
     let part = |key, default| lookup(key).unwrap_or(default);
-    let ([user, role, kind], [owner, object, files]) = (PROCESS, FILES);
+    let [user, role, kind] = PROCESS;
+    let [owner, object, files] = FILES;
     Some(Labels {
         process: format!("{}:{}:{}:{level}", part("user", user), part("role", role), part("type", kind)),
         mount: format!("{}:{object}:{}:{level}", part("user", owner), part("filetype", files)),
@@ -55,7 +56,8 @@ pub fn level(container: ContainerId) -> String {
     const CATEGORIES: u16 = 1024;
     let digits = container.to_string();
     let number = |range: std::ops::Range<usize>| u16::from_str_radix(digits.get(range).unwrap_or("0"), 16).unwrap_or(0);
-    let (one, two) = (number(0..4) % CATEGORIES, number(4..8) % CATEGORIES);
+    let one = number(0..4) % CATEGORIES;
+    let two = number(4..8) % CATEGORIES;
     let two = if one == two { (two + 1) % CATEGORIES } else { two };
     format!("{SHARED}:c{},c{}", one.min(two), one.max(two))
 }

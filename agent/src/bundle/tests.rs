@@ -315,7 +315,8 @@ fn settings_that_the_host_cannot_apply_are_discarded() {
     discarded(&bare, "no cpuset cgroup", |spec| spec.resources.limits.cpuset = Some("0".into()));
     discarded(&bare, "no pids cgroup", |spec| spec.resources.limits.pids = Some(1));
     discarded(&bare, "no memory cgroup", |spec| spec.resources.limits.memory = Some(64 << 20));
-    let (v1, v2) = (host(false), host(true));
+    let v1 = host(false);
+    let v2 = host(true);
     discarded(&v2, "cgroup v2", |spec| spec.resources.limits.oom_kill_disable = true);
     discarded(&v2, "cgroup v2", |spec| spec.resources.limits.memory_swappiness = Some(1));
     discarded(&HostInfo { swap_accounting: false, ..host(true) }, "swap accounting", |spec| {

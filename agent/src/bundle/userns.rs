@@ -64,7 +64,8 @@ pub fn remap(wanted: &str, from: IdFiles<'_>) -> Result<IdMap> {
 fn name_and_id(wanted: &str, text: &str) -> Option<Vec<String>> {
     text.lines().find_map(|line| {
         let mut fields = line.split(':');
-        let (name, id) = (fields.next()?, fields.nth(1)?);
+        let name = fields.next()?;
+        let id = fields.nth(1)?;
         (name == wanted || id == wanted).then(|| vec![name.to_owned(), id.to_owned()])
     })
 }
@@ -80,7 +81,8 @@ fn parse_subordinate_ranges(text: &str) -> impl Iterator<Item = SubordinateRange
     text.lines().filter_map(|line| {
         let mut fields = line.split(':');
         let owner = fields.next()?;
-        let (first, count) = (fields.next()?.trim().parse().ok()?, fields.next()?.trim().parse().ok()?);
+        let first = fields.next()?.trim().parse().ok()?;
+        let count = fields.next()?.trim().parse().ok()?;
         Some(SubordinateRange { owner, first, count })
     })
 }
@@ -224,7 +226,8 @@ pub fn stage_host_paths(config: &mut Spec, stage: &Path, ids: impl Fn(&Path) -> 
             let target = stage.join("binds").join(binds.len().to_string());
             mount.set_source(Some(target.clone()));
             let ids = ids(&source);
-            let (idmapped, volume) = (ids != Ownership::Host, ids == Ownership::Volume);
+            let idmapped = ids != Ownership::Host;
+            let volume = ids == Ownership::Volume;
             binds.push(StagedBind { source, target, idmapped, volume, namespace: false });
         }
     }

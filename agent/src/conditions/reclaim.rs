@@ -25,7 +25,8 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Deletes build cache and unused images whenever the node is under disk pressure. Runs until it is cancelled.
 pub async fn reclaim_under_pressure(node: Arc<Node>, data_dir: PathBuf) {
-    let (mut conditions, mut pause) = (node.conditions.subscribe(), FIRST_PAUSE);
+    let mut conditions = node.conditions.subscribe();
+    let mut pause = FIRST_PAUSE;
     while conditions.wait_for(|now| now.disk_pressure).await.is_ok() {
         if let Err(error) = reclaim(&node, &data_dir).await {
             tracing::warn!(%error, "failed to free disk space; see `orca system df`");

@@ -323,7 +323,8 @@ fn check_image_volume(image: &str, target: &str) -> Result<()> {
 ///
 /// The caller must hold the container state lock until the container is registered as a user of the volumes.
 fn ensure_volumes(volumes: &Volumes, wanted: Vec<(String, VolumeRecord)>) -> Result<(Vec<VolumeUse>, Vec<String>)> {
-    let (mut uses, mut created) = (Vec::new(), Vec::new());
+    let mut uses = Vec::new();
+    let mut created = Vec::new();
     for (target, volume) in wanted {
         uses.push(VolumeUse { target, name: volume.name.clone(), anonymous: volume.anonymous });
         let name = volume.name.clone();
@@ -479,8 +480,8 @@ fn check_ports(network: &NetworkMode, ports: &mut Vec<PortSpec>) -> Result<Vec<S
     if ports.iter().any(|port| port.protocol == Protocol::Sctp)
         && net::netd::can_bind(Protocol::Sctp, any).is_err_and(|error| error.kind() == ErrorKind::Unsupported)
     {
-        let (value, reason) =
-            ("sctp".to_owned(), "this host's kernel has no SCTP support: load the sctp module".into());
+        let value = "sctp".to_owned();
+        let reason = "this host's kernel has no SCTP support: load the sctp module".into();
         return Err(Error::Spec { key: Setting::PublishedPortProtocol, value, reason });
     }
     match network {

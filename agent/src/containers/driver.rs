@@ -191,7 +191,8 @@ impl ContainerManagerInner {
         }
         let record = {
             let mut state = self.state.lock();
-            let (held, pending_removal) = (state.entries.held_addresses(id), volumes_pending_removal(&state));
+            let held = state.entries.held_addresses(id);
+            let pending_removal = volumes_pending_removal(&state);
             let Some(entry) = state.entries.get_mut(&id) else { return Ok(()) };
             entry.record.spec.mounts = mounts;
             let (policy, created) =

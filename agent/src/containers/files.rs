@@ -45,7 +45,8 @@ pub struct MountGuard {
 
 impl Drop for MountGuard {
     fn drop(&mut self) {
-        let (executor, holder) = (self.executor.clone(), std::mem::take(&mut self.holder));
+        let executor = self.executor.clone();
+        let holder = std::mem::take(&mut self.holder);
         // Use a dedicated thread, because unmounting a network filesystem can block.
         let release = move || executor.volumes().mounts().release(&holder);
         if let Err(error) = std::thread::Builder::new().name("release".into()).spawn(release) {
@@ -88,7 +89,8 @@ impl ContainerManager {
                 Ok(RootfsSource::Own { pid, container, rootfs: executor.mounted_root(record.id) })
             }
             (scope, None) if scope != FileScope::Layers => {
-                let (with_mounts, writable) = (scope != FileScope::RootfsOnly, scope == FileScope::Write);
+                let with_mounts = scope != FileScope::RootfsOnly;
+                let writable = scope == FileScope::Write;
                 executor.clone().stopped_rootfs_source(record.clone(), with_mounts, writable, holder).await
             }
             _ => executor.clone().layers_source(record.clone()).await,

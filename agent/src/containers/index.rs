@@ -44,7 +44,8 @@ pub enum IndexKey {
 }
 
 fn index_keys(entry: &Entry) -> Vec<IndexKey> {
-    let (Entry { record, machine, .. }, used) = (entry, entry.has_addresses());
+    let Entry { record, machine, .. } = entry;
+    let used = entry.has_addresses();
     let shares = record.network.is_shared() || bundle::ipc_namespace_owner(&record.spec.ipc).is_some();
     let mut keys = vec![IndexKey::Name(record.name.clone())];
     keys.extend(machine.deadline().map(IndexKey::Deadline));
@@ -185,7 +186,8 @@ mod tests {
             1 => entry.record.task = record().task.filter(|_| value < 2),
             2 => entry.record.network = if value < 2 { NetworkMode::Container("0".into()) } else { NetworkMode::None },
             3 => {
-                let (network, addresses) = (record().attachments[0].network, vec![[10, 0, 0, value].into()]);
+                let network = record().attachments[0].network;
+                let addresses = vec![[10, 0, 0, value].into()];
                 entry.record.attachments = vec![Attachment { network, addresses }];
             }
             4 => {

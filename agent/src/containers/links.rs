@@ -150,7 +150,8 @@ impl ContainerManagerInner {
             }
         }
         for (id, alias) in links {
-            let (paths, addresses) = (self.executor.paths().clone(), self.bridge_addresses(target));
+            let paths = self.executor.paths().clone();
+            let addresses = self.bridge_addresses(target);
             let update = move || etc_files::update_link(&paths, id, &alias, &addresses);
             if let Err(error) = blocking("updating a container's hosts file", update).await {
                 tracing::warn!(container = %id.short(), %error, "failed to update the address of a link");

@@ -270,7 +270,8 @@ impl ContainerManager {
         let before = progress.borrow().clone();
         self.shared.dispatch(id, Event::Restart { count: None, options });
         // The restart continues if the client disconnects, so its event must not depend on this future.
-        let (shared, (sender, result)) = (self.shared.clone(), tokio::sync::oneshot::channel());
+        let shared = self.shared.clone();
+        let (sender, result) = tokio::sync::oneshot::channel();
         self.shared.spawn(async move {
             let started = wait::started(progress, &before).await;
             let _ = sender.send(started.inspect(|()| shared.emit_event(id, "restart", &[])));

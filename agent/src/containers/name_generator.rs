@@ -44,7 +44,8 @@ const SAILORS: [&str; 32] = [
 /// collisions.
 pub fn generate(bits: u64, attempt: u32) -> String {
     let pick = |list: [&'static str; 32], bits: u64| list[usize::try_from(bits % 32).unwrap_or(0)];
-    let (adjective, sailor) = (pick(ADJECTIVES, bits), pick(SAILORS, bits >> 8));
+    let adjective = pick(ADJECTIVES, bits);
+    let sailor = pick(SAILORS, bits >> 8);
     match attempt {
         0..3 => format!("{adjective}_{sailor}"),
         _ => format!("{adjective}_{sailor}{}", (bits >> 16) % 10_000),

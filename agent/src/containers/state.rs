@@ -92,7 +92,9 @@ pub struct StepOutcome {
 
 impl Entry {
     pub fn new(record: ContainerRecord, machine: StateMachine) -> Self {
-        let (active, stopped, exit) = (machine.is_active(), machine.is_stopped(), machine.last_exit());
+        let active = machine.is_active();
+        let stopped = machine.is_stopped();
+        let exit = machine.last_exit();
         let progress = Progress { active, stopped, exit, ..Progress::default() };
         Self {
             record,
@@ -135,7 +137,8 @@ impl Entry {
         let after = self.machine.last_exit();
         let exited = before != after || failure.is_some() && !remove_failed;
         let removed = self.machine.state() == ContainerState::Removed;
-        let (active, stopped) = (self.machine.is_active(), self.machine.is_stopped());
+        let active = self.machine.is_active();
+        let stopped = self.machine.is_stopped();
         self.progress.send_if_modified(|progress| {
             let old = progress.clone();
             progress.starts += u64::from(started);

@@ -164,7 +164,8 @@ impl ContainerManagerInner {
         let connecting: Vec<Arc<ContainerRecord>> = connecting.iter().filter_map(Weak::upgrade).collect();
         let active =
             entries.with_key(&IndexKey::StaticIp).filter(|entry| entry.machine.is_active()).map(|entry| &entry.record);
-        let (before, node) = (std::mem::take(reported), self.executor.networks().node());
+        let before = std::mem::take(reported);
+        let node = self.executor.networks().node();
         for record in active.chain(connecting.iter().map(Arc::as_ref)) {
             for (network, address) in self.addresses_to_claim(record) {
                 let is_it = |claim: &AddressClaim| (claim.network, claim.address) == (network, address);
@@ -253,7 +254,8 @@ impl ContainerManagerInner {
     fn first_ungranted_claim(&self, record: &ContainerRecord) -> Option<(AddressClaim, Option<ReservationStatus>)> {
         let mut state = self.state.lock();
         self.renew_claims(&mut state);
-        let (needed, assigned) = (self.addresses_to_claim(record), self.executor.networks().assignments());
+        let needed = self.addresses_to_claim(record);
+        let assigned = self.executor.networks().assignments();
         let own = state.claims.reported.iter().filter(|claim| needed.contains(&(claim.network, claim.address)));
         let mut verdicts = own.map(|claim| (claim.clone(), status(&assigned, claim).cloned()));
         verdicts.find(|(_, status)| *status != Some(ReservationStatus::Granted))

@@ -47,7 +47,8 @@ impl ContainerManagerInner {
     /// Waits until a manager has sent the secrets and configs of a task's container. This is needed after a reboot if
     /// the payloads were not stored on the node.
     pub(super) async fn await_payloads(&self, id: ContainerId) {
-        let (mut contents, mut changes) = (self.executor.contents(), self.changes.subscribe());
+        let mut contents = self.executor.contents();
+        let mut changes = self.changes.subscribe();
         loop {
             changes.mark_unchanged();
             let known = contents.borrow_and_update().clone();

@@ -48,8 +48,8 @@ impl ContainerManager {
             if let Some(restart) = change.restart.as_ref().filter(|_| entry.record.auto_remove)
                 && restart.condition != RestartCondition::No
             {
-                let (value, reason) =
-                    ("with --rm".into(), "a container that is removed on exit cannot be restarted".into());
+                let value = "with --rm".into();
+                let reason = "a container that is removed on exit cannot be restarted".into();
                 return Err(Error::Spec { key: Setting::RestartPolicy, value, reason });
             }
             let runs = matches!(entry.machine.state(), ContainerState::Running { .. });

@@ -39,7 +39,8 @@ impl StoredAssignments {
     /// Fails if a row or the key file is corrupt or cannot be read.
     pub fn read(database: &Database, path: &Path) -> Result<Self> {
         let secret_store = SecretStore::load(path)?;
-        let (mut stored, mut is_complete) = (Assignments::default(), false);
+        let mut stored = Assignments::default();
+        let mut is_complete = false;
         for (name, row) in rows(database, path, ASSIGNED, codec::read_assigned)? {
             match row {
                 AssignedRow::Complete => is_complete = true,

@@ -397,8 +397,9 @@ pub fn read_assigned(
 
 /// Encodes the secrets, configs and host credentials as plaintext. The caller must encrypt the result.
 pub fn contents(assignments: &Assignments) -> Vec<u8> {
-    let (secrets, configs, hosts) =
-        (assignments.secrets.clone(), assignments.configs.clone(), assignments.hosts.clone());
+    let secrets = assignments.secrets.clone();
+    let configs = assignments.configs.clone();
+    let hosts = assignments.hosts.clone();
     let diff = Assignments::default().diff(&Assignments { secrets, configs, hosts, ..Assignments::default() });
     api::types::AssignmentsDiff::from(diff).encode_to_vec()
 }

@@ -81,7 +81,9 @@ impl Db {
         let mut contents = read(&database, path)?;
         let assigned = StoredAssignments::read(&database, path)?;
         let merge = |stored: &Assignments| {
-            let (tasks, secrets, configs) = (stored.tasks.clone(), stored.secrets.clone(), stored.configs.clone());
+            let tasks = stored.tasks.clone();
+            let secrets = stored.secrets.clone();
+            let configs = stored.configs.clone();
             Assignments { tasks, secrets, configs, hosts: stored.hosts.clone(), ..contents.networks.clone() }
         };
         contents.assigned = assigned.stored().map(merge);

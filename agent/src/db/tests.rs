@@ -232,9 +232,12 @@ fn task(id: u128, secret: SecretId, config: ConfigId) -> Task {
 async fn assignments_are_persisted_with_secrets_encrypted() {
     use std::os::unix::fs::PermissionsExt;
     let dir = tempfile::tempdir().unwrap();
-    let (path, key) = (dir.path().join("agent.db"), dir.path().join("contents.key"));
-    let (secret, config) = (SecretId::from_random(8), ConfigId::from_random(9));
-    let (one, other) = (task(1, secret, config), task(3, secret, config));
+    let path = dir.path().join("agent.db");
+    let key = dir.path().join("contents.key");
+    let secret = SecretId::from_random(8);
+    let config = ConfigId::from_random(9);
+    let one = task(1, secret, config);
+    let other = task(3, secret, config);
     let plain = |task: &Task| Task { meta: model::Meta::default(), status: TaskStatus::default(), ..task.clone() };
     let mut assigned = Assignments {
         tasks: [&one, &other].map(|task| (task.id, task.clone().into())).into(),
@@ -290,7 +293,8 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
 async fn stored_secrets_are_dropped_when_encryption_key_is_lost() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.db");
-    let (secret, config) = (SecretId::from_random(8), ConfigId::from_random(9));
+    let secret = SecretId::from_random(8);
+    let config = ConfigId::from_random(9);
     let one = task(1, secret, config);
     let assigned = Assignments {
         tasks: [(one.id, one.into())].into(),
@@ -399,7 +403,8 @@ fn restore(path: &Path, lines: &str) {
 #[tokio::test]
 async fn golden_format_1_assignments_and_networks_are_readable() {
     let [golden, key] = ["assigned-1.txt", "contents-key-1.txt"].map(|name| Path::new(GOLDEN).with_file_name(name));
-    let (secret, config) = (SecretId::from_random(1), ConfigId::from_random(9));
+    let secret = SecretId::from_random(1);
+    let config = ConfigId::from_random(9);
     let one = Task { meta: model::Meta::default(), status: TaskStatus::default(), ..task(1, secret, config) };
     let assigned = Assignments {
         tasks: [(one.id, one.into())].into(),
@@ -471,7 +476,8 @@ impl Drop for SmallTmpfs {
 #[tokio::test]
 async fn recovers_from_full_disk_without_restart() {
     let disk = SmallTmpfs::mount();
-    let (path, ballast) = (disk.0.path().join("agent.db"), disk.0.path().join("ballast"));
+    let path = disk.0.path().join("agent.db");
+    let ballast = disk.0.path().join("ballast");
     {
         let (db, _) = Db::open(&path).unwrap();
         let mut record = record();

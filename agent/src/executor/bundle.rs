@@ -54,7 +54,9 @@ impl Executor {
     /// Fails if a layer is corrupt.
     pub async fn detects_systemd(self: &std::sync::Arc<Self>, record: &ContainerRecord) -> Result<bool> {
         let Some(program) = bundle::systemd::candidate(&record.spec, &record.args) else { return Ok(false) };
-        let (executor, record, program) = (self.clone(), record.clone(), program.to_owned());
+        let executor = self.clone();
+        let record = record.clone();
+        let program = program.to_owned();
         blocking("looking for systemd", move || {
             let mut layers = executor.container_layers(&record, &executor.images.get(&record.image_id)?)?;
             layers.insert(0, executor.paths.upper(record.id));
@@ -253,9 +255,11 @@ impl Executor {
     pub async fn update_network_files(&self, before: &ContainerRecord, after: &ContainerRecord) -> Result<()> {
         let host_network = after.network == NetworkMode::Host;
         let hostname = bundle::hostname(after.id, &after.spec, host_network, &self.host);
-        let (paths, has_embedded_dns) = (self.paths.clone(), self.networks.needs_embedded_dns(after));
+        let paths = self.paths.clone();
+        let has_embedded_dns = self.networks.needs_embedded_dns(after);
         let dns = self.networks.dns_config(after);
-        let (before, after) = (before.clone(), after.clone());
+        let before = before.clone();
+        let after = after.clone();
         blocking("updating a container's hosts and resolv.conf", move || {
             etc_files::update_hosts(&paths, &hostname, &before, &after)?;
             if has_embedded_dns { etc_files::switch_to_embedded_dns(&paths, &after, &dns) } else { Ok(()) }

@@ -78,7 +78,8 @@ fn device(node: &DeviceNode, (uid, gid): (u32, u32)) -> Result<HostDevice> {
         .map_err(|error| invalid(error.to_string()))
         .map(|metadata| host_device(Path::new(source), Path::new(&node.path), &metadata, &access))?;
     let found = found.ok_or_else(|| invalid("the path is not a device".into()))?;
-    let (major, minor) = (node.major.unwrap_or(found.major), node.minor.unwrap_or(found.minor));
+    let major = node.major.unwrap_or(found.major);
+    let minor = node.minor.unwrap_or(found.minor);
     if node.major.is_some() && (major, minor) != (found.major, found.minor) {
         let reason =
             format!("the host device is {}:{}, but the CDI file specifies {major}:{minor}", found.major, found.minor);

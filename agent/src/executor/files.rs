@@ -29,7 +29,8 @@ impl Executor {
         if contents.is_empty() {
             return Ok(());
         }
-        let (paths, record) = (self.paths.clone(), record.clone());
+        let paths = self.paths.clone();
+        let record = record.clone();
         blocking("storing secrets and configs", move || {
             // Create the bundle directory first, so that the next daemon can find and clean up the payloads if creation
             // is interrupted.

@@ -36,7 +36,8 @@ impl Executor {
         if directories.is_empty() && spec.mounts.is_empty() {
             return Ok(());
         }
-        let (executor, spec) = (self.clone(), spec.clone());
+        let executor = self.clone();
+        let spec = spec.clone();
         on_dedicated_thread("checking a container's paths", move || {
             super::check_bind_sources(&spec)?;
             let root = MergedRoot::new(executor.images.prepare(&image, &executor.unpacker)?);
@@ -60,7 +61,8 @@ impl Executor {
         if spec.user.is_none() && spec.group_add.is_empty() {
             return Ok(());
         }
-        let (executor, spec) = (self.clone(), spec.clone());
+        let executor = self.clone();
+        let spec = spec.clone();
         on_dedicated_thread("checking a container's user", move || {
             check_user(&MergedRoot::new(executor.images.prepare(&image, &executor.unpacker)?), &spec)
         })
@@ -76,7 +78,8 @@ impl Executor {
         if !needs_initialization(record, &image) {
             return Ok(());
         }
-        let (executor, record) = (self.clone(), record.clone());
+        let executor = self.clone();
+        let record = record.clone();
         on_dedicated_thread("populating volumes", move || executor.initialize_once(&record, &image)).await
     }
 

@@ -186,7 +186,8 @@ impl Executor {
         if !(spec.security.apparmor.is_some() || devices::uses_host_devices(spec)) {
             return Ok(());
         }
-        let (spec, directories) = (spec.clone(), self.host.cdi.clone());
+        let spec = spec.clone();
+        let directories = self.host.cdi.clone();
         let profile = crate::bundle::apparmor_profile(&spec, &self.host).map(str::to_owned);
         blocking("checking the node's devices", move || {
             profile.as_deref().map_or(Ok(()), apparmor::ensure_loaded)?;
@@ -201,7 +202,8 @@ impl Executor {
     /// # Errors
     /// Returns [`image::Error::NoSuchImage`], or fails if the image's manifest or config is invalid.
     pub async fn image(&self, reference: &str) -> Result<Image> {
-        let (images, reference) = (self.images.clone(), reference.to_owned());
+        let images = self.images.clone();
+        let reference = reference.to_owned();
         blocking("looking up an image", move || Ok(images.get(&reference)?)).await
     }
 
@@ -243,7 +245,8 @@ impl Executor {
         if record.task.is_some() {
             self.check(&record.spec, &record.network).await?;
         }
-        let (executor, record) = (self.clone(), record.clone());
+        let executor = self.clone();
+        let record = record.clone();
         on_dedicated_thread("preparing a container", move || {
             check_bind_sources(&record.spec)?;
             executor.images.prepare(&image, &executor.unpacker)?;

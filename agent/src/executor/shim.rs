@@ -74,7 +74,8 @@ impl Executor {
         let exclusive = self.start_lock(record.id);
         let _alone = exclusive.lock().await;
         self.wait_for_shim_exit(record.id).await?;
-        let (executor, owned) = (self.clone(), record.clone());
+        let executor = self.clone();
+        let owned = record.clone();
         let write = on_dedicated_thread("writing a bundle", move || executor.write_bundle(&owned, peers, generation));
         let owner = self.network_owner(record, peers)?;
         let (namespace, bundle) = tokio::join!(self.networks.create_sandbox(record, generation, owner), write);

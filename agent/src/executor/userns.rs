@@ -50,8 +50,10 @@ pub fn load_id_map(users: &UsernsConfig, data: &Path, kernel: (u32, u32)) -> Res
         reserve(&users.databases.join("subgid"))?;
     }
     let read = |name: &str| read_database(&users.databases.join(name));
-    let (passwd, group) = (read("passwd")?, read("group")?);
-    let (subuid, subgid) = (read("subuid")?, read("subgid")?);
+    let passwd = read("passwd")?;
+    let group = read("group")?;
+    let subuid = read("subuid")?;
+    let subgid = read("subgid")?;
     let map = remap(wanted, IdFiles { passwd: &passwd, group: &group, subuid: &subuid, subgid: &subgid })?;
     if kernel < IDMAPPED_LAYERS {
         let (major, minor) = kernel;

@@ -42,7 +42,8 @@ fn now() -> i64 {
 }
 
 async fn resolve_locally(store: &Arc<Store>, name: &Reference) -> Option<TagInfo> {
-    let (store, name) = (store.clone(), name.clone());
+    let store = store.clone();
+    let name = name.clone();
     blocking("looking up an image", move || Ok(store.resolve_tag(&name))).await.ok().flatten()
 }
 
@@ -71,7 +72,8 @@ impl ImageSources {
         if name.digest().is_some() {
             return Err(invalid_reference(&name, "cannot push a digest reference: specify a tag"));
         }
-        let (own, wanted) = (store.clone(), name.clone());
+        let own = store.clone();
+        let wanted = name.clone();
         let lookup = move || {
             if !images.is_empty() {
                 own.create_index(&wanted, &images, now())?;
@@ -114,7 +116,8 @@ impl ImageSources {
 
     /// Returns a timestamp later than any manager's record for `name`, regardless of clock skew.
     async fn next_timestamp(&self, store: &Arc<Store>, name: &Reference) -> i64 {
-        let (own, others) = (store.clone(), self.registries().fetch_cluster_tags(&self.peers().managers()).await);
+        let own = store.clone();
+        let others = self.registries().fetch_cluster_tags(&self.peers().managers()).await;
         let own = blocking("listing images", move || Ok(own.published())).await.unwrap_or_default();
         let known = others.iter().chain([&own]).filter_map(|known| known.get(&name.to_string()));
         known.map(|known| known.since + 1).fold(now(), i64::max)
@@ -126,7 +129,8 @@ impl ImageSources {
             return;
         }
         let record = TagRecord { since: self.next_timestamp(store, name).await, digest: None };
-        let (own, removed) = (store.clone(), name.clone());
+        let own = store.clone();
+        let removed = name.clone();
         let stored = blocking("removing an image", move || {
             Ok(own.remove_cluster_tag(&removed, record.since, ImageUsers::new)?)
         })
@@ -226,7 +230,8 @@ impl TagReplicator {
 
     /// Applies another manager's record for a tag: fetches and tags the image, or removes the tag.
     async fn apply_tag_record(&self, name: &str, record: TagRecord) -> crate::Result<()> {
-        let (store, name) = (self.store.clone(), name.parse::<Reference>()?);
+        let store = self.store.clone();
+        let name = name.parse::<Reference>()?;
         let Some(digest) = record.digest else {
             let image_users = self.image_users.clone();
             let removing = move || Ok(store.remove_cluster_tag(&name, record.since, || image_users())?);
@@ -253,7 +258,8 @@ impl TagReplicator {
 
     /// Synchronizes tags once. Returns whether all other managers responded.
     async fn sync_tags(&self) -> bool {
-        let (sources, store) = (&self.sources, self.store.clone());
+        let sources = &self.sources;
+        let store = self.store.clone();
         let managers = sources.peers().managers();
         let responses = sources.registries().fetch_cluster_tags(&managers).await;
         let is_complete = responses.len() == managers.len() && !managers.is_empty();

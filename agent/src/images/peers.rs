@@ -71,11 +71,13 @@ impl ImagePeers {
     /// Returns the address and TLS configuration of each node that serves images.
     pub fn all(&self) -> Vec<Peer> {
         let Some(identity) = self.managers.borrow().identity.clone() else { return Vec::new() };
-        let (own, known) = (self.networks.node(), self.networks.assignments());
+        let own = self.networks.node();
+        let known = self.networks.assignments();
         let peer = |(node, endpoint): (&NodeId, &WireGuardEndpoint)| {
             let config = identity.client_for_node(*node);
             let config = config.inspect_err(|error| tracing::warn!(%error, "failed to create the TLS configuration for requesting images from another node"));
-            let (address, config) = (endpoint.images?, Arc::new(config.ok()?));
+            let address = endpoint.images?;
+            let config = Arc::new(config.ok()?);
             Some(Peer { address, config, is_upstream: *node < own, is_manager: self.is_manager_address(address) })
         };
         rotate_from(&known.peers, own).filter_map(peer).collect()
@@ -220,7 +222,8 @@ impl PeerImageServer {
                 if let Some(response) = self.replicator.handle_replication(role, &parts.method, &parts.uri).await {
                     return response;
                 }
-                let (path, query) = (parts.uri.path(), parts.uri.query());
+                let path = parts.uri.path();
+                let query = parts.uri.query();
                 self.images.handle(role, parts.method, path, query, parts.headers).await
             }
             Err(reason) => response::error(StatusCode::FORBIDDEN, "DENIED", reason),

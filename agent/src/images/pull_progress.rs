@@ -96,9 +96,11 @@ mod tests {
 
     #[tokio::test]
     async fn pull_progress_tracks_bytes_and_retry_reason() {
-        let (pulls, image) = (ActivePulls::default(), "web:2".parse::<Reference>().unwrap());
+        let pulls = ActivePulls::default();
+        let image = "web:2".parse::<Reference>().unwrap();
         let layer = |name: &str, state, current, detail: Option<&str>| {
-            let (digest, detail) = (Digest::sha256(name.as_bytes()), detail.map(str::to_owned));
+            let digest = Digest::sha256(name.as_bytes());
+            let detail = detail.map(str::to_owned);
             Event::Layer { digest, state, current, total: 100, detail }
         };
         let check = async |change: &str, expected: ((u64, u64), Option<&str>)| {

@@ -148,7 +148,8 @@ fn each_line(file: &LogFile, mut take: impl FnMut(&Line<'_>, u64, u64)) -> io::R
     let mut reader = file.decompress()?;
     let mut decoder = Decoder::default();
     let mut buffer = Vec::new();
-    let (mut kept, mut base) = (0, 0u64);
+    let mut kept = 0;
+    let mut base = 0u64;
     loop {
         buffer.resize(kept + CHUNK as usize, 0);
         let count = read_compressed(&mut reader, &mut buffer[kept..])?;

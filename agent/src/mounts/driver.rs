@@ -84,7 +84,9 @@ impl Driver {
             }
         }
         let get = |key: &str| spec.driver_opts.get(key).map_or("", String::as_str);
-        let (kind, options, device) = (get("type"), get("o"), get("device"));
+        let kind = get("type");
+        let options = get("o");
+        let device = get("device");
         if kind.is_empty() && options.is_empty() && device.is_empty() {
             return Ok(Self::Directory);
         }

@@ -44,7 +44,8 @@ pub(super) fn start_run(
     record: &ContainerRecord,
     input: &EtcFileInput,
 ) -> Result<[(&'static str, String); 3]> {
-    let (spec, own) = (&record.spec, addresses(record));
+    let spec = &record.spec;
+    let own = addresses(record);
     let mode = match record.network {
         NetworkMode::Host => DnsMode::Host,
         _ if input.has_embedded_dns => DnsMode::Embedded,
@@ -114,7 +115,8 @@ pub fn update_link(paths: &Paths, id: ContainerId, alias: &str, addresses: &[IpA
 /// # Errors
 /// Fails if the file cannot be written.
 pub fn switch_to_embedded_dns(paths: &Paths, record: &ContainerRecord, dns: &DnsConfig) -> Result<()> {
-    let (path, original) = (paths.files(record.id).join("resolv.conf"), paths.direct_resolv_conf(record.id));
+    let path = paths.files(record.id).join("resolv.conf");
+    let original = paths.direct_resolv_conf(record.id);
     let Ok(generated) = fs::read_to_string(&original) else { return Ok(()) };
     if read_etc_file(&path).is_ok_and(|current| current == generated) {
         write_etc_file(&path, &resolv_conf(dns, DnsMode::Embedded))?;

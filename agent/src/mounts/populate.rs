@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn only_an_empty_volume_is_populated() {
         let dir = tempfile::tempdir().unwrap();
-        let (layer, host) = (dir.path().join("layer"), dir.path().join("host"));
+        let layer = dir.path().join("layer");
+        let host = dir.path().join("host");
         fs::create_dir_all(layer.join("srv/sub")).unwrap();
         fs::create_dir(&host).unwrap();
         fs::write(layer.join("srv/file"), "from the image").unwrap();

@@ -244,7 +244,8 @@ fn render_template(
     let names = task.map(|task| TemplateContext::new(task, service, context.hostname)).unwrap_or_default();
     let secret = |index| secret_content(record, index, contents);
     let config = |index| config_content(record, index, contents);
-    let (spec, architecture) = (&record.spec, context.architecture);
+    let spec = &record.spec;
+    let architecture = context.architecture;
     templated::render(
         kind,
         name,

@@ -149,7 +149,8 @@ mod tests {
             task_slot: "3".into(),
             ..TemplateContext::default()
         };
-        let (secret, config) = (|_: usize| Some(&b"hunter2"[..]), |_: usize| Some(&b"{{ raw }}"[..]));
+        let secret = |_: usize| Some(&b"hunter2"[..]);
+        let config = |_: usize| Some(&b"{{ raw }}"[..]);
         let context =
             RenderContext { spec: &spec(), names: &names, architecture: "x86_64", secret: &secret, config: &config };
         let bytes =
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn output_is_limited_across_files() {
-        let (text, mut budget) = ("{{range 6}}x{{end}}", 10);
+        let text = "{{range 6}}x{{end}}";
+        let mut budget = 10;
         assert_eq!(render_within(text, &mut budget).unwrap(), "xxxxxx");
         assert!(render_within(text, &mut budget).unwrap_err().contains("templated configs exceed"));
     }

@@ -71,7 +71,8 @@ impl Volumes {
     /// # Errors
     /// Returns [`Error::Io`].
     pub fn fence(&self, name: &str, id: MoveId, is_current: impl FnOnce() -> bool) -> Result<()> {
-        let (lock, path) = (self.volume_locks.get(name.to_owned()), self.fence_path(name));
+        let lock = self.volume_locks.get(name.to_owned());
+        let path = self.fence_path(name);
         let (_not_populated, not_updated) = (lock.lock(), self.incoming.lock());
         if is_current() && self.fenced_by(name) != Some(id) {
             std::os::unix::fs::symlink(id.to_string(), &path).map_err(Error::io("create", &path))?;
@@ -256,7 +257,8 @@ mod tests {
 
     #[test]
     fn source_gives_up_only_a_copy_that_stayed_fenced() {
-        let (dir, moving) = (tempfile::tempdir().unwrap(), moving());
+        let dir = tempfile::tempdir().unwrap();
+        let moving = moving();
         let volumes = restart(&dir);
         volumes.create(Some("data".into()), VolumeSpec::default(), Timestamp(1)).unwrap();
         write_id(&volumes.local_data("data").unwrap(), VolumeId::from_random(9)).unwrap();
@@ -272,7 +274,9 @@ mod tests {
 
     #[test]
     fn target_activates_only_a_verified_directory() {
-        let (dir, moving, labels) = (tempfile::tempdir().unwrap(), moving(), br#"{"data":{"tier":"db"}}"#);
+        let dir = tempfile::tempdir().unwrap();
+        let moving = moving();
+        let labels = br#"{"data":{"tier":"db"}}"#;
         let data = restart(&dir).incoming_dir(moving.id, "data").unwrap().join(DATA);
         std::os::unix::fs::symlink("/", &data).unwrap();
         assert!(restart(&dir).mark_verified(&moving, labels).is_err() && restart(&dir).activate(&moving).is_err());

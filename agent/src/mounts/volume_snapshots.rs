@@ -225,7 +225,8 @@ impl Volumes {
     /// Keeps the previous files of each replacement that has taken effect, and deletes the new files of any other.
     pub(super) fn finish_replacements(&self, volume: &str) -> Result<()> {
         for entry in fs::read_dir(self.root.join(volume)).into_iter().flatten().flatten() {
-            let (name, data) = (entry.file_name(), entry.path().join(DATA));
+            let name = entry.file_name();
+            let data = entry.path().join(DATA);
             let swap = name.to_str().and_then(|name| name.strip_prefix(SWAP_PREFIX)?.split_once('-'));
             let Some((inode, snapshot)) = swap else { continue };
             let current = fs::symlink_metadata(self.mountpoint(volume));
@@ -347,7 +348,8 @@ mod tests {
             let open = || Volumes::new(dir.path().join("volumes"), dir.path().join("mounts"), BTreeMap::new());
             let volumes = open();
             volumes.create(Some("data".into()), Default::default(), Timestamp(1)).unwrap();
-            let (data, staging) = (volumes.local_data("data").unwrap(), volumes.staging().unwrap());
+            let data = volumes.local_data("data").unwrap();
+            let staging = volumes.staging().unwrap();
             fs::write(data.join("file"), "old").unwrap();
             fs::write(staging.data().join("file"), "new").unwrap();
             make_dir(&volumes.snapshot_dir("data", "")).unwrap();

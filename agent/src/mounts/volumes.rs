@@ -167,7 +167,8 @@ impl Volumes {
     /// # Errors
     /// See [`create`](Self::create).
     pub fn ensure(&self, wanted: VolumeRecord) -> Result<bool> {
-        let (name, spec) = (&wanted.name, &wanted.spec);
+        let name = &wanted.name;
+        let spec = &wanted.spec;
         Self::check(name, spec)?;
         let mut records = self.records.lock();
         if records.contains_key(name) {
@@ -338,7 +339,8 @@ fn mount_on(point: &Path, system: &FileSystem) -> Result<()> {
             system.data_with(address)
         }
     };
-    let (kind, data) = (Some(kind.as_str()), Some(data.as_str()).filter(|data| !data.is_empty()));
+    let kind = Some(kind.as_str());
+    let data = Some(data.as_str()).filter(|data| !data.is_empty());
     let failed = |errno: nix::Error| Error::io("mount the volume's file system on", point)(errno);
     mount(Some(device.as_str()), point, kind, *flags, data).map_err(failed)?;
     // The options of a bind mount take effect only on a remount (mount(2)).
@@ -435,8 +437,10 @@ mod tests {
             spec_version,
         };
         let leave = |name: &str, owner: VolumeOwner, at: i64| {
-            let (name, owner) = (name.to_owned(), Some(owner));
-            let (spec, created_at) = (VolumeSpec::default(), Timestamp(at));
+            let name = name.to_owned();
+            let owner = Some(owner);
+            let spec = VolumeSpec::default();
+            let created_at = Timestamp(at);
             volumes.ensure(VolumeRecord { name, spec, created_at, anonymous: true, owner }).unwrap();
         };
         leave("old", slot_owner(1, "/data", 1), 1);

@@ -123,7 +123,8 @@ impl ApplyLoop {
         let mut wanted = self.controller.apply_requests.subscribe();
         // Also handle requests made before this loop started.
         wanted.mark_changed();
-        let (mut last_drift_check, mut next_poll) = (Instant::now(), Instant::now() + POLL_INTERVAL);
+        let mut last_drift_check = Instant::now();
+        let mut next_poll = Instant::now() + POLL_INTERVAL;
         let mut cooldown = Cooldown { until: last_drift_check };
         loop {
             let check_drift = tokio::select! {
@@ -232,7 +233,8 @@ impl ApplyLoop {
         self.record_omissions(from.excluded.clone(), denied);
         let mut applied =
             ApplyResult { request, containers, ports: self.status.withheld_ports.clone(), fatal_error: None };
-        let (kernel, wanted) = (self.controller.kernel.clone(), node_plan.clone());
+        let kernel = self.controller.kernel.clone();
+        let wanted = node_plan.clone();
         let done =
             tokio::task::spawn_blocking(
                 move || if check_drift { kernel.repair_drift(&wanted) } else { kernel.apply(&wanted) },
@@ -311,7 +313,8 @@ impl ApplyLoop {
             &before.networks,
             &self.controller.borrow_inputs(&inputs),
         )?;
-        let (kernel, more) = (self.controller.kernel.clone(), Tables::new(names, &part));
+        let kernel = self.controller.kernel.clone();
+        let more = Tables::new(names, &part);
         let joined =
             tokio::task::spawn_blocking(move || kernel.add_containers(part.networks, part.attachments, part.ports))
                 .await;
@@ -446,7 +449,8 @@ impl ApplyLoop {
     /// Requests an apply pass when netd exits for any reason. DNS and published ports are unavailable until that pass
     /// starts a new netd.
     fn watch_netd(&self) {
-        let (wanted, run_dir) = (self.controller.apply_requests.clone(), self.controller.paths.run().to_path_buf());
+        let wanted = self.controller.apply_requests.clone();
+        let run_dir = self.controller.paths.run().to_path_buf();
         tokio::spawn(async move {
             if let Ok(client) = net::netd::Client::connect(&run_dir).await {
                 client.wait_for_exit().await;
@@ -479,7 +483,8 @@ mod tests {
 
     #[test]
     fn polling_slows_down_only_while_changes_continue() {
-        let (mut now, duration) = (Instant::now(), Duration::from_millis(200));
+        let mut now = Instant::now();
+        let duration = Duration::from_millis(200);
         let mut cooldown = Cooldown { until: now };
         let delays = [(); 30].map(|()| {
             let delay = cooldown.record_check(now, duration);

@@ -66,7 +66,8 @@ fn ignores_ipv6(network: &ResolvedNetwork) -> bool {
 impl NetworkController {
     /// Returns a warning if the attachment has a static IPv6 address that its network ignores.
     pub fn ignored_address_warning(&self, spec: &AttachmentSpec) -> Option<String> {
-        let (address, name) = (spec.ipv6_address?, &spec.network);
+        let address = spec.ipv6_address?;
+        let name = &spec.network;
         let network = self.get_by_name(name, true)?;
         ignores_ipv6(&network).then(|| format!("address {address} has no effect: IPv6 is disabled on network {name}"))
     }
@@ -156,7 +157,8 @@ impl NetworkController {
                     .into(),
             ));
         }
-        let (node, assigned) = (self.node(), self.assignments());
+        let node = self.node();
+        let assigned = self.assignments();
         let is_local = !assigned.networks.contains_key(&network.id);
         let (mut used, avoided) = if is_local { held.on_local(network) } else { held.on_swarm(network) };
         used.extend(network.reserved.iter().copied());

@@ -56,7 +56,8 @@ pub fn incremental_plan(before: &Inputs<'_>, networks: &[NetworkPlan], now: &Inp
 /// Returns the containers that are new or have become ready. Returns `None` if any container was removed or changed in
 /// another way.
 fn added_sandboxes(before: &Sandboxes, now: &Sandboxes) -> Option<Sandboxes> {
-    let (mut known, mut added) = (before.iter().peekable(), Sandboxes::new());
+    let mut known = before.iter().peekable();
+    let mut added = Sandboxes::new();
     for (id, active) in now {
         match known.next_if(|(other, _)| *other == id) {
             Some((_, was)) if was == active => {}
@@ -101,7 +102,8 @@ mod tests {
     /// Returns whether the change can be applied incrementally. If it can, asserts that the result equals the full
     /// plan.
     fn is_incremental(before: &Inputs<'_>, now: &Inputs<'_>) -> bool {
-        let (mut sum, mut all_names) = (plan(before), dns_tables(before));
+        let mut sum = plan(before);
+        let mut all_names = dns_tables(before);
         let Some((part, more)) = incremental_plan(before, &sum.networks, now) else { return false };
         sum.attachments.extend(part.attachments);
         sum.attachments.sort_by_key(|on| on.container);

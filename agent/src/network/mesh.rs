@@ -89,7 +89,9 @@ impl NetworkController {
     /// agent shuts down.
     pub async fn track_path_mtu(self: Arc<Self>) {
         let mut wanted = self.apply_requests.subscribe();
-        let (mut last_probed, mut next_probe, mut pause) = (None, Instant::now(), MTU_RETRY_INTERVAL);
+        let mut last_probed = None;
+        let mut next_probe = Instant::now();
+        let mut pause = MTU_RETRY_INTERVAL;
         loop {
             let endpoints: BTreeSet<SocketAddr> =
                 self.assignments().peers.values().map(WireGuardEndpoint::endpoint).collect();

@@ -396,7 +396,8 @@ impl NetworkController {
     pub async fn remove_stale_interfaces(&self, record: &ContainerRecord, generation: u64) {
         let Some(active) = self.state.lock().sandboxes.get(&record.id).cloned() else { return };
         let wanted = active.attachments.iter().map(|on| on.interface.clone()).collect();
-        let (key, netns) = (self.key.clone(), self.paths.netns(record.id, generation));
+        let key = self.key.clone();
+        let netns = self.paths.netns(record.id, generation);
         let done =
             tokio::task::spawn_blocking(move || net::netlink::remove_stale_interfaces(&key, &netns, &wanted)).await;
         if let Ok(Err(error)) = done {

@@ -386,7 +386,8 @@ pub fn service_ports<'a>(
 /// Returns the destinations of a published port, one for each address family that it is published on. A port on an IPv6
 /// address falls back to the container's IPv4 address if the container has no IPv6 address.
 fn targets(port: &PortSpec, address: impl Fn(Family) -> Option<IpAddr>) -> Vec<SocketAddr> {
-    let (four, six) = (address(Family::V4), address(Family::V6));
+    let four = address(Family::V4);
+    let six = address(Family::V6);
     let addresses = match port.host_ip {
         None => [four, six],
         Some(IpAddr::V4(_)) => [four, None],

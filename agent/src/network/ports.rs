@@ -47,7 +47,9 @@ impl NetworkController {
                 numbers[usize::from(number)] = PortUsage::Used;
             }
             let range = port.choose_from.unwrap_or(PortRange::EPHEMERAL);
-            let (PortRange { first, last }, target, protocol) = (range, port.target, port.protocol);
+            let PortRange { first, last } = range;
+            let target = port.target;
+            let protocol = port.protocol;
             let is_free = |number| can_bind(&PortSpec { published: Some(number), ..port.clone() });
             let number = choose(range, port.published, |number| numbers[usize::from(number)], is_free);
             ports[at].published = Some(number.ok_or(Error::NoFreePort { first, last, target, protocol })?);
@@ -123,7 +125,8 @@ mod tests {
             published: Some(number),
             ..PortSpec::default()
         };
-        let (tcp, udp) = (Protocol::Tcp, Protocol::Udp);
+        let tcp = Protocol::Tcp;
+        let udp = Protocol::Udp;
         let others = [port(tcp, "", 1), port(udp, "", 2), port(tcp, "127.0.0.1", 3), port(tcp, "127.0.0.2", 4)];
         let numbers = |address| conflicting_numbers(&port(tcp, address, 0), others.iter()).collect::<Vec<_>>();
         assert_eq!((numbers(""), numbers("127.0.0.1")), (vec![1, 3, 4], vec![1, 3]));

@@ -134,8 +134,12 @@ pub(super) fn with_inputs<T>(
     container.ready = true;
     let sandboxes = BTreeMap::from([(ContainerId::from_random([9; 32]), container.into())]);
     let bridge = ResolvedNetwork::from(&network(200, false));
-    let (key, local) = (NodeKey::from_node_id(node), BTreeMap::new());
-    let (local, excluded, sandboxes, mtu) = (&local, &BTreeMap::new(), &sandboxes, 1420);
+    let key = NodeKey::from_node_id(node);
+    let local = BTreeMap::new();
+    let local = &local;
+    let excluded = &BTreeMap::new();
+    let sandboxes = &sandboxes;
+    let mtu = 1420;
     evaluate(&Inputs { node, key: &key, bridge: &bridge, local, assigned: &assigned, excluded, sandboxes, mtu })
 }
 
@@ -215,8 +219,9 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
         });
     }
     let node = NodeId::from_random(1);
-    let (key, own, bridge) =
-        (NodeKey::from_node_id(node), BTreeMap::new(), ResolvedNetwork::from(&network(200, false)));
+    let key = NodeKey::from_node_id(node);
+    let own = BTreeMap::new();
+    let bridge = ResolvedNetwork::from(&network(200, false));
     let end = model::WireGuardEndpoint {
         key: model::MeshKey::new([2; 32]),
         address: [192, 0, 2, 2].into(),
@@ -238,7 +243,10 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
     let of_service = |last| Sandbox { service: Some(ServiceId::from_random(1)), ..sandbox("web", &[(1, last)]) };
     let sandboxes = [65, 67].map(|last| (ContainerId::from_random([last; 32]), of_service(last).into())).into();
     let evaluate = |assigned: &Assignments| {
-        let (own, excluded, sandboxes, mtu) = (&own, &BTreeMap::new(), &sandboxes, 1420);
+        let own = &own;
+        let excluded = &BTreeMap::new();
+        let sandboxes = &sandboxes;
+        let mtu = 1420;
         plan(&Inputs { node, key: &key, bridge: &bridge, local: own, assigned, excluded, sandboxes, mtu })
     };
     let plan = evaluate(&assigned);
@@ -323,8 +331,9 @@ fn default_routes_port_targets_and_dns_are_per_address_family() {
     tool.ports = vec![on(None, 1000), on(Some("0.0.0.0"), 1001), on(Some("::"), 1002), on(Some("::1"), 1003)];
     let inputs = |evaluate: fn(&Inputs<'_>) -> NodePlan| {
         let node = NodeId::from_random(1);
-        let (key, local, bridge) =
-            (NodeKey::from_node_id(node), BTreeMap::new(), ResolvedNetwork::from(&network(200, false)));
+        let key = NodeKey::from_node_id(node);
+        let local = BTreeMap::new();
+        let bridge = ResolvedNetwork::from(&network(200, false));
         let mut assigned = Assignments::default();
         for n in [1, 2] {
             let mut network = network(n, false);
@@ -336,7 +345,10 @@ fn default_routes_port_targets_and_dns_are_per_address_family() {
         }
         let sandboxes =
             BTreeMap::from([(ContainerId::from_random([9; 32]), Sandbox { ready: true, ..tool.clone() }.into())]);
-        let (local, excluded, sandboxes, mtu) = (&local, &BTreeMap::new(), &sandboxes, 1420);
+        let local = &local;
+        let excluded = &BTreeMap::new();
+        let sandboxes = &sandboxes;
+        let mtu = 1420;
         let inputs = Inputs { node, key: &key, bridge: &bridge, local, assigned: &assigned, excluded, sandboxes, mtu };
         let tables = dns_tables(&inputs);
         let client = ContainerId::from_random([9; 32]);
@@ -557,7 +569,8 @@ fn address_outside_node_blocks_needs_claim_in_cluster() {
 #[test]
 fn node_grants_claims_on_free_addresses_in_its_blocks() {
     use model::ReservationStatus::{Granted, Taken};
-    let (mut on, [here, there]) = (network(1, false), [1, 2].map(NodeId::from_random));
+    let mut on = network(1, false);
+    let [here, there] = [1, 2].map(NodeId::from_random);
     let id = on.id;
     on.claims =
         [9, 64, 65, 66].map(|last| model::AddressClaim::new(id, address(1, last).into(), there, "db".into(), 1)).into();

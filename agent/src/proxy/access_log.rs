@@ -38,7 +38,8 @@ impl AccessLogReader {
         let mut reader = Self { cursors, host: host.to_owned(), lines_to_skip: 0 };
         reader.refresh()?;
         if let Some(tail) = tail {
-            let (mut counter, mut total) = (reader.clone(), 0_usize);
+            let mut counter = reader.clone();
+            let mut total = 0_usize;
             while let count @ 1.. = counter.read()?.len() {
                 total += count;
             }

@@ -78,7 +78,8 @@ mod tests {
         let path = dir.path().join("socket");
         let listener = tokio::net::UnixListener::bind(&path).unwrap();
         let server = async {
-            let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            let mut stream = listener.accept().await.unwrap().0;
+            let mut request = Vec::new();
             stream.read_to_end(&mut request).await.unwrap();
             assert_eq!(request, b"\x01{\"listen\":{\"https_port\":443}}");
             stream.write_all(reply).await.unwrap();

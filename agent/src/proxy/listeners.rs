@@ -30,9 +30,11 @@ impl Listeners {
     /// Opens the missing listeners and closes those on other ports. Returns whether any was opened or closed, and a
     /// message for each port that is unavailable. The `reserved` ports are left to the containers with these names.
     pub fn update(&mut self, ports: ProxyPorts, reserved: &BTreeMap<u16, String>) -> (bool, Vec<String>) {
-        let (ports, before) = ([ports.http, ports.https], self.0.len());
+        let ports = [ports.http, ports.https];
+        let before = self.0.len();
         self.0.retain(|port, listener| ports.contains(port) && !reserved.contains_key(port) && is_listening(listener));
-        let (mut has_changed, mut errors) = (self.0.len() != before, Vec::new());
+        let mut has_changed = self.0.len() != before;
+        let mut errors = Vec::new();
         for port in ports {
             if let Some(container) = reserved.get(&port) {
                 errors.push(format!("cannot listen on port {port}: container {container} publishes it"));
@@ -110,7 +112,8 @@ mod tests {
 
     #[test]
     fn only_tcp_listeners_on_all_addresses_are_adopted() {
-        let (mut listeners, valid) = (Listeners::default(), listen(0).unwrap());
+        let mut listeners = Listeners::default();
+        let valid = listen(0).unwrap();
         let port = valid.local_addr().unwrap().port();
         listeners.adopt(valid.into());
         listeners.adopt(tempfile::tempfile().unwrap().into());

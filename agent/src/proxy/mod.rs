@@ -91,7 +91,8 @@ impl ProxySupervisor {
     /// Creates the handle. `stored` is used until the first [`configure`](Self::configure), but only if no proxy is
     /// running.
     pub(crate) fn new(paths: &Paths, stored: ProxyConfig) -> Self {
-        let (config, stopping) = (Arc::new(stored), BTreeSet::new());
+        let config = Arc::new(stored);
+        let stopping = BTreeSet::new();
         let desired = Desired {
             revision: 1,
             assigned: config.clone(),

@@ -49,7 +49,8 @@ impl Process {
     /// Returns the proxies that earlier daemons started, and removes the sockets of those that have exited.
     pub async fn find_all(socket_dir: &Path) -> Vec<Self> {
         let paths = std::fs::read_dir(socket_dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        let (paths, mut found): (Vec<PathBuf>, _) = (paths.collect(), Vec::new());
+        let paths: Vec<PathBuf> = paths.collect();
+        let mut found = Vec::new();
         for path in paths {
             match Self::find(&path).await {
                 Some(process) => found.push(process),

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn histogram_is_cumulative_and_covers_each_configured_route_once() {
-        let (id, routes) = (ServiceId::from_random(1), vec![RouteSpec { host: "a".into(), ..RouteSpec::default() }]);
+        let id = ServiceId::from_random(1);
+        let routes = vec![RouteSpec { host: "a".into(), ..RouteSpec::default() }];
         let services = vec![RoutedService { id, name: "web".into(), routes, backends: Vec::new(), canary: None }];
         let counts = RequestCounts { latencies: [1; 25], latency_sum_micros: 1_500_000, ..RequestCounts::default() };
         let stats = |host: &str| RouteStats { service: "web".into(), host: host.into(), path: String::new(), counts };

@@ -104,7 +104,8 @@ impl Attachment {
     /// have succeeded. If the start fails, the client gets the error instead of the stream, which drops the receiver
     /// and ends the attachment.
     async fn serve_from_start(self) -> Result<()> {
-        let (containers, id) = (self.containers.clone(), self.container.id);
+        let containers = self.containers.clone();
+        let id = self.container.id;
         let waiting = Arc::new(Mutex::new(Some(self)));
         let take = |slot: &Mutex<Option<Self>>| slot.lock().take();
         let slot = waiting.clone();
@@ -170,8 +171,11 @@ impl Attachment {
     /// Streams input and output. Returns the final message for the client, or `None` if the client disconnected.
     async fn stream(self, mut session: Session) -> Option<(OutputSender, Result<wire::StreamOutput, Status>)> {
         let Self { containers, container, exit, start, inputs, sender } = self;
-        let (id, has_terminal, resize_events) = (container.id, container.spec.tty, containers.clone());
-        let (signal_events, ends_input) = (containers.clone(), container.attach.stdin_once(&container.spec));
+        let id = container.id;
+        let has_terminal = container.spec.tty;
+        let resize_events = containers.clone();
+        let signal_events = containers.clone();
+        let ends_input = container.attach.stdin_once(&container.spec);
         let resized = move |size| {
             if has_terminal {
                 emit_resize_event(&resize_events, id, size);

@@ -24,7 +24,8 @@ pub async fn events(
     let wire::EventsRequest { since, until, filters } = request;
     let filters = Filters::new(filters.into_iter().map(|(key, values)| (key, values.values)).collect());
     let filters = filters.map_err(Error::from)?;
-    let (since, until) = (since.map(Timestamp), until.map(Timestamp));
+    let since = since.map(Timestamp);
+    let until = until.map(Timestamp);
     if since.zip(until).is_some_and(|(since, until)| since > until) {
         return Err(Status::invalid_argument("the --since time cannot be after the --until time"));
     }

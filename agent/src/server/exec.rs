@@ -70,7 +70,9 @@ pub async fn exec(
         return Err(Status::invalid_argument("protocol error: the first exec message must be a start message"));
     };
     let id = running_container(service, &start)?;
-    let (detach, tty, kill_on_disconnect) = (start.detach, start.tty, start.kill_on_disconnect);
+    let detach = start.detach;
+    let tty = start.tty;
+    let kill_on_disconnect = start.kill_on_disconnect;
     let bundle = service.containers().bundle(id);
     let tracker = ExecTracker::create(service, id, &start)?;
     let pipes = service.pipe_broker.redeem(&start.pipes_ticket);
@@ -96,7 +98,9 @@ async fn serve(
     sender: OutputSender,
     tracker: ExecTracker,
 ) {
-    let (containers, container, id) = (tracker.containers.clone(), tracker.container, tracker.id.clone());
+    let containers = tracker.containers.clone();
+    let container = tracker.container;
+    let id = tracker.id.clone();
     let handle_input = move |message| {
         let input = parse_input(message);
         if matches!(input, Some(Input::Detach)) {
@@ -185,7 +189,8 @@ impl ExecTracker {
             id if id.parse::<ContainerId>().is_ok() => id.to_owned(),
             _ => return Err(Status::invalid_argument("invalid exec ID: expected 64 hexadecimal digits")),
         };
-        let (containers, execs) = (service.containers().clone(), service.execs.clone());
+        let containers = service.containers().clone();
+        let execs = service.execs.clone();
         if !execs.running.lock().insert((container, id.clone())) {
             return Err(Status::already_exists(format!("exec {id} is already running")));
         }

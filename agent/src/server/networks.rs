@@ -98,7 +98,8 @@ impl Networks for NodeService {
     async fn diagnose(&self, request: Request<wire::DiagnoseRequest>) -> RpcResult<wire::DiagnoseResponse> {
         let services = request.into_inner().service_ids()?.into_iter().collect();
         let views = self.containers().list().into_iter().filter(ContainerView::is_up).collect();
-        let (networks, proxy) = (&self.node().networks, &self.node().proxy);
+        let networks = &self.node().networks;
+        let proxy = &self.node().proxy;
         let routes = networks.diagnose_routes(&proxy.config(), proxy.status().error, &services).await;
         let Diagnosis { mut findings, serving } = networks.diagnose(views, services).await?;
         findings.extend(routes);

@@ -49,7 +49,8 @@ async fn serve(
 ) -> Result<(), Status> {
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut before, mut reader) = (PreviousSample::default(), Reader::default());
+    let mut before = PreviousSample::default();
+    let mut reader = Reader::default();
     let mut first = !request.details;
     loop {
         tokio::select! {
@@ -57,7 +58,9 @@ async fn serve(
             () = sender.closed() => return Ok(()),
         }
         let wanted = selected_containers(containers, request);
-        let (own, details, state) = (containers.clone(), request.details, (before, reader));
+        let own = containers.clone();
+        let details = request.details;
+        let state = (before, reader);
         let (reply, state) = blocking("reading counters", move || Ok(read(&own, &wanted, details, state))).await?;
         (before, reader) = state;
         // Without details, the first sample is not sent, because there is no previous one to compare it with.

@@ -133,7 +133,8 @@ pub async fn export_volume(
     service: &NodeService,
     request: wire::ExportVolumeRequest,
 ) -> Result<ResponseStream<wire::VolumeChunk>, Status> {
-    let (node, (sender, receiver)) = (service.node().clone(), mpsc::channel(4));
+    let node = service.node().clone();
+    let (sender, receiver) = mpsc::channel(4);
     tokio::task::spawn_blocking(move || {
         if let Err(error) = export(&node, request, BufWriter::with_capacity(CHUNK, Download(sender.clone()))) {
             // The client may have disconnected.
@@ -201,7 +202,8 @@ pub async fn import_volume(
         Part::Volume(_) => None,
     });
     run(service, move |node| {
-        let (lock, spec) = (|| block_on(node.containers.lock_unmounted_volume(&name)), VolumeSpec::default());
+        let lock = || block_on(node.containers.lock_unmounted_volume(&name));
+        let spec = VolumeSpec::default();
         // Fail before the upload if possible.
         Volumes::check(&name, &spec)?;
         lock()?;

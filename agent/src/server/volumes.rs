@@ -124,7 +124,8 @@ pub async fn prune_volumes(
         {
             continue;
         }
-        let (counted, name) = (node.volumes.clone(), record.name.clone());
+        let counted = node.volumes.clone();
+        let name = record.name.clone();
         let size = blocking("measuring a volume", move || Ok(size(&counted, &name))).await?;
         match node.containers.remove_volume(&record.name, false).await {
             Ok(()) => {

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn agent_adopts_the_window_and_spreads_only_its_first_retry() {
-        let (mut attempts, window) = (Backoff::default(), Duration::from_secs(5));
+        let mut attempts = Backoff::default();
+        let window = Duration::from_secs(5);
         attempts.refused(Some(window), 30);
         attempts.refused(None, 7);
         assert_eq!((attempts.failures, attempts.connect_timeout()), (30, window));
@@ -96,7 +97,8 @@ mod tests {
     /// `docs/guides/cluster.md` promises that a partitioned node retries at least every five seconds.
     #[test]
     fn retries_within_five_seconds_after_long_partition() {
-        let (mut attempts, mut elapsed) = (Backoff::default(), Duration::ZERO);
+        let mut attempts = Backoff::default();
+        let mut elapsed = Duration::ZERO;
         while elapsed < Duration::from_secs(3600) {
             let took = attempts.connect_timeout() + attempts.failed(3, u16::MAX);
             assert!(took <= Duration::from_secs(5), "{attempts:?}");

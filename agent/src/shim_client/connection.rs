@@ -160,7 +160,8 @@ impl Reader {
             Kind::Stdout => Incoming::Stdout(payload.freeze()),
             Kind::Stderr => Incoming::Stderr(payload.freeze()),
             Kind::Stdin => {
-                let (bundle, reply) = (self.bundle.clone(), "a stdin frame".to_owned());
+                let bundle = self.bundle.clone();
+                let reply = "a stdin frame".to_owned();
                 return Err(ShimClientError::Unexpected { bundle, request: "read", reply });
             }
         };

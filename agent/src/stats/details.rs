@@ -23,7 +23,8 @@ impl Reader {
 }
 
 fn unified(mut read: impl FnMut(&str) -> String) -> UsageDetails {
-    let (cpu, io) = (read("cpu.stat"), read("io.stat"));
+    let cpu = read("cpu.stat");
+    let io = read("io.stat");
     let cpu = |key| value_of(&cpu, key).unwrap_or(0);
     UsageDetails {
         cpu_user: cpu("user_usec").saturating_mul(1000),
@@ -73,7 +74,9 @@ fn pairs(text: &str) -> BTreeMap<String, u64> {
 
 fn block_counter(device: &str, operation: &str, value: &str) -> Option<BlockCounter> {
     let (major, minor) = device.split_once(':')?;
-    let (major, minor, value) = (major.parse().ok()?, minor.parse().ok()?, value.parse().ok()?);
+    let major = major.parse().ok()?;
+    let minor = minor.parse().ok()?;
+    let value = value.parse().ok()?;
     Some(BlockCounter { major, minor, operation: operation.into(), value })
 }
 
@@ -128,7 +131,8 @@ mod tests {
     #[test]
     fn parses_both_cgroup_versions() {
         let counter = |operation: &str, value| BlockCounter { major: 8, minor: 16, operation: operation.into(), value };
-        let (v1, v2) = (legacy(read), unified(read));
+        let v1 = legacy(read);
+        let v2 = unified(read);
         assert_eq!((v2.cpu_user, v2.throttled_time, v2.memory_stat["anon"], v2.pids_limit), (3000, 4000, 7, None));
         assert_eq!(v2.block_bytes, [counter("read", 10), counter("write", 5)]);
         assert_eq!((v1.throttled_time, v1.block_bytes), (5, vec![counter("Read", 10)]));

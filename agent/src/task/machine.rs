@@ -390,8 +390,9 @@ impl StateMachine {
         self.stopped_unhealthy = self.must_stop_unhealthy();
         (self.monitor, self.restored_health, self.listen_wait) = (None, Health::None, None);
         self.state = ContainerState::Exited;
-        let (run_start, post_start_done, post_start_failed) =
-            (self.run_started_at.take(), self.is_post_start_done(), self.post_start_failed);
+        let run_start = self.run_started_at.take();
+        let post_start_done = self.is_post_start_done();
+        let post_start_failed = self.post_start_failed;
         self.reset_hooks();
         if post_start_done {
             self.advance(TaskState::Running);

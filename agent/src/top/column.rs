@@ -133,8 +133,10 @@ impl Column {
 
 /// Formats an elapsed time as `[[DD-]HH:]MM:SS`.
 fn elapsed(seconds: u64) -> String {
-    let (days, hours, minutes, rest) =
-        (seconds / SECONDS_PER_DAY, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    let days = seconds / SECONDS_PER_DAY;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
+    let rest = seconds % 60;
     match (days, hours) {
         (0, 0) => format!("{minutes:02}:{rest:02}"),
         (0, _) => format!("{hours:02}:{minutes:02}:{rest:02}"),
@@ -169,7 +171,8 @@ fn stat(process: &Process) -> String {
 
 /// Returns the name of a terminal from its device number (`tty_nr` in proc(5)).
 fn tty(device: u64) -> String {
-    let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00));
+    let major = (device >> 8) & 0xfff;
+    let minor = (device & 0xff) | ((device >> 12) & 0xfff00);
     match major {
         0 => "?".into(),
         136..=143 => format!("pts/{}", (major - 136) * 256 + minor),

@@ -88,7 +88,9 @@ impl VolumeMover {
 
     /// Works on the assigned moves until the agent shuts down.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut changes, mut workers, mut active) = (self.assigned.subscribe(), JoinSet::new(), Vec::new());
+        let mut changes = self.assigned.subscribe();
+        let mut workers = JoinSet::new();
+        let mut active = Vec::new();
         loop {
             let Assigned { node, moves } = changes.borrow_and_update().clone();
             for id in moves.iter().map(|it| it.id) {
@@ -97,7 +99,8 @@ impl VolumeMover {
                     workers.spawn(self.clone().follow(id));
                 }
             }
-            let (volumes, needed) = (self.node.volumes.clone(), active.clone());
+            let volumes = self.node.volumes.clone();
+            let needed = active.clone();
             let discard = move || volumes.discard_incoming(|id| node.is_none() || needed.contains(&id));
             if let Err(error) = blocking("deleting a partial copy", discard).await {
                 tracing::warn!(%error, "failed to delete the partial copy of a volume");
@@ -139,7 +142,8 @@ impl VolumeMover {
 
     /// Returns a future that completes when `step` is no longer the current step of its move.
     fn superseded(&self, step: &VolumeMove) -> impl Future<Output = ()> + Send + use<> {
-        let (mut changes, step) = (self.assigned.subscribe(), step.clone());
+        let mut changes = self.assigned.subscribe();
+        let step = step.clone();
         async move { drop(changes.wait_for(|assigned| assigned.get(step.id) != Some(&step)).await) }
     }
 
@@ -149,7 +153,9 @@ impl VolumeMover {
     }
 
     async fn take_step(&self, step: &VolumeMove, copies: &target::Copies) -> Result<(), Setback> {
-        let (containers, volumes, moving) = (&self.node.containers, self.node.volumes.clone(), step.clone());
+        let containers = &self.node.containers;
+        let volumes = self.node.volumes.clone();
+        let moving = step.clone();
         match step.phase {
             MovePhase::Copying | MovePhase::Verifying => self.fetch(step, copies).await?,
             MovePhase::Releasing => match blocking("releasing a volume", move || volumes.release(&moving)).await {

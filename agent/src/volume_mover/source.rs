@@ -29,9 +29,11 @@ impl VolumeMover {
         let Ok(Some(step)) = tokio::time::timeout(ASSIGNMENT_TIMEOUT, self.authorize(&mut client)).await else {
             return;
         };
-        let (id, mut number) = (step.id, 0);
+        let id = step.id;
+        let mut number = 0;
         self.connections.send_modify(|latest| number = *latest.entry(id).and_modify(|it| *it += 1).or_default());
-        let (superseded, mut connections) = (self.superseded(&step), self.connections.subscribe());
+        let superseded = self.superseded(&step);
+        let mut connections = self.connections.subscribe();
         let cancelled = async move {
             tokio::select! {
                 () = superseded => {}
@@ -48,7 +50,8 @@ impl VolumeMover {
 
     async fn authorize(&self, client: &mut Client) -> Option<VolumeMove> {
         let peer = api::identity::peer(client.connect_info().certificate.as_ref()?)?.node;
-        let (id, step) = (MoveId::from_random(client.read_u128().await.ok()?), client.read_u32().await.ok()?);
+        let id = MoveId::from_random(client.read_u128().await.ok()?);
+        let step = client.read_u32().await.ok()?;
         let allows = |assigned: &Assigned| {
             let current = assigned.get(id).filter(|it| matches!(it.phase, MovePhase::Copying | MovePhase::Verifying));
             current.is_some_and(|it| (it.step, it.target, Some(it.source)) == (step, peer, assigned.node))
@@ -86,7 +89,8 @@ impl VolumeMover {
 
     /// Waits until no container runs with a volume, and keeps all containers from mounting it.
     fn fence(&self, step: &VolumeMove, name: &str) -> Result<()> {
-        let (start, is_current) = (Instant::now(), || self.assigned.borrow().get(step.id) == Some(step));
+        let start = Instant::now();
+        let is_current = || self.assigned.borrow().get(step.id) == Some(step);
         loop {
             match block_on(self.node.containers.lock_unmounted_volume(name)) {
                 Ok(_locked) => return self.node.volumes.fence(name, step.id, is_current),

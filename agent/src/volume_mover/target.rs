@@ -70,8 +70,10 @@ impl VolumeMover {
             stream = prepare => BlockingStream::new(stream?, self.superseded(step)),
             () = self.superseded(step) => return Err(Setback::Temporary("the step is no longer needed".into())),
         };
-        let (received, volumes) = (stream.received.clone(), self.node.volumes.clone());
-        let (moving, copies) = (step.clone(), copies.clone());
+        let received = stream.received.clone();
+        let volumes = self.node.volumes.clone();
+        let moving = step.clone();
+        let copies = copies.clone();
         let mut work = std::pin::pin!(blocking("copying a volume", move || {
             Ok(receive(&volumes, &moving, &mut copies.lock(), &mut stream).map_err(|error| match error {
                 Error::Image(image::Error::Peer(reason)) => Setback::Permanent(reason),
@@ -87,7 +89,8 @@ impl VolumeMover {
             if let Ok(done) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
                 return done?;
             }
-            let (outcome, bytes) = (MoveOutcome::Working, received.load(Ordering::Relaxed));
+            let outcome = MoveOutcome::Working;
+            let bytes = received.load(Ordering::Relaxed);
             self.report(MoveReport { id: step.id, step: step.step, outcome, bytes, error: String::new() });
         }
     }

@@ -58,7 +58,8 @@ const REMOVE: DesiredState = DesiredState::Remove { volumes: true, force: false 
 
 #[test]
 fn reconcile_creates_missing_containers_and_updates_desired_states() {
-    let (one, two) = (task(1, "web-1", TaskState::Ready), task(2, "web-2", TaskState::Running));
+    let one = task(1, "web-1", TaskState::Ready);
+    let two = task(2, "web-2", TaskState::Running);
     let all = desired([one.clone(), two.clone()]);
     assert_eq!(reconcile(&all, &Observed::default()), [Action::Create(one.id), Action::Create(two.id)]);
     let now = observed([

@@ -71,7 +71,8 @@ impl Leader {
         let identity = RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
         Arc::make_mut(leader.state.cluster.as_mut().unwrap()).identity = Some(identity);
         for (number, node) in [(1, WORKER.node), (2, OTHER_NODE)] {
-            let (address, availability) = (format!("192.0.2.{number}"), Availability::Active);
+            let address = format!("192.0.2.{number}");
+            let availability = Availability::Active;
             let admit = Command::AdmitNode { node, key: vec![number], role: NodeRole::Worker, address, availability };
             let description = NodeDescription { nano_cpus: 1 << 32, memory: 1 << 32, ..NodeDescription::default() };
             assert!(leader.commit(vec![admit, Command::RegisterNode { node, description }]));
@@ -98,7 +99,8 @@ impl Leader {
     fn report(&self, reports: Vec<TaskReport>) -> Command {
         let tasks: Vec<_> = self.state.tasks.in_order().collect();
         let validate = |report: TaskReport| {
-            let (task, mut status) = (tasks.get(report.task.len())?, report.status?);
+            let task = tasks.get(report.task.len())?;
+            let mut status = report.status?;
             let attachments = status.container.iter_mut().flat_map(|container| &mut container.attachments);
             attachments
                 .filter(|attachment| attachment.network.is_empty())

@@ -79,7 +79,8 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     let hosts = count(hosts)?;
     let managers = if hosts < 3 { 1 } else { 3 };
     let mut parts = options.splitn(2, |option| option == "--");
-    let (options, daemon_flags) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default().to_vec());
+    let options = parts.next().unwrap_or_default();
+    let daemon_flags = parts.next().unwrap_or_default().to_vec();
     let mut parsed = Options { hosts, managers, disk: None, orca: PathBuf::new(), daemon_flags };
     for pair in options.chunks(2) {
         let [name, value] = pair else { return Err(format!("{} needs a value", pair[0])) };
@@ -170,7 +171,8 @@ fn execute(cluster: &mut Cluster, words: &[&str]) -> Result<(), String> {
 
 /// Executes a command whose only argument is a host number.
 fn host_command(cluster: &mut Cluster, command: &str, number: usize) -> Result<(), String> {
-    let (power, daemon) = (cluster.host(number).has_power(), cluster.host(number).has_daemon());
+    let power = cluster.host(number).has_power();
+    let daemon = cluster.host(number).has_daemon();
     let needs = |condition: bool, what: &str| if condition { Ok(()) } else { Err(format!("host {number} has {what}")) };
     match command {
         "boot" => needs(!power, "already been powered on").map(|()| cluster.boot(number)),

@@ -44,7 +44,8 @@ fn main() -> ExitCode {
 }
 
 fn search(scenario: Scenario, seeds: std::ops::Range<u64>, nodes: Option<u64>) -> Result<String, String> {
-    let (mut events, mut count) = (0, 0u64);
+    let mut events = 0;
+    let mut count = 0u64;
     for seed in seeds {
         let summary = scenario(RunConfig { seed, nodes, mutant: None }).map_err(|failure| failure.to_string())?;
         (events, count) = (events + summary.events, count + 1);
@@ -56,7 +57,9 @@ fn measure(tasks: u32) -> Result<String, String> {
     let start = Instant::now();
     let scale::ScaleStats { nodes, services, tasks, entries, bytes } = scale::run(tasks, in_parallel)?;
     let seconds = start.elapsed().as_secs_f64();
-    let (each, log, peak) = (seconds * 1e6 / f64::from(tasks), bytes >> 20, peak_memory()? >> 10);
+    let each = seconds * 1e6 / f64::from(tasks);
+    let log = bytes >> 20;
+    let peak = peak_memory()? >> 10;
     Ok(format!(
         "{{\"tasks\":{tasks},\"nodes\":{nodes},\"services\":{services},\"seconds\":{seconds:.2},\
          \"microseconds_a_task\":{each:.1},\"peak_memory_mib\":{peak},\"entries\":{entries},\"log_mib\":{log}}}"
@@ -88,7 +91,10 @@ fn scenario_named(name: &str) -> Result<Scenario, String> {
 }
 
 fn parse(arguments: &[String]) -> Result<Mode, String> {
-    let (mut first, mut count, mut nodes, mut tasks) = (None, None, None, None);
+    let mut first = None;
+    let mut count = None;
+    let mut nodes = None;
+    let mut tasks = None;
     let mut scenario: Scenario = simulate;
     for pair in arguments.chunks(2) {
         let [name, value] = pair else { return Err(format!("{} needs a value", pair[0])) };

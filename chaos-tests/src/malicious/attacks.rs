@@ -106,7 +106,8 @@ fn take_service_name(scenario: &mut Scenario) {
 /// Claims the victim's address, then reports the claim a second time to forge a grant. The second report is needed
 /// because a response must name the state version at which the claim was recorded.
 fn claim_victim_address(scenario: &mut Scenario) {
-    let (node, status) = (scenario.attacker, ReservationStatus::Granted);
+    let node = scenario.attacker;
+    let status = ReservationStatus::Granted;
     let attachments = scenario.victim_container().map(|container| container.attachments).unwrap_or_default();
     for _ in 0..2 {
         let claim = |on: &Attachment, address: IpAddr| {

@@ -13,14 +13,17 @@ use crate::event::Author;
 impl Scenario {
     /// Joins with the worker token and a new key, requesting the node ID `requested`, and opens a session.
     pub(super) fn join(&mut self, requested: Option<NodeId>) -> NodeId {
-        let (key, fresh) = (self.world.random.next_u128().to_be_bytes().to_vec(), self.world.random.next_u128());
-        let (role, fresh) = (NodeRole::Worker, NodeId::from_random(fresh));
+        let key = self.world.random.next_u128().to_be_bytes().to_vec();
+        let fresh = self.world.random.next_u128();
+        let role = NodeRole::Worker;
+        let fresh = NodeId::from_random(fresh);
         let node = assign_id(self.world.state(), Join { role, key: &key, is_signed: true }, fresh).unwrap_or(fresh);
         if let Some(node) = requested.filter(|_| self.has_mutant(Mutant::JoinerChoosesId)) {
             self.world.manager.state.nodes.modify(node, |it| it.key = key);
             return node;
         }
-        let (address, availability) = (String::new(), Availability::Active);
+        let address = String::new();
+        let availability = Availability::Active;
         self.world.commit(Author::Nodes, vec![Command::AdmitNode { node, key, role, address, availability }]);
         self.send_description(node, setup::description(node));
         node

@@ -43,7 +43,9 @@ impl Scenario {
         init_swarm(&mut world);
         let none = NodeId::from_random(0);
         let (budgets, victim_reports, abandoned, writes) = Default::default();
-        let (victim, departed, attacker) = (none, none, none);
+        let victim = none;
+        let departed = none;
+        let attacker = none;
         let mut this =
             Self { world, mutant: None, budgets, victim, victim_reports, departed, attacker, abandoned, writes };
         (this.victim, this.departed, this.attacker) = (this.join(None), this.join(None), this.join(None));
@@ -160,7 +162,8 @@ fn create_objects(world: &mut World) {
     let network = |name: &str, attachable| {
         Box::new(NetworkSpec { name: name.into(), attachable, driver: "overlay".into(), ..NetworkSpec::default() })
     };
-    let (name, data) = (DB.to_owned(), SecretData::new(b"canary".to_vec()));
+    let name = DB.to_owned();
+    let data = SecretData::new(b"canary".to_vec());
     let secret = SecretSpec { name, labels: Default::default(), stack: None, data, template: false };
     let mut db = service(DB, &[PRIVATE, SHARED]);
     let file = FileTarget { path: "/run/secrets/db".into(), uid: "0".into(), gid: "0".into(), mode: 0o400 };

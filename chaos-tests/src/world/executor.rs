@@ -66,7 +66,8 @@ impl World {
     }
 
     fn emit_later(&mut self, node: usize, container: ContainerId, min_ms: u64, max_ms: u64, event: TaskEvent) {
-        let (delay, incarnation) = (self.random.millis(min_ms, max_ms), self.nodes[node].incarnation);
+        let delay = self.random.millis(min_ms, max_ms);
+        let incarnation = self.nodes[node].incarnation;
         self.queue.after(delay, Event::Container { node, incarnation, container, event });
     }
 
@@ -93,7 +94,8 @@ impl World {
             self.queue.at(end, Event::CheckLease { node, container: id, generation });
         }
         let pid = 100 + u32::try_from(self.random.below(30_000)).unwrap_or_default();
-        let (started_at, since) = (self.node_wall_time(node), now);
+        let started_at = self.node_wall_time(node);
+        let since = now;
         if self.nodes[node].shims.get(&id).is_some_and(Shim::is_running) {
             self.record_violation(format!(
                 "container {} was started while its previous process was still running",
@@ -144,7 +146,8 @@ impl World {
     /// Simulates the shim's lease check, which kills the container once the lease has expired, even if the daemon is
     /// down.
     pub(super) fn check_lease(&mut self, node: usize, container: ContainerId, generation: u64) {
-        let (agent, now) = (&self.nodes[node], self.queue.now());
+        let agent = &self.nodes[node];
+        let now = self.queue.now();
         let runs = agent.shims.get(&container).is_some_and(|shim| shim.is_running() && shim.generation == generation);
         let grace = agent.containers.get(&container).map(|record| record.spec.stop_grace()).unwrap_or_default();
         let end = agent.lease + agent.clock.to_real(grace);
@@ -173,7 +176,8 @@ impl World {
     pub(super) fn on_exit(&mut self, node: usize, container: ContainerId, generation: u64, code: i32) {
         let finished_at = self.node_wall_time(node);
         let agent = &mut self.nodes[node];
-        let (alive, incarnation) = (agent.alive, agent.incarnation);
+        let alive = agent.alive;
+        let incarnation = agent.incarnation;
         let Some(shim) = agent.shims.get_mut(&container) else { return };
         if shim.generation != generation || shim.exit.is_some() {
             return;

@@ -97,15 +97,17 @@ fn any_down(state: &State) -> bool {
 
 impl World {
     pub(super) fn bootstrap(&mut self) {
-        let (cluster, bridge) =
-            (ClusterId::from_random(self.random.next_u128()), NetworkId::from_random(self.random.next_u128()));
+        let cluster = ClusterId::from_random(self.random.next_u128());
+        let bridge = NetworkId::from_random(self.random.next_u128());
         let level = Command::SetLevel { level: manager::LEVEL };
         self.commit(Author::Nodes, vec![Command::Bootstrap { cluster, bridge }, level]);
     }
 
     /// Commits `commands` to the log immediately.
     pub(crate) fn commit(&mut self, author: Author, commands: Vec<Command>) {
-        let (term, base_state, now) = (self.manager.term, self.manager.state.clone(), self.leader_wall_time());
+        let term = self.manager.term;
+        let base_state = self.manager.state.clone();
+        let now = self.leader_wall_time();
         self.commit_proposal(Proposal { number: 0, term, author, now, base_state, answered: true, commands });
     }
 
@@ -118,7 +120,9 @@ impl World {
             delay = self.manager.last_arrival - self.queue.now();
         }
         let roll = if self.chaos { self.random.below(100) } else { 100 };
-        let (term, base_state, now) = (self.manager.term, self.manager.state.clone(), self.leader_wall_time());
+        let term = self.manager.term;
+        let base_state = self.manager.state.clone();
+        let now = self.leader_wall_time();
         self.manager.proposals += 1;
         let number = self.manager.proposals;
         let proposal = Proposal { number, term, author, now, base_state, answered: roll >= 10, commands };
@@ -164,7 +168,8 @@ impl World {
                     self.manager.earlier.push_front(before.clone());
                     self.manager.earlier.truncate(LOST_ENTRIES);
                 }
-                let (before, base_state) = (&before, &base_state);
+                let before = &before;
+                let base_state = &base_state;
                 self.check_invariants(&Observation::Entry {
                     before,
                     base_state,
@@ -275,7 +280,9 @@ impl World {
 
     /// Removes the current leader with all of its in-memory state, and schedules an election.
     pub(super) fn depose_leader(&mut self) {
-        let (state, term, ids) = (self.manager.state.clone(), self.manager.term + 1, self.manager.ids);
+        let state = self.manager.state.clone();
+        let term = self.manager.term + 1;
+        let ids = self.manager.ids;
         let state = self.manager.earlier.pop_back().unwrap_or(state);
         let nodes: Vec<usize> = self.manager.sessions.keys().copied().collect();
         for node in nodes {
@@ -311,7 +318,8 @@ impl World {
     }
 
     pub(super) fn record_heartbeat(&mut self, node: usize) {
-        let (id, now) = (self.nodes[node].id, self.queue.now());
+        let id = self.nodes[node].id;
+        let now = self.queue.now();
         liveness::step(&mut self.manager.liveness, liveness::Event::Heartbeat(id), now);
         self.schedule_deadline();
         if self.manager.state.nodes.get(&id).is_some_and(|node| node.state != NodeState::Ready) {

@@ -60,7 +60,9 @@ impl World {
 
     /// Takes the steps that a node has not reported as done or failed.
     pub(super) fn work_on_moves(&mut self, node: usize) {
-        let (id, incarnation, mut retries) = (self.nodes[node].id, self.nodes[node].incarnation, false);
+        let id = self.nodes[node].id;
+        let incarnation = self.nodes[node].incarnation;
+        let mut retries = false;
         for step in self.nodes[node].daemon.moves.clone().into_iter().filter(|it| it.actor() == Some(id)) {
             let reported = self.nodes[node].daemon.move_reports.get(&step.id);
             if reported.is_some_and(|it| it.step == step.step && it.outcome != MoveOutcome::Retrying) {

@@ -141,7 +141,9 @@ impl Node {
         let container = |(id, record): (&ContainerId, &ContainerRecord)| {
             let machine = self.daemon.machines.get(id)?;
             let is_idle = !machine.is_active();
-            let (name, task, intent) = (record.name.clone(), Some(record.task), record.intent);
+            let name = record.name.clone();
+            let task = Some(record.task);
+            let intent = record.intent;
             let desired_state = machine.desired_state();
             let writer = super::volumes::writer(record, machine.may_run());
             Some((*id, ObservedContainer { name, task, desired_state, intent, is_idle, keeps_volumes: false, writer }))
@@ -239,7 +241,8 @@ impl World {
 
     /// Updates `reachable_since` after the node's daemon or network state has changed.
     pub(super) fn update_reachability(&mut self, node: usize) {
-        let (now, node) = (self.queue.now(), &mut self.nodes[node]);
+        let now = self.queue.now();
+        let node = &mut self.nodes[node];
         node.reachable_since = (node.alive && !node.partitioned).then(|| node.reachable_since.unwrap_or(now));
     }
 
@@ -306,7 +309,8 @@ impl World {
 
     /// Puts a singleton on hold if the node's lease has expired, so that it starts again with the next lease.
     pub(super) fn hold_without_lease(&mut self, node: usize, id: ContainerId) {
-        let (agent, now) = (&self.nodes[node], self.queue.now());
+        let agent = &self.nodes[node];
+        let now = self.queue.now();
         let is_leased = agent.containers.get(&id).is_some_and(|record| record.fencing_token.is_some());
         let runs = agent.daemon.machines.get(&id).is_some_and(|machine| machine.desired_state() == DesiredState::Run);
         if is_leased && agent.lease <= now && runs {
@@ -320,7 +324,8 @@ impl World {
             Some(mutant) => mutant.mutate_event(event),
             None => Some(event),
         };
-        let (now, incarnation) = (self.time(node), self.nodes[node].incarnation);
+        let now = self.time(node);
+        let incarnation = self.nodes[node].incarnation;
         let Some(event) = event else { return };
         if matches!(event, TaskEvent::Started { .. }) {
             self.await_listener(node, id, now);
@@ -346,7 +351,8 @@ impl World {
 
     /// Updates the container's persisted record and task status from its state machine.
     fn save(&mut self, node: usize, id: ContainerId) {
-        let (wall, early) = (self.node_wall_time(node), self.mutant == Some(Mutant::ReportsEarly));
+        let wall = self.node_wall_time(node);
+        let early = self.mutant == Some(Mutant::ReportsEarly);
         let agent = &mut self.nodes[node];
         let (Some(machine), Some(record)) = (agent.daemon.machines.get(&id), agent.containers.get_mut(&id)) else {
             return;
@@ -413,7 +419,8 @@ impl World {
         if let Some(mutant) = self.mutant {
             mutant.mutate_actions(&mut actions);
         }
-        let (incarnation, acted) = (agent.incarnation, !actions.is_empty());
+        let incarnation = agent.incarnation;
+        let acted = !actions.is_empty();
         for action in actions {
             self.trace.record(self.queue.now(), format!("  node {node} {action:?}"));
             self.apply_action(node, &assignments, action);

@@ -70,7 +70,8 @@ impl World {
         }
         self.commit(Author::Nodes, commands);
         self.session_count += 1;
-        let (number, now) = (self.session_count, self.queue.now());
+        let number = self.session_count;
+        let now = self.queue.now();
         self.manager.balancers.step(id, number, Progress::Started);
         let session = Session {
             number,
@@ -104,12 +105,15 @@ impl World {
     /// Returns the description that `node` reports. Every second node has the label and the GPUs that some services
     /// require.
     pub(crate) fn node_description(&self, node: usize) -> NodeDescription {
-        let (mut labels, mut generic) = (BTreeMap::new(), BTreeMap::new());
+        let mut labels = BTreeMap::new();
+        let mut generic = BTreeMap::new();
         if node.is_multiple_of(2) {
             labels.insert("disk".into(), "ssd".into());
             generic.insert("gpu".into(), 2);
         }
-        let (nano_cpus, memory, volumes) = (4_000_000_000, 8 << 30, self.nodes[node].volumes.clone());
+        let nano_cpus = 4_000_000_000;
+        let memory = 8 << 30;
+        let volumes = self.nodes[node].volumes.clone();
         let volume_ids = self.nodes[node].volume_ids.clone();
         NodeDescription {
             conditions: self.nodes[node].conditions,
@@ -134,7 +138,8 @@ impl World {
     }
 
     pub(super) fn on_description(&mut self, node: usize, session: u64) {
-        let (id, description) = (self.nodes[node].id, self.node_description(node));
+        let id = self.nodes[node].id;
+        let description = self.node_description(node);
         if self.is_open(node, session)
             && self.manager.state.nodes.get(&id).is_some_and(|known| known.description != description)
         {
@@ -193,8 +198,11 @@ impl World {
         }
         let slow = if self.chaos && self.random.chance(5) { 800 } else { 10 };
         let delay = self.random.millis(1, slow);
-        let (id, version) = (self.nodes[node].id, self.manager.state.version);
-        let (now, waits_for_drain, mut again) = (self.queue.now(), self.mutant != Some(Mutant::SkipsDrain), None);
+        let id = self.nodes[node].id;
+        let version = self.manager.state.version;
+        let now = self.queue.now();
+        let waits_for_drain = self.mutant != Some(Mutant::SkipsDrain);
+        let mut again = None;
         let Manager { state, tables, balancers, held, sessions, .. } = &mut self.manager;
         let Some(session) = sessions.get_mut(&node) else { return };
         let due = std::mem::take(&mut session.pending);
@@ -221,7 +229,8 @@ impl World {
         let full = session.sequence == 0;
         session.needs_lease = session.sent.tasks.values().any(|task| task.fencing_token.is_some());
         session.last_arrival = session.last_arrival.max(now + delay);
-        let (arrives, heartbeat) = (session.last_arrival, session.heartbeat.filter(|_| session.needs_lease));
+        let arrives = session.last_arrival;
+        let heartbeat = session.heartbeat.filter(|_| session.needs_lease);
         if full || !diff.is_empty() {
             session.sequence += 1;
             let sequence = session.sequence;
@@ -267,7 +276,8 @@ impl World {
             *assignments = Assignments::default();
         }
         assignments.apply(diff);
-        let (after, is_assigned) = (live(assignments), |id: &TaskId| assignments.tasks.contains_key(id));
+        let after = live(assignments);
+        let is_assigned = |id: &TaskId| assignments.tasks.contains_key(id);
         let stopping: Vec<TaskId> = before.difference(&after).copied().filter(is_assigned).collect();
         let backends = assignments.endpoints.values().flat_map(|endpoint| &endpoint.backends);
         let tasks = backends.filter(|backend| backend.accepts_requests()).map(|backend| backend.task).collect();

@@ -31,8 +31,8 @@ impl World {
         if self.random.chance(10) {
             return self.update_random_node();
         }
-        let (kind, number) =
-            (self.random.pick(&NAMES).unwrap_or_default(), self.random.below(self.user_count().into()));
+        let kind = self.random.pick(&NAMES).unwrap_or_default();
+        let number = self.random.below(self.user_count().into());
         let name = &format!("{kind}{number}");
         let command = match self.random.below(10) {
             _ if !self.stacks.contains_key(name) => {
@@ -91,14 +91,16 @@ impl World {
 
     fn update_node(&mut self, node: NodeId, change: impl FnOnce(&mut NodeSpec)) {
         let Some(known) = self.manager.state.nodes.get(&node) else { return };
-        let (mut spec, expected_version) = (known.spec.clone(), known.meta.version);
+        let mut spec = known.spec.clone();
+        let expected_version = known.meta.version;
         change(&mut spec);
         self.commit(Author::User, vec![Command::UpdateNode { node, spec, expected_version }]);
     }
 
     fn apply_stack(&mut self, name: &str, recreate: Recreate) -> Option<Command> {
         let stack = stacks::scaled(self.stacks.get(name)?.clone(), self.scale_factor() / self.user_count());
-        let (start_stopped, ids) = (self.random.chance(70), IdSource::new(self.random.next_u128()));
+        let start_stopped = self.random.chance(70);
+        let ids = IdSource::new(self.random.next_u128());
         // Some deployments find that the second replicas run an old image.
         let state = &self.manager.state;
         let tasks = state.services_of_stack(name).flat_map(|service| state.tasks_of(service.id));

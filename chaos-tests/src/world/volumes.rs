@@ -54,7 +54,8 @@ impl World {
 
     /// Deletes the files of a volume whose ID the managers have recorded and sent to the node.
     pub(super) fn wipe_volume(&mut self, node: usize) {
-        let (agent, state) = (&mut self.nodes[node], &self.manager.state);
+        let agent = &mut self.nodes[node];
+        let state = &self.manager.state;
         let Some(volume) = state.volumes.on(agent.id).find(|volume| volume.id.is_some()) else { return };
         let tasks = agent.saved_assignments.iter().flat_map(|assigned| assigned.tasks.values());
         let claims: Vec<_> = tasks.filter_map(|task| task.volumes.get(&volume.name)).collect();

@@ -157,7 +157,8 @@ pub async fn dial_stdio(host: &DaemonTarget) -> Result<()> {
     let socket = tokio::net::UnixStream::connect(&path).await;
     let mut socket = socket.map_err(|source| api::Error::Connect { path, source })?;
     let (mut responses, mut requests) = socket.split();
-    let (mut stdin, mut stdout) = (tokio::io::stdin(), tokio::io::stdout());
+    let mut stdin = tokio::io::stdin();
+    let mut stdout = tokio::io::stdout();
     let send = async {
         // Output continues after the input has ended, or after the daemon has stopped reading it.
         let _ = tokio::io::copy(&mut stdin, &mut requests).await;

@@ -45,14 +45,17 @@ pub async fn list_tasks(
 
 /// Starts moving a copy, or returns its move in progress. Without `target`, the managers choose a node.
 pub async fn start(client: &mut Client, copy: &ClusterVolume, target: Option<NodeId>) -> Result<VolumeMove> {
-    let (name, source, target) = (copy.name.clone(), copy.node.to_string(), target.map(|id| id.to_string()));
+    let name = copy.name.clone();
+    let source = copy.node.to_string();
+    let target = target.map(|id| id.to_string());
     let request = MoveVolumeRequest { name, source, target };
     Ok(persistently(async || client.control.move_volume(request.clone()).await).await?.into_inner().try_into()?)
 }
 
 /// Shows the progress of a move until it ends, and returns the volumes of its two nodes.
 pub async fn follow(client: &mut Client, started: &VolumeMove) -> Result<ClusterVolumes> {
-    let (names, mut shown) = (started.names(), String::new());
+    let names = started.names();
+    let mut shown = String::new();
     let lost =
         |error| Error::NotConverged(format!("{error}\nThe move of {names} continues: see `orca volume ls --cluster`"));
     let nodes = [started.source, started.target];
@@ -134,7 +137,8 @@ pub async fn wait_for_tasks(
         Some(node) => node == moved.target && task.volumes.keys().any(|name| moved.volumes.contains_key(name)),
         None => slots.iter().any(|slot| task.name.starts_with(slot)),
     };
-    let (start, mut shown) = (Instant::now(), String::new());
+    let start = Instant::now();
+    let mut shown = String::new();
     loop {
         let (tasks, waiting) = list_tasks(client, &request).await?;
         let users = || tasks.iter().filter(is_user).filter(|task| task.is_live());

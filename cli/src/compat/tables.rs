@@ -56,7 +56,8 @@ pub fn entries() -> impl Iterator<Item = Entry> {
 pub fn rules() -> impl Iterator<Item = Rule> {
     RULES.lines().enumerate().filter(|(_, line)| !line.starts_with('#')).filter_map(|(index, line)| {
         let mut fields = line.split('\t');
-        let (commands, flags) = (fields.next()?, fields.next()?);
+        let commands = fields.next()?;
+        let flags = fields.next()?;
         let state = match fields.next()? {
             "planned" => SupportStatus::Planned,
             "refused" => SupportStatus::Unsupported,

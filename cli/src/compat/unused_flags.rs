@@ -94,7 +94,8 @@ fn every_flag_is_read() {
             accessed.entry(name).or_default().insert(field);
         }
         for found in field.captures_iter(item.text).filter(|_| item.words.contains("struct")) {
-            let (name, kinds) = (found.get(1).unwrap().as_str(), found.get(2).unwrap().as_str());
+            let name = found.get(1).unwrap().as_str();
+            let kinds = found.get(2).unwrap().as_str();
             for kind in word.find_iter(kinds) {
                 names.entry(kind.as_str()).or_default().insert(name);
             }

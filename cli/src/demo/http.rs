@@ -51,14 +51,16 @@ impl Response {
 pub fn serve(address: SocketAddr, handler: impl Fn(Request) -> Response + Send + Sync + 'static) -> Result<()> {
     let listener = TcpListener::bind(address)?;
     println!("listening on {address}");
-    let (handler, open) = (Arc::new(handler), Arc::new(AtomicUsize::new(0)));
+    let handler = Arc::new(handler);
+    let open = Arc::new(AtomicUsize::new(0));
     for connection in listener.incoming() {
         let Ok(connection) = connection else { continue };
         if open.fetch_add(1, Ordering::Relaxed) >= CONNECTIONS_MAX {
             open.fetch_sub(1, Ordering::Relaxed);
             continue;
         }
-        let (handler, open) = (Arc::clone(&handler), Arc::clone(&open));
+        let handler = Arc::clone(&handler);
+        let open = Arc::clone(&open);
         std::thread::spawn(move || {
             // Ignore errors such as an early disconnect, which affect only this client.
             let _ = handle_connection(connection, &*handler);

@@ -19,7 +19,9 @@ struct Tally {
 
 /// Sends `requests` requests, `concurrency` at a time, and prints a count for each distinct response.
 pub fn run(url: &str, requests: u32, concurrency: u32) -> Result<()> {
-    let (next, tally, start) = (AtomicU32::new(0), Mutex::new(Tally::default()), Instant::now());
+    let next = AtomicU32::new(0);
+    let tally = Mutex::new(Tally::default());
+    let start = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..concurrency.clamp(1, 256) {
             scope.spawn(|| {

@@ -23,7 +23,8 @@ impl LogRotation {
     /// Creates a size limit for `stream` if it is the regular file at `path`. Returns `None` for any other destination,
     /// which the parent process manages.
     pub fn new(stream: impl AsFd, path: &Path, max_bytes: u64) -> Option<Self> {
-        let (open, named) = (fstat(stream).ok()?, stat(path).ok()?);
+        let open = fstat(stream).ok()?;
+        let named = stat(path).ok()?;
         let is_same = (open.st_dev, open.st_ino) == (named.st_dev, named.st_ino);
         let is_regular = FileType::from_raw_mode(open.st_mode) == FileType::RegularFile;
         (is_same && is_regular).then(|| Self { previous: path.with_added_extension("1"), max_bytes })
@@ -61,8 +62,10 @@ mod tests {
     #[test]
     fn rotation_limits_log_size_and_keeps_one_owner_only_copy() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, previous) = (dir.path().join("netd.log"), dir.path().join("netd.log.1"));
-        let (mut log, mut other_writer) = (open_private_log(&path).unwrap(), open_private_log(&path).unwrap());
+        let path = dir.path().join("netd.log");
+        let previous = dir.path().join("netd.log.1");
+        let mut log = open_private_log(&path).unwrap();
+        let mut other_writer = open_private_log(&path).unwrap();
         let rotation = LogRotation::new(&log, &path, 4).unwrap();
         for line in 1..=5 {
             rotation.rotate_if_full(&log);
@@ -76,7 +79,8 @@ mod tests {
 
     #[test]
     fn other_destinations_are_not_rotated() {
-        let (log, other) = (tempfile::NamedTempFile::new().unwrap(), tempfile::tempfile().unwrap());
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let other = tempfile::tempfile().unwrap();
         assert!(LogRotation::new(&other, log.path(), 4).is_none());
         assert!(LogRotation::new(File::open("/dev/null").unwrap(), Path::new("/dev/null"), 4).is_none());
     }

@@ -15,7 +15,10 @@ pub fn publish(value: &str) -> Result<Vec<PortSpec>, ValueError> {
         }
         return Ok(ports.into_iter().map(|port| PortSpec { mode: PublishMode::Ingress, ..port }).collect());
     }
-    let (mut published, mut target, mut protocol, mut mode) = (None, None, Protocol::Tcp, PublishMode::Ingress);
+    let mut published = None;
+    let mut target = None;
+    let mut protocol = Protocol::Tcp;
+    let mut mode = PublishMode::Ingress;
     let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
     for field in value.split(',') {
         let (key, text) = field.split_once('=').ok_or_else(|| format!("{field:?}: expected KEY=VALUE"))?;

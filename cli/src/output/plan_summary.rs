@@ -85,7 +85,8 @@ pub fn changes(plan: &Plan, service: &ServicePlan) -> String {
 /// Returns a template that describes the change to a task, and the name of the affected node. In the template, `#`
 /// stands for the number of tasks and `@` for the list of nodes.
 fn describe_task_change(plan: &Plan, task: &TaskPlan) -> (String, Option<String>) {
-    let (from, to) = (plan.node_name(&task.from).to_owned(), plan.node_name(&task.to).to_owned());
+    let from = plan.node_name(&task.from).to_owned();
+    let to = plan.node_name(&task.to).to_owned();
     match (task.action(), &task.pending_reason) {
         (_, Some(reason)) => (format!("# will wait: {}", reason.replace(['#', '@'], "")), None),
         (PlanAction::Moved, _) if !from.is_empty() => (format!("move # from {from} to {to}"), None),

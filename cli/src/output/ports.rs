@@ -35,7 +35,9 @@ pub fn ports(container: &Container) -> String {
     if !is_up(container) {
         return String::new();
     }
-    let (mut ended, mut open, mut others) = (Vec::new(), Vec::<PortRange>::new(), Vec::new());
+    let mut ended = Vec::new();
+    let mut open = Vec::<PortRange>::new();
+    let mut others = Vec::new();
     for (target, address, published, protocol) in sorted_ports(container) {
         if !address.is_empty() && published != target {
             others.push(format!("{}:{published}->{target}/{protocol}", bracketed(&address)));
@@ -57,7 +59,9 @@ pub fn ports(container: &Container) -> String {
 fn sorted_ports(container: &Container) -> Vec<(u32, String, u32, String)> {
     let of = |port: &PortSpec| {
         let addresses = port.published.map_or_else(|| vec![String::new()], |_| host_addresses(container, port));
-        let (target, published, protocol) = (port.target, port.published.unwrap_or(0), protocol(port).to_owned());
+        let target = port.target;
+        let published = port.published.unwrap_or(0);
+        let protocol = protocol(port).to_owned();
         addresses.into_iter().map(move |address| (target, address, published, protocol.clone()))
     };
     let mut all: Vec<_> = container.ports.iter().flat_map(of).collect();

@@ -118,7 +118,8 @@ impl Progress {
 
 impl StepDisplay for Progress {
     fn step(&mut self, container: &str, text: &str, status: StepStatus) {
-        let (settled, failed) = (status != StepStatus::Working, status == StepStatus::Failed);
+        let settled = status != StepStatus::Working;
+        let failed = status == StepStatus::Failed;
         let line = Line { message: text.into(), settled, failed, tenths: self.tenths() };
         if self.style != Style::Tty {
             return print_line(self.style, "Container", container, &line);

@@ -94,7 +94,8 @@ async fn has_platform(client: &mut Client, image: &str, flags: &PullFlags) -> Re
         return Ok(true);
     }
     if flags.policy == PullPolicy::Never {
-        let (os, architecture) = (found.os, found.architecture);
+        let os = found.os;
+        let architecture = found.architecture;
         return Err(Error::Registry(format!("image {image} is for {os}/{architecture}, not for {wanted}")));
     }
     Ok(false)

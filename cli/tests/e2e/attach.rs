@@ -33,7 +33,8 @@ impl PtySession {
         let slave = || Stdio::from(File::options().read(true).write(true).open(&name).unwrap());
         let child = command.stdin(slave()).stdout(slave()).stderr(slave()).spawn().unwrap();
         let output = Arc::new(Mutex::new(String::new()));
-        let (reader, sink) = (master.try_clone().unwrap(), output.clone());
+        let reader = master.try_clone().unwrap();
+        let sink = output.clone();
         std::thread::spawn(move || {
             let mut reader = File::from(reader);
             let mut buffer = [0; 4096];
@@ -186,7 +187,8 @@ fn init_forwards_signals_and_reaps_orphans() {
 fn run_proxies_signals_to_container() {
     let node = Node::start().with_busybox();
     let traps = "trap 'exit 11' USR1 ALRM; echo ready; while :; do sleep 0.05 & wait $!; done";
-    let (user, alarm) = (rustix::process::Signal::USR1, rustix::process::Signal::ALARM);
+    let user = rustix::process::Signal::USR1;
+    let alarm = rustix::process::Signal::ALARM;
     for (name, flag, signal) in [("piped", "--sig-proxy", alarm), ("shown", "--tty", user)] {
         let mut run = node.orca_command(&["run", flag, "--name", name, "busybox", "sh", "-c", traps]);
         let mut child = run.stdout(Stdio::piped()).spawn().unwrap();
@@ -308,7 +310,8 @@ fn local_exec_uses_direct_pipes_without_data_loss() {
     assert!((3..256).any(|fd| is_exec_pipe(&fd.to_string())), "the client holds the other end of {pipe}");
     assert!(!is_exec_pipe("0"), "the pipe is not the client's stdin");
     let sent: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_be_bytes).collect();
-    let (mut stdin, bytes) = (exec.stdin.take().unwrap(), sent.clone());
+    let mut stdin = exec.stdin.take().unwrap();
+    let bytes = sent.clone();
     std::thread::spawn(move || stdin.write_all(&bytes));
     let output = exec.wait_with_output().unwrap();
     assert!(output.stdout == sent, "{} bytes", output.stdout.len());
@@ -321,11 +324,13 @@ fn nonblocking_stdio_pipes_lose_no_data() {
     node.ok(&["run", "-d", "--name", "box", "busybox", "sleep", "600"]);
     let script = "echo ready; cat; head -c 4000000 /dev/zero";
     for command_args in [&["exec", "-i", "box"][..], &["run", "-i", "--rm", "busybox"]] {
-        let ((input, mut feed), (output_reader, output)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
+        let (input, mut feed) = std::io::pipe().unwrap();
+        let (output_reader, output) = std::io::pipe().unwrap();
         rustix::io::ioctl_fionbio(&input, true).and(rustix::io::ioctl_fionbio(&output, true)).unwrap();
         let mut child =
             node.orca_command(command_args).args(["sh", "-c", script]).stdin(input).stdout(output).spawn().unwrap();
-        let (mut output_reader, mut text) = (BufReader::new(output_reader), String::new());
+        let mut output_reader = BufReader::new(output_reader);
+        let mut text = String::new();
         // By the first line of output, the client has found stdin empty, and it will soon find stdout full. Both cause
         // `EAGAIN`.
         output_reader.read_line(&mut text).unwrap();

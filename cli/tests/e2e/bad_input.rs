@@ -191,7 +191,8 @@ fn archive_entries_cannot_escape_rootfs() {
     let outside = node.files().join("outside");
     std::fs::create_dir_all(&outside).unwrap();
     let dots = "../".repeat(12) + outside.to_str().unwrap().trim_start_matches('/') + "/dots";
-    let (link, plain) = (outside.to_str().unwrap(), outside.join("absolute"));
+    let link = outside.to_str().unwrap();
+    let plain = outside.join("absolute");
     let table: [&[(&str, &str)]; 3] =
         [&[(&dots, "file")], &[("link", link), ("link/through", "file")], &[(plain.to_str().unwrap(), "file")]];
     for (number, entries) in table.iter().enumerate() {

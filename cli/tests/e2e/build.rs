@@ -293,7 +293,8 @@ fn build_supports_archive_and_stdin_contexts_and_outputs() {
         String::from_utf8(output.stdout).unwrap()
     };
     // With `SOURCE_DATE_EPOCH`, a rebuild without the cache yields the same digest.
-    let (time, later) = ("1700000000", "1700000001");
+    let time = "1700000000";
+    let later = "1700000001";
     let first = epoch(time, &["--no-cache", "-t", "r", "--iidfile", "id", "--metadata-file", "meta", "ctx"]);
     let from_files = node.file("F", "FROM more\n");
     let from_files = ["--build-context", "more=ctx/x", "-f", from_files.to_str().unwrap(), "ctx"];
@@ -425,7 +426,8 @@ fn compose_builds_missing_or_requested_images() {
     assert_eq!(image["Id"], inspect(&node, "built-web")["Id"]);
     assert_eq!(image["Config"]["Labels"]["l"], "m");
     let ids = |service: &str| node.ok(&["compose", "ps", "-q", service]);
-    let (web, other) = (ids("web"), ids("other"));
+    let web = ids("web");
+    let other = ids("other");
     // An existing image is rebuilt only with `--build`, and then only the changed services are recreated.
     node.file("web/page", "second\n");
     node.ok(&["compose", "up", "-d"]);

@@ -50,7 +50,8 @@ fn remote_sources_are_cached_and_verified() {
     assert!(tar.unwrap().success());
     let archive = std::fs::read(node.files().join("a.tar.gz")).unwrap();
     let server = start_web_server(node, "127.0.0.1:0", archive, "FROM busybox\nRUN echo alone > /said\n");
-    let (web, sum) = (format!("http://{}", server.address), Digest::sha256(b"#!/bin/sh\necho tool\n"));
+    let web = format!("http://{}", server.address);
+    let sum = Digest::sha256(b"#!/bin/sh\necho tool\n");
     let git = "git://127.0.0.1/shop.git";
     let dockerfile = format!(
         "FROM busybox\nADD {web}/tool /opt/\nADD --chmod=755 --checksum={sum} {web}/tool /bin/tool\n\

@@ -30,7 +30,9 @@ fn containers_work_on_cgroup_v2_and_survive_clock_changes() {
     assert_eq!(lines("controllers"), ["cpu io memory pids"], "{all_output}");
     // The container sees its own cgroup as the root. On v2, the swap limit excludes memory. 512 of 1024 CPU shares map
     // to a weight of 59.
-    let (memory, low, swap) = ((64 << 20).to_string(), (32 << 20).to_string(), (64 << 20).to_string());
+    let memory = (64 << 20).to_string();
+    let low = (32 << 20).to_string();
+    let swap = (64 << 20).to_string();
     assert_eq!(lines("limits"), ["0::/", &memory, &low, &swap, "50000 100000", "59", "33"], "{all_output}");
     assert_has("cgroup-is-read-only", "refused");
     assert_has("cgroup-is-read-only", "alone");

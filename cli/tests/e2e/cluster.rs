@@ -137,7 +137,8 @@ fn assert_init_settings_apply(cluster: &Cluster) {
 fn join_requires_valid_token() {
     let cluster = start(2);
     with_busybox(&cluster);
-    let (first, second) = (cluster.host(1), cluster.host(2));
+    let first = cluster.host(1);
+    let second = cluster.host(2);
     let address = first.address();
     let pool = ["--default-addr-pool", "10.99.0.0/16", "--default-addr-pool-mask-length", "26"];
     let flags = ["--data-path-port", "4999", "--cert-expiry", "36h", "--task-history-limit", "0"];

@@ -101,7 +101,8 @@ fn writer_whose_start_hangs_on_a_failed_disk_moves_and_never_runs() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     cluster.form(1, 2);
-    let (first, third) = (cluster.host(1), cluster.host(3));
+    let first = cluster.host(1);
+    let third = cluster.host(3);
     let create = "service create -q --name db --label io.orca.volume.cache=true --mount src=data,dst=/d \
                   --constraint node.role==worker --restart-delay 1s --stop-grace-period 0s busybox sh -c";
     let script = "echo started >>/d/log; until rm /d/stop; do sleep 0.1; done";

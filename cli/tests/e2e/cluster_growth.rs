@@ -21,7 +21,8 @@ const SMALL_CLUSTER: usize = 250;
 
 /// Joins as a drained worker. Returns the worker's client and its hello message.
 async fn join(manager: SocketAddr, token: &JoinToken) -> (DispatcherClient<Channel>, AgentMessage) {
-    let (key, tls) = (NodeKey::generate().unwrap(), api::tls::pinned_client(token.digest).unwrap().into());
+    let key = NodeKey::generate().unwrap();
+    let tls = api::tls::pinned_client(token.digest).unwrap().into();
     let request = IssueNodeCertificateRequest {
         secret: token.secret.reveal().to_vec(),
         certificate_request: key.csr().unwrap(),
@@ -52,7 +53,8 @@ fn worker_keeps_and_receives_tasks_after_cluster_exceeds_250_nodes() {
     let mut cluster = start(2);
     with_busybox(&cluster);
     cluster.form(1, 1);
-    let (manager, worker) = (cluster.host(1), cluster.host(2));
+    let manager = cluster.host(1);
+    let worker = cluster.host(2);
     // A busy test machine must not cause the worker to be marked down.
     manager.ok(&["swarm", "update", "--dispatcher-heartbeat", "600s"]);
     let create = |name: &str| {

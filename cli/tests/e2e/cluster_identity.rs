@@ -161,12 +161,14 @@ fn ca_rotation_does_not_interrupt_cluster() {
     });
     drop(cfssl);
     // If the external CA is unreachable, `swarm init` falls back to the built-in CA and still applies the other flags.
-    let (fourth, ca) = (cluster.host(4), tempfile::NamedTempFile::new().unwrap());
+    let fourth = cluster.host(4);
+    let ca = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(ca.path(), &abandoned).unwrap();
     let external = format!("{external},cacert={}", ca.path().display());
     let init = ["swarm", "init", "--advertise-addr", "10.77.0.4", "--autolock", "--external-ca", &external];
     let init_output = fourth.orca(&init);
-    let (stdout, error) = (String::from_utf8_lossy(&init_output.stdout), String::from_utf8_lossy(&init_output.stderr));
+    let stdout = String::from_utf8_lossy(&init_output.stdout);
+    let error = String::from_utf8_lossy(&init_output.stderr);
     assert!(!init_output.status.success() && error.contains("still uses its internal CA"), "{init_output:?}");
     assert!(stdout.contains("swarm join --token") && stdout.contains("ORCAKEY-1-"), "{stdout}");
     fourth.ok(&["swarm", "leave", "--force"]);
@@ -184,7 +186,8 @@ fn ca_rotation_does_not_interrupt_cluster() {
     let follower = follower.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     cluster.start_daemon(3);
     let output = follower.wait_with_output().unwrap();
-    let (after, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let after = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && after.starts_with("-----BEGIN"), "{stderr}");
     assert!(stderr.is_empty() || stderr.contains("host3"), "{stderr}");
     assert_ne!(after, before);
@@ -202,7 +205,8 @@ fn ca_rotation_does_not_interrupt_cluster() {
     drop(echo.stdin.take());
     assert!(echo.wait().unwrap().success());
     // Simulate downtime during which all certificates expire, except one that has half its validity left.
-    let (state, day) = (read_cluster_state(cluster.host(1)), Duration::from_secs(86_400));
+    let state = read_cluster_state(cluster.host(1));
+    let day = Duration::from_secs(86_400);
     (1..=4).for_each(|number| cluster.kill_daemon(number));
     for (number, validity) in [(1, day), (2, day), (3, 20 * day), (4, day)] {
         backdate_certificate(cluster.host(number), &state, 10 * day, validity);
@@ -218,7 +222,8 @@ fn ca_rotation_does_not_interrupt_cluster() {
     assert_eq!(first.ok(&["swarm", "ca"]), *after);
     // A node that was removed in the meantime cannot rejoin, and tokens from before the rotation are invalid.
     cluster.start_daemon(4);
-    let (first, fourth) = (cluster.host(1), cluster.host(4));
+    let first = cluster.host(1);
+    let fourth = cluster.host(4);
     cluster
         .wait_for("host4 reports its expired certificate", || fourth.ok(&["info"]).contains("certificate has expired"));
     fourth.ok(&["swarm", "leave", "--force"]);

@@ -71,7 +71,9 @@ fn local_image_is_distributed_to_all_nodes() {
     assert_eq!(cluster.host(3).ok(&["ps", "--format", "{{.Image}}"]), "busybox:latest\n");
     // A node serves content by digest, including byte ranges, to any other node. Only managers may request content by
     // tag.
-    let (first, second, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
+    let first = cluster.host(1);
+    let second = cluster.host(2);
+    let third = cluster.host(3);
     let (_, manifest) = image.split_once('@').unwrap();
     let name = "library/busybox/manifests/latest?ns=docker.io";
     assert!(peer_request(third, second, &format!("library/busybox/manifests/{manifest}"), &[]).starts_with("200 "));
@@ -129,7 +131,8 @@ fn check_copy_between_nodes(cluster: &Cluster) {
 /// Returns whether a host has the complete image for both amd64 and arm64.
 fn has_both_platforms(host: &Host, name: &str) -> bool {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (format!("docker-daemon:{name}"), format!("oci:{}", dir.path().join("both").display()));
+    let from = format!("docker-daemon:{name}");
+    let to = format!("oci:{}", dir.path().join("both").display());
     let copied = |platform| host.orca(&["image", "copy", "--platform", platform, &from, &to]).status.success();
     ["linux/amd64", "linux/arm64"].into_iter().all(copied)
 }
@@ -141,7 +144,8 @@ fn cluster_registry_image_survives_loss_of_pushing_node() {
     with_busybox(cluster.host(2));
     check_copy_between_nodes(&cluster);
     let name = "registry.orca/team/box:1";
-    let (second, worker) = (cluster.host(2), cluster.host(4));
+    let second = cluster.host(2);
+    let worker = cluster.host(4);
     second.ok(&["tag", "busybox", name]);
     // Nodes discover each other shortly after joining, so retry the push.
     cluster.wait_for("all managers have the image", || {
@@ -151,7 +155,8 @@ fn cluster_registry_image_survives_loss_of_pushing_node() {
     });
     let late = "registry.orca/team/late:1";
     second.ok(&["image", "copy", "docker-daemon:busybox", late]);
-    let (both, dir) = ("registry.orca/team/both:1", tempfile::tempdir().unwrap());
+    let both = "registry.orca/team/both:1";
+    let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("Dockerfile"), "FROM scratch\nARG TARGETARCH\nCOPY Dockerfile /$TARGETARCH\n")
         .unwrap();
     let build = ["buildx", "build", "--platform", "linux/amd64,linux/arm64", "--push", "-t", both];
@@ -165,7 +170,8 @@ fn cluster_registry_image_survives_loss_of_pushing_node() {
     );
     // Builds and remote inspection can still find the other platform.
     let other = if native == "arm64" { "amd64" } else { "arm64" };
-    let (platform, file) = (format!("linux/{other}"), format!("FROM {both}\n"));
+    let platform = format!("linux/{other}");
+    let file = format!("FROM {both}\n");
     std::fs::write(dir.path().join("Dockerfile"), file).unwrap();
     let built = worker.ok(&["build", "-q", "--platform", &platform, dir.path().to_str().unwrap()]);
     let inspect = ["image", "inspect", "-f", "{{.Architecture}}"];
@@ -201,7 +207,8 @@ fn cluster_registry_image_survives_loss_of_pushing_node() {
 fn push_keeps_digest_and_private_image_reaches_all_nodes() {
     let mut cluster = start(2);
     cluster.form(1, 1);
-    let (first, dir) = (cluster.host(1), tempfile::tempdir().unwrap());
+    let first = cluster.host(1);
+    let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         std::fs::write(dir.path().join(name), text).unwrap();
         dir.path().join(name).display().to_string()

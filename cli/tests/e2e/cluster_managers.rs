@@ -94,7 +94,8 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     cluster.wait_for("all managers have the label", || (1..=3).all(|number| has_label(cluster.host(number), "after")));
     // A manager returns with an old copy of its disk, which lacks entries that it has acknowledged.
     let data = cluster.host(old_leader).data_dir();
-    let (now, before) = (data.join("raft"), data.join("yesterday"));
+    let now = data.join("raft");
+    let before = data.join("yesterday");
     cluster.stop_daemon(old_leader);
     assert!(std::process::Command::new("cp").args(["-a"]).args([&now, &before]).status().unwrap().success());
     cluster.start_daemon(old_leader);
@@ -121,7 +122,8 @@ async fn write_until_refused(host: &Host) -> (Vec<String>, String) {
     let config = |name: &str| CreateConfigRequest {
         spec: Some(api::types::ConfigSpec { name: name.into(), data: vec![1], ..Default::default() }),
     };
-    let (mut acknowledged, mut names) = (Vec::new(), (0..).map(|number| format!("config{number}")));
+    let mut acknowledged = Vec::new();
+    let mut names = (0..).map(|number| format!("config{number}"));
     for _ in 0..20 {
         let mut client = plain.clone();
         let request = RemoveStackRequest { stack: "missing".into(), services: vec!["x".repeat(1 << 10); 8 << 10] };
@@ -191,7 +193,8 @@ fn leader_leaving_swarm_waits_for_its_removal_from_raft() {
     let mut cluster = start(2);
     cluster.form(2, 0);
     cluster.wait_for("two managers are reachable", || reachable_managers(&cluster, 2) == 2);
-    let (first, second) = (cluster.host(1), cluster.host(2));
+    let first = cluster.host(1);
+    let second = cluster.host(2);
     cluster.wait_for("both managers list both addresses", || {
         [first, second].iter().all(|host| host.ok(&["info"]).matches(":2377").count() >= 2)
     });
@@ -261,8 +264,8 @@ async fn assert_worker_calls_are_denied(worker: api::tls::Identity, manager: Str
 /// Asserts that a token holder cannot join as an existing node, whose ID and public key are not secret.
 async fn assert_cannot_impersonate_node(token: &str, manager: &str, victim: api::tls::Identity) {
     let token: model::JoinToken = token.trim().parse().unwrap();
-    let (config, address) =
-        (api::tls::pinned_client(token.digest).unwrap().into(), format!("{manager}:2377").parse().unwrap());
+    let config = api::tls::pinned_client(token.digest).unwrap().into();
+    let address = format!("{manager}:2377").parse().unwrap();
     let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
     let request = api::swarm::IssueNodeCertificateRequest {
         secret: token.secret.reveal().to_vec(),
@@ -306,7 +309,8 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
     assert_eq!(task_nodes(first), ["host1", "host2"], "no task was restarted");
     let token = first.ok(&["swarm", "join-token", "--rotate", "-q", "worker"]);
     // A worker's certificate authorizes only worker calls.
-    let (worker, manager_identity) = (identity(cluster.host(2)), identity(first));
+    let worker = identity(cluster.host(2));
+    let manager_identity = identity(first);
     let certificate: String = manager_identity.cert.lines().skip(1).take_while(|line| !line.starts_with('-')).collect();
     cluster.host(2).in_netns(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -332,7 +336,8 @@ fn garbage_traffic_and_forged_calls_are_rejected() {
 
 /// Opens a Raft append stream as a manager, and asserts that the stream is denied after `demote` runs.
 async fn assert_stream_denied_after_demotion(manager: api::tls::Identity, other: &str, demote: impl FnOnce()) {
-    let (config, address) = (manager.client().unwrap().into(), format!("{other}:2377").parse().unwrap());
+    let config = manager.client().unwrap().into();
+    let address = format!("{other}:2377").parse().unwrap();
     let channel = api::remote::connect_manager(address, config, crate::hosts::TIMEOUT).await.unwrap();
     let (sender, messages) = futures::channel::mpsc::unbounded();
     let mut client = api::swarm::raft_client::RaftClient::new(channel);

@@ -41,7 +41,8 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     restart_with_current_version(&mut cluster, 2);
     with_busybox(&cluster);
     cluster.form(1, 1);
-    let (host, second) = (cluster.host(1), cluster.host(2));
+    let host = cluster.host(1);
+    let second = cluster.host(2);
     // Send requests to a container continuously, both by DNS name and from outside the cluster. The container's DNS
     // name, addresses and process must survive the upgrade.
     host.ok(&["network", "create", "n"]);
@@ -65,7 +66,8 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     cluster.outside("10.77.0.200/24", "fd77::200/64");
     let clients = start_load(&cluster, &[1]);
     let pids = || host.ok(&["inspect", "-f", "{{.State.Pid}}", "web", "client"]);
-    let (containers, daemon) = (pids(), pid(host, "[d]aemon --log"));
+    let containers = pids();
+    let daemon = pid(host, "[d]aemon --log");
     let upgrade = |path: &Path| host.orca(&["daemon", "upgrade", path.to_str().unwrap()]);
     let refused = |path: &Path| {
         let output = upgrade(path);

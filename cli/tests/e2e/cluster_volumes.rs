@@ -41,7 +41,8 @@ fn task_waits_for_its_data_until_the_loss_is_accepted() {
     let mut cluster = start(2);
     with_busybox(&cluster);
     cluster.form(1, 1);
-    let (first, second) = (cluster.host(1), cluster.host(2));
+    let first = cluster.host(1);
+    let second = cluster.host(2);
     second.ok(&["volume", "create", "data"]);
     assert!(volumes(first).contains("data host2 available"));
     create_database(first, "data", &[]);

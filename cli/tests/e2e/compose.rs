@@ -202,7 +202,8 @@ services:
   web: { image: busybox, command: sleep 1000, depends_on: { db: { condition: service_healthy } } }
 "#,
     );
-    let (stderr_file, stdout_file) = (node.files().join("said"), node.files().join("shown"));
+    let stderr_file = node.files().join("said");
+    let stdout_file = node.files().join("shown");
     let interrupted = |args: &[&str], output: &str| {
         let mut up = node.orca_command(args);
         let file = |path| std::fs::File::create(path).unwrap();

@@ -200,7 +200,8 @@ fn up_recreates_service_when_tag_points_to_new_image() {
     node.file("compose.yml", &FILE.replace("web: {image: busybox", "web: {image: named"));
     node.ok(&["up", "-d"]);
     let id = |service: &str| node.ok(&["compose", "ps", "-q", service]);
-    let (web, db) = (id("web"), id("db"));
+    let web = id("web");
+    let db = id("db");
     node.ok(&["compose", "run", "-d", "web", "true"]);
     node.ok(&["commit", "shop-web-1", "named"]);
     node.ok(&["up", "-d", "--no-recreate"]);
@@ -218,7 +219,8 @@ fn same_project_name_from_another_directory_causes_a_warning() {
     let node = Node::start().with_busybox();
     let file = FILE.replace("name: shop\n", "");
     let [one, two] = ["one", "two"].map(|parent| node.file(&format!("{parent}/app/compose.yml"), &file));
-    let (one, two) = (one.to_str().unwrap(), two.to_str().unwrap());
+    let one = one.to_str().unwrap();
+    let two = two.to_str().unwrap();
     node.ok(&["up", "-d", "-f", one]);
     let running = || node.ok(&["ps", "-q", "--no-trunc"]);
     let before = running();

@@ -60,7 +60,8 @@ fn up_honors_attach_abort_and_recreate_flags() {
     // Dependencies are recreated only on request.
     node.ok(&["up", "-d"]);
     let id = |name: &str| node.ok(&["inspect", "-f", "{{.Id}}", name]);
-    let (web, db) = (id("shop-web-1"), id("shop-db-1"));
+    let web = id("shop-web-1");
+    let db = id("shop-db-1");
     node.ok(&["up", "-d", "--force-recreate", "web"]);
     assert!(id("shop-web-1") != web && id("shop-db-1") == db);
     let web = id("shop-web-1");

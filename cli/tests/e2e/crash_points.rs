@@ -242,7 +242,8 @@ impl Tracer {
     /// Resumes a thread after a stop. Returns `false` if the thread reached the crash point and its process was killed
     /// instead.
     fn resume(&mut self, thread: i32, status: i32) -> bool {
-        let (event, signal) = (status >> 8, status & 0xff);
+        let event = status >> 8;
+        let signal = status & 0xff;
         let Some((component, process)) = self.threads.get(&thread).copied() else {
             self.handle_new_tracee(thread, event);
             return true;
@@ -293,7 +294,8 @@ pub fn trace_command(
     processes: &[(Component, i32)],
     kill_before: Option<(Component, u64)>,
 ) -> Trace {
-    let (finished, seized) = (AtomicBool::new(false), Barrier::new(2));
+    let finished = AtomicBool::new(false);
+    let seized = Barrier::new(2);
     std::thread::scope(|scope| {
         // Trace on a dedicated thread. When it exits, all tracees are detached without being reaped.
         let tracer = scope.spawn(|| {

@@ -65,7 +65,9 @@ fn damage_each(node: &mut Node, is_selected: impl Fn(&str) -> bool) -> Vec<Strin
     let cluster = key.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap();
     let mut problems = Vec::new();
     for file in &files {
-        let (path, saved, before) = (node.data_dir().join(file), node.files().join("saved"), state_files(node));
+        let path = node.data_dir().join(file);
+        let saved = node.files().join("saved");
+        let before = state_files(node);
         let original = &before[file];
         fs::copy(&path, &saved).unwrap();
         let mut kinds = vec![

@@ -25,7 +25,8 @@ fn full_disk_is_reported_keeps_containers_running_and_is_recoverable() {
     node.ok(&["run", "-d", "--name", "steady", "-p", "8095:80", "busybox", "sh", "-c", script]);
     let file = node.file("compose.yml", "name: app\nservices: { web: { image: busybox, command: [sleep, '1000'], volumes: ['data:/var/data'] } }\nvolumes: { data: }");
     let tar = node.files().join("busybox.tar").display().to_string();
-    let (before, images) = (leak_check::stable_snapshot(&node), node.ok(&["image", "ls", "-q"]));
+    let before = leak_check::stable_snapshot(&node);
+    let images = node.ok(&["image", "ls", "-q"]);
     // An oversized import or build cannot use the space reserved for running containers.
     let large = node.files().join("large.tar");
     File::create(&large).unwrap().set_len(200 << 20).unwrap();

@@ -297,7 +297,8 @@ fn check_connection_survives_netd_restart(cluster: &Cluster, entry: &Host, task_
     let responds = || run_script(&mut cluster.outside_command("python3"), CLIENT, &request) == ["10.77.0.200"];
     let mut client = EchoClient::start(cluster, &entry.address());
     let wait_for_replies = |client: &mut EchoClient| {
-        let (mut all, mut longest) = (0, 0);
+        let mut all = 0;
+        let mut longest = 0;
         cluster.wait_for("the connection keeps receiving replies", || {
             let (count, took) = client.take_stats();
             (all, longest) = (all + count, longest.max(took));

@@ -87,7 +87,10 @@ fn resource_limits_are_written_to_cgroups() {
     let numbers = std::fs::read_to_string(format!("/sys/block/{}/dev", disk.trim_start_matches("/dev/"))).unwrap();
     let numbers = numbers.trim();
     let rate = |value: &str| format!("{disk}:{value}");
-    let (read_bps, write_bps, read_iops, write_iops) = (rate("1mb"), rate("2mb"), rate("30"), rate("40"));
+    let read_bps = rate("1mb");
+    let write_bps = rate("2mb");
+    let read_iops = rate("30");
+    let write_iops = rate("40");
     let mut flags = vec![
         "-m",
         "64m",
@@ -113,7 +116,8 @@ fn resource_limits_are_written_to_cgroups() {
     }
     let output = node.orca(&[&["run", "-d"], &flags[..], &["busybox", "sleep", "1000"]].concat());
     assert!(output.status.success(), "{output:?}");
-    let (id, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let id = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     let id = id.trim();
     let read = |controller: &str, file: &str| {
         let path = cgroup_dir(controller, &format!("nested/deep/{id}")).join(file);
@@ -300,7 +304,8 @@ fn default_seccomp_profile_denies_namespaces_in_clone() {
 fn daemon_raises_its_file_limit_but_not_that_of_containers() {
     use std::os::unix::fs::PermissionsExt;
 
-    let (mut node, dir) = (Node::prepare(&[]), tempfile::tempdir().unwrap());
+    let mut node = Node::prepare(&[]);
+    let dir = tempfile::tempdir().unwrap();
     let wrapper = dir.path().join("orca");
     let script = format!("#!/bin/sh\nulimit -n 1000; ulimit -Sn 500; exec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_orca"));
     std::fs::write(&wrapper, script).unwrap();

@@ -38,7 +38,8 @@ fn containers_leave_nothing_behind() {
     let names = |count: usize| (0..count).map(|number| format!("c{number}")).collect::<Vec<_>>();
     // Warm up: the first containers create shared resources (netd, the nftables table and the secrets file system).
     round(&names(2));
-    let (daemon, netd) = (node.daemon_pid(), leak_check::netd_pid(&node).unwrap());
+    let daemon = node.daemon_pid();
+    let netd = leak_check::netd_pid(&node).unwrap();
     let disk = || ["containers", "volumes", "image"].map(|dir| dir_size(&node.data_dir().join(dir)));
     let before = (leak_check::stable_snapshot(&node), disk());
     node.wait_for("connections are closed", || {

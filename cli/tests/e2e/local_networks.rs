@@ -203,7 +203,8 @@ fn container_can_share_network_namespace_of_another_container() {
         "name: pair\nservices:\n  web: { image: busybox, command: [httpd, -f, -p, '80', -h, /etc], ports: ['8089:80'], stop_grace_period: 0s }\n  \
          side: { image: busybox, command: [sleep, '1000'], stop_grace_period: 0s, network_mode: 'service:web' }\n",
     );
-    let (path, file) = (file.clone(), file.to_str().unwrap());
+    let path = file.clone();
+    let file = file.to_str().unwrap();
     node.ok(&["up", "-d", "-f", file]);
     assert_eq!(
         exec(&node, "pair-side-1", "readlink /proc/self/ns/net"),
@@ -213,7 +214,8 @@ fn container_can_share_network_namespace_of_another_container() {
     let namespace =
         |node: &Node, container: &str| node.orca(&["exec", container, "readlink", "/proc/self/ns/net"]).stdout;
     let share = |node: &Node, a: &str, b: &str| {
-        let (a, b) = (namespace(node, a), namespace(node, b));
+        let a = namespace(node, a);
+        let b = namespace(node, b);
         !a.is_empty() && a == b
     };
     // A restarted container gets a new network namespace. Containers that shared the old namespace move to the new one.

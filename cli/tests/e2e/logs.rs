@@ -41,7 +41,8 @@ fn logs_follow_prints_every_line_once_across_rotations() {
     let stamped = node.ok(&["logs", "-t", "writer"]);
     let stamped: Vec<&str> = stamped.lines().collect();
     let time = |line: &str| line.split(' ').next().unwrap().to_owned();
-    let (since, until) = (time(stamped[20_000]), time(stamped[40_000]));
+    let since = time(stamped[20_000]);
+    let until = time(stamped[40_000]);
     let in_range: Vec<u32> = stamped
         .iter()
         .filter(|line| (since.as_str()..=until.as_str()).contains(&line.split(' ').next().unwrap()))
@@ -86,7 +87,8 @@ fn log_details_long_lines_and_driver_options_work() {
     ]);
     node.ok(&["wait", "one"]);
     let output = node.orca(&["logs", "-t", "--details", "one"]);
-    let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
     let prefix = "STAGE=test,tag=one,team=a+b ";
     assert!(stdout.ends_with("x\n") && stdout.lines().count() == 1, "a long line is reassembled from its chunks");
     assert_eq!(stdout.len(), 31 + prefix.len() + 50_001);

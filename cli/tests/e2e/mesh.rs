@@ -141,7 +141,9 @@ pub fn count_plaintext_packets(host: &Host, work: impl FnOnce()) -> u64 {
     };
     // pcap-savefile(5): a file header, then a header with the length before each packet.
     read(24);
-    let (mut total, mut plain, mut packet) = (0, 0_u64, Vec::<u8>::new());
+    let mut total = 0;
+    let mut plain = 0_u64;
+    let mut packet = Vec::<u8>::new();
     while !packet.ends_with(END_MARKER) {
         let length = u32::from_ne_bytes(read(16)[8..12].try_into().unwrap());
         packet = read(length as usize);
@@ -184,7 +186,8 @@ fn reaches_all_backends(host: &Host, client: &str, expected: usize) -> bool {
 /// Checks an overlay network created on a manager with `network create`. Stacks, services and standalone containers on
 /// all nodes can use it.
 fn check_attachable_network(cluster: &Cluster) {
-    let (manager, worker) = (cluster.host(1), cluster.host(2));
+    let manager = cluster.host(1);
+    let worker = cluster.host(2);
     let create = ["network", "create", "-d", "overlay", "--subnet"];
     assert!(worker.fails(&[&create[..], &["10.99.0.0/24", "data"]].concat()).contains("not a manager"));
     manager.ok(&[&create[..], &["10.99.0.0/24", "--attachable", "--label", "tier=data", "data"]].concat());
@@ -458,12 +461,14 @@ fn services_reach_each_other_across_nodes() {
     cluster.host(1).ok(&["swarm", "update", "--dispatcher-heartbeat", "60s"]);
     // Restarting the daemon loses no packets. At the same time, lower the path MTU to the other node.
     let pings = Pinger::start(first, &client, &target);
-    let (at, to) = (host_number(first), host_number(second));
+    let at = host_number(first);
+    let to = host_number(second);
     second.run(&["ip", "route", "add", &first.address(), "dev", "eth0", "mtu", "1400"]);
     cluster.kill_daemon(to);
     cluster.hosts[to - 1].args = ["--metrics-addr", "127.0.0.1:9400"].map(str::to_owned).into();
     cluster.start_daemon(to);
-    let (first, second) = (cluster.host(at), cluster.host(to));
+    let first = cluster.host(at);
+    let second = cluster.host(to);
     // Both ends lower their MTU to the path MTU minus 80 bytes of mesh overhead. Existing containers can still send
     // large responses.
     let has_lower_mtu = |host: &Host| !host.run(&["sh", "-c", "ip -o link | grep 'mtu 1320' || true"]).is_empty();
@@ -474,7 +479,8 @@ fn services_reach_each_other_across_nodes() {
     check_mesh_recovers(&cluster, first, &client, second, &target);
     // Every metric that a worker serves is documented, and it serves all metrics documented under "Other nodes".
     let text = cluster.host(to).run(&["curl", "-fsS", "http://127.0.0.1:9400/metrics"]);
-    let ([listed, cluster_metrics], counted) = (metrics::documented_metrics(), metrics::served_metrics(&text));
+    let [listed, cluster_metrics] = metrics::documented_metrics();
+    let counted = metrics::served_metrics(&text);
     assert!(counted.is_superset(&cluster_metrics) && counted.is_subset(&(&listed | &cluster_metrics)), "{text}");
     assert!(text.contains("orca_mesh_peers 2\n") && !text.contains("orca_raft_"), "{text}");
     // `network doctor` finds all paths working, and then names the one that is blocked.

@@ -102,7 +102,8 @@ fn metrics_port_serves_only_metrics_and_port_conflict_is_reported() {
     assert_eq!(code(&[&format!("http://{ADDRESS}/orca.node.v1.Node/ListContainers")]), "404");
 
     let second = node.files().join("second");
-    let (data, run) = (second.join("data"), second.join("run"));
+    let data = second.join("data");
+    let run = second.join("run");
     let mut daemon = node.host_command(env!("CARGO_BIN_EXE_orca"));
     daemon.arg("daemon").arg("--data-dir").arg(data).arg("--run-dir").arg(run).args(["--metrics-addr", ADDRESS]);
     let output = daemon.output().unwrap();

@@ -49,7 +49,8 @@ fn reaches(host: &Host, container: &str, service: &str) -> bool {
 /// node's tasks.
 fn check_partition_heals(cluster: &Cluster) {
     let length = Duration::from_secs(std::env::var("ORCA_PARTITION_SECONDS").map_or(0, |text| text.parse().unwrap()));
-    let (leader, worker) = (cluster.host(1), cluster.host(2));
+    let leader = cluster.host(1);
+    let worker = cluster.host(2);
     let create = |name: &str| {
         let rest =
             ["--network", "shop_default", "--constraint", "node.hostname==host1", "busybox", "sleep", SLEEP_SECONDS];
@@ -119,7 +120,8 @@ fn node_restarts_tasks_after_boot_without_managers() {
     let pid = |host: &Host| host.ok(&["inspect", "-f", "{{.State.Pid}}", &web]);
     let ran = pid(worker);
     cluster.boot(1);
-    let (leader, worker) = (cluster.host(1), cluster.host(2));
+    let leader = cluster.host(1);
+    let worker = cluster.host(2);
     cluster.wait_for("host2 is ready", || node_ls(leader).contains(&"host2 Ready Active".to_owned()));
     leader.ok(&["stack", "ps", "shop"]);
     assert_eq!(pid(worker), ran);

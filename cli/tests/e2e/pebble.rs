@@ -72,7 +72,8 @@ impl Pebble {
 
     /// Makes the cluster of `manager` order its certificates from this server.
     pub fn configure(&self, manager: &Host) {
-        let (directory, ca) = (self.directory.as_str(), self.path("server.pem"));
+        let directory = self.directory.as_str();
+        let ca = self.path("server.pem");
         let email = "--acme-email=admin@example.com";
         manager.ok(&["swarm", "update", "--acme-directory", directory, "--acme-ca-file", &ca, email]);
     }

@@ -120,7 +120,8 @@ fn proxy_is_unprivileged_and_is_replaced_after_a_crash() {
 fn no_request_is_lost_across_a_daemon_restart_and_an_upgrade() {
     let mut node = Node::start().with_busybox();
     deploy(&node);
-    let (old, slow) = (node.proxy_pids(), start_slow_request(&node));
+    let old = node.proxy_pids();
+    let slow = start_slow_request(&node);
     let script = format!("while :; do curl -sk -w ' %{{http_code}}\\n' {HTTP} {HTTPS} {HTTP} {HTTPS}; done");
     let _load = Background::start(&node, "load", &["sh", "-c", &script]);
     let await_requests = |node: &Node| {
@@ -255,7 +256,8 @@ fn remote_requests_are_drained_and_logs_of_all_nodes_are_merged() {
     let mut cluster = Cluster::start(std::path::Path::new(env!("CARGO_BIN_EXE_orca")), 2);
     with_busybox(&cluster);
     cluster.form(1, 1);
-    let (manager, worker) = (cluster.host(1), cluster.host(2));
+    let manager = cluster.host(1);
+    let worker = cluster.host(2);
     let create = "service create --name web --init --stop-grace-period 2m --constraint node.role==worker \
                   --route host=plain.localhost,target=80,tls=off busybox sh -c";
     let script = "mkdir -p /www/cgi-bin; cd /www; printf hello > index.html; printf %s \"$0\" > cgi-bin/slow; \

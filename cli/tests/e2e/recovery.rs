@@ -35,7 +35,8 @@ fn backup_is_verified_and_restored_on_another_machine() {
     assert_eq!(external_cert, cfssl.certificate());
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
-    let (backup, key_file) = (path("backup"), path("key"));
+    let backup = path("backup");
+    let key_file = path("key");
     let first = cluster.host(1);
     // The key is printed once and is not stored in the backup.
     let key = first.ok(&["swarm", "backup", "-q", &backup]);
@@ -54,7 +55,8 @@ fn backup_is_verified_and_restored_on_another_machine() {
     let message = cluster.host(3).ok(&verify);
     assert!(message.contains("Nodes:    2 (1 managers)") && message.contains("Services: 1 (2 tasks)"), "{message}");
     // A truncated backup, a wrong key and a file that is not a backup each give a distinct error.
-    let (truncated, other) = (path("cut"), path("other"));
+    let truncated = path("cut");
+    let other = path("other");
     std::fs::write(&truncated, &bytes[..bytes.len() - 1]).unwrap();
     std::fs::write(&other, format!("ORCAKEY-1-{}", "1".repeat(50))).unwrap();
     let third = cluster.host(3);
@@ -96,7 +98,8 @@ fn backup_is_verified_and_restored_on_another_machine() {
     assert!(builtin_cert.starts_with("-----BEGIN CERTIFICATE") && builtin_cert != external_cert);
     drop(cfssl);
     assert!(has_container_with_pid(&cluster, 2, &before), "nothing was restarted");
-    let (second, token) = (cluster.host(2), third.ok(&["swarm", "join-token", "-q", "worker"]));
+    let second = cluster.host(2);
+    let token = third.ok(&["swarm", "join-token", "-q", "worker"]);
     second.ok(&["swarm", "leave"]);
     second.ok(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);
 }

@@ -48,7 +48,9 @@ fn remote_container_is_accessible_from_every_manager() {
     let mut cluster = start(3);
     with_busybox(&cluster);
     cluster.form(2, 1);
-    let (first, second, third) = (cluster.host(1), cluster.host(2), cluster.host(3));
+    let first = cluster.host(1);
+    let second = cluster.host(2);
+    let third = cluster.host(3);
     cluster.wait_for("two managers are reachable", || {
         node_ls(first).iter().any(|line| line == "host2 Ready Active Reachable")
     });

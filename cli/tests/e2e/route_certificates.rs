@@ -167,7 +167,8 @@ fn certificates_are_renewed_automatically_and_replaced_when_the_directory_change
 fn standalone_node_serves_local_and_user_certificates() {
     let mut cluster = start(1);
     with_busybox(&cluster);
-    let (host, dir) = (cluster.host(1), tempfile::tempdir().unwrap());
+    let host = cluster.host(1);
+    let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         std::fs::write(dir.path().join(name), text).unwrap();
         dir.path().join(name).display().to_string()

@@ -70,7 +70,8 @@ fn wait_for_route(cluster: &Cluster, name: &str) {
 #[test]
 fn every_node_reaches_only_the_target_ports_of_remote_tasks() {
     let cluster = start(1);
-    let (first, third) = (cluster.host(1), cluster.host(3));
+    let first = cluster.host(1);
+    let third = cluster.host(3);
     run(first, "network create -d overlay", "front");
     run(first, "network create -d overlay --internal", "back");
     for (name, options) in

@@ -49,7 +49,8 @@ fn assert_contains(text: &str, parts: &[&str]) {
 #[test]
 fn routes_and_their_secrets_change_without_recreating_containers() {
     let node = Node::start_with_demo();
-    let (base, login) = (write(&node, "compose.yml", SHOP), write(&node, "login.yml", WITH_LOGIN));
+    let base = write(&node, "compose.yml", SHOP);
+    let login = write(&node, "login.yml", WITH_LOGIN);
     node.ok(&["swarm", "update", "--proxy-https-port=8443"]);
     let plan = node.orca(&["plan", "-pshop", "-f", &base]).stdout;
     assert_contains(&String::from_utf8_lossy(&plan), &["Create route shop.localhost"]);
@@ -82,7 +83,8 @@ fn conflicts_are_rejected_with_file_and_line() {
     let mut cluster = crate::cluster::start(2);
     cluster.form(2, 0);
     // The second manager forwards requests to the leader.
-    let (other, host) = (cluster.host(1), cluster.host(2));
+    let other = cluster.host(1);
+    let host = cluster.host(2);
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("compose.yml");
     let deploy = |name| ["stack", "deploy", "--resolve-image=never", "-c", file.to_str().unwrap(), name];

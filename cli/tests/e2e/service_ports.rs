@@ -20,7 +20,9 @@ fn service_leaves_a_port_to_the_host_process_until_it_is_free() {
     let mut cluster = start(2);
     with_busybox(&cluster);
     cluster.form(1, 1);
-    let (first, second, httpd) = (cluster.host(1), cluster.host(2), "exec httpd -f -h /etc");
+    let first = cluster.host(1);
+    let second = cluster.host(2);
+    let httpd = "exec httpd -f -h /etc";
 
     // An ingress port, on a node without a task.
     let (tcp, udp) =

@@ -104,7 +104,8 @@ fn services_work_on_standalone_node() {
     let before = healthy();
     host.ok(&["exec", before.trim(), "touch", "/sick"]);
     cluster.wait_for("a replacement task is healthy", || !["", &before].contains(&&*healthy()));
-    let (why, tasks) = (host.ok(&["why", "frail.1"]), host.ok(&["service", "ps", "frail", "--no-trunc"]));
+    let why = host.ok(&["why", "frail.1"]);
+    let tasks = host.ok(&["service", "ps", "frail", "--no-trunc"]);
     assert!(why.contains("1 earlier attempt failed: its health check fails"), "{why}");
     assert!(tasks.contains("Failed") && tasks.contains("its health check fails"), "{tasks}");
     host.ok(&["service", "rm", "frail"]);

@@ -333,8 +333,8 @@ pub fn cached_rootfs(name: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let archive = dir.join(format!("{name}.tar"));
     if !archive.exists() {
-        let (work, script) =
-            (tempfile::tempdir_in(dir).unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts/rootfs"));
+        let work = tempfile::tempdir_in(dir).unwrap();
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/scripts/rootfs");
         assert!(Command::new(script).arg(work.path()).arg(name).status().unwrap().success());
         sys::fs::rename(work.path().join(format!("{name}.tar")), &archive).unwrap();
     }

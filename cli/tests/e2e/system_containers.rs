@@ -53,7 +53,8 @@ fn systemd_and_orca_run_in_containers_on_cgroup_v2() {
 
 /// Runs `command` in a privileged container that has the scripts in `/test`, and checks the nested container's limit.
 fn check_nested_engine(flags: &[&str], command: &[&str]) {
-    let (node, dir) = (Node::start().with_busybox(), kernel::guest_files("nested", &SCRIPTS));
+    let node = Node::start().with_busybox();
+    let dir = kernel::guest_files("nested", &SCRIPTS);
     let files = format!("{}:/test:ro", dir.path().display());
     let run = ["run", "--rm", "--privileged", "-v", &files];
     assert_eq!(node.ok(&[&run[..], flags, &["busybox", "sh"], command].concat()).trim(), NESTED_LIMIT);

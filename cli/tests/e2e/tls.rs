@@ -69,7 +69,8 @@ fn orca(node: &Node, env: &[(&str, &str)], args: &[&str]) -> (Option<i32>, Strin
 #[test]
 fn tcp_listener_requires_mutual_tls() {
     let mut node = Node::prepare(&[]);
-    let (ca, other) = (TestCa::new("own"), TestCa::new("other"));
+    let ca = TestCa::new("own");
+    let other = TestCa::new("other");
     let files = node.files();
     let dir = |name: &str| files.join(name);
     let server = ca.issue(&dir("server"), &ca, VALID);
@@ -83,7 +84,9 @@ fn tcp_listener_requires_mutual_tls() {
     // Configure the client through Docker's environment variables, and through Orca's.
     let path = client.to_str().unwrap();
     for name in ["DOCKER", "ORCA"] {
-        let (host, verify, certs) = (format!("{name}_HOST"), format!("{name}_TLS_VERIFY"), format!("{name}_CERT_PATH"));
+        let host = format!("{name}_HOST");
+        let verify = format!("{name}_TLS_VERIFY");
+        let certs = format!("{name}_CERT_PATH");
         let env = [(host.as_str(), "tcp://127.0.0.1:2376"), (&verify, "1"), (&certs, path)];
         let (code, text) = orca(&node, &env, &["run", "--rm", "busybox", "echo", "over-tls"]);
         assert_eq!((code, text.as_str()), (Some(0), "over-tls\n"), "{name}");

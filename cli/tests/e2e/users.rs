@@ -72,7 +72,8 @@ pub fn create(node: &Node, args: &[&str]) -> PathBuf {
 fn revocation_closes_streams_and_outlasts_the_name() {
     let node = Node::start_with(&LISTEN).with_busybox();
     let orca = |bundle: &Path, args: &[&str]| as_user(node.host_command(ORCA), bundle, args);
-    let (ann, bob) = (create(&node, &["ann", "--role=admin"]), create(&node, &["bob", "--role=viewer"]));
+    let ann = create(&node, &["ann", "--role=admin"]);
+    let bob = create(&node, &["bob", "--role=viewer"]);
     let brief = create(&node, &["brief", "--role=viewer", "--ttl=1s"]);
     node.ok(&["run", "-d", "--name=web", "--stop-timeout=0", "busybox", "sh", "-c", "echo up; sleep 9999"]);
     let mut other = Stream::open(orca(&bob, &["logs", "-f", "web"]));
@@ -105,7 +106,8 @@ fn revocation_closes_streams_and_outlasts_the_name() {
 fn audit_log_names_the_user_of_changes_and_denials() {
     let mut node = Node::start_with(&LISTEN).with_busybox();
     let orca = |bundle: &Path, args: &[&str]| run(as_user(node.host_command(ORCA), bundle, args));
-    let (ann, bob) = (create(&node, &["ann", "--role=admin"]), create(&node, &["bob", "--role=viewer"]));
+    let ann = create(&node, &["ann", "--role=admin"]);
+    let bob = create(&node, &["bob", "--role=viewer"]);
     orca(&ann, &["run", "-d", "--name=web", "-e", "PASSWORD=tiger", "busybox", "sleep", "9999"]).unwrap();
     orca(&ann, &["exec", "web", "echo", "tiger"]).unwrap();
     orca(&bob, &["volume", "create"]).unwrap_err();
@@ -137,7 +139,8 @@ fn only_managers_in_contact_with_the_leader_accept_users() {
     let mut cluster = Cluster::empty(Path::new(ORCA), None);
     (0..4).for_each(|_| cluster.add(&LISTEN));
     cluster.form(3, 1);
-    let (dir, first) = (tempfile::tempdir().unwrap(), cluster.host(1));
+    let dir = tempfile::tempdir().unwrap();
+    let first = cluster.host(1);
     let ann = dir.path().join("ann");
     let orca = |host, args: &[&str]| as_user(cluster.host(host).command(ORCA), &ann, args);
     first.ok(&["user", "create", "ann", "--role=admin", "-o", ann.to_str().unwrap()]);

@@ -53,8 +53,10 @@ fn selinux_labels_and_hybrid_cgroups_work() {
     let guest = kernel::run_in_vm(dir.path(), "security=selinux selinux=1");
     let assert_lines = |name: &str, lines: &[&str]| assert_eq!(guest.lines(name), lines, "{name}: {guest}");
     let label = |role: &str, level: &str| format!("system_u:{role}:{level}");
-    let (process, own) = (label("system_r:container_t", "s0:c1,c2"), label("object_r:container_file_t", "s0:c1,c2"));
-    let (shared, host) = (label("object_r:container_file_t", "s0"), label("object_r:host_t", "s0"));
+    let process = label("system_r:container_t", "s0:c1,c2");
+    let own = label("object_r:container_file_t", "s0:c1,c2");
+    let shared = label("object_r:container_file_t", "s0");
+    let host = label("object_r:host_t", "s0");
 
     guest.assert_contains("enforcing", &["enforcing 1", "name=selinux"]);
     assert_lines("process", &[&format!("{process} {own}"), &process]);

@@ -6,8 +6,11 @@ use crate::volume_moves::{fails, files, ok, on_disk, with_database};
 
 #[test]
 fn volume_of_a_worker_is_backed_up_and_restored_from_a_manager() {
-    let (cluster, dir) = (with_database(start(2)), tempfile::tempdir().unwrap());
-    let (first, before, archive) = (cluster.host(1), files(&cluster), dir.path().join("data.tar"));
+    let cluster = with_database(start(2));
+    let dir = tempfile::tempdir().unwrap();
+    let first = cluster.host(1);
+    let before = files(&cluster);
+    let archive = dir.path().join("data.tar");
     ok(first, "volume snapshot create data good");
     fails(first, "volume snapshot create data good", "already exists");
     fails(first, "volume snapshot create data ../x", "not a valid snapshot name");
@@ -50,7 +53,8 @@ fn snapshot_of_a_running_writer_is_consistent() {
     let size = |path: &str| std::fs::metadata(host.data_dir().join("volumes/data").join(path)).map_or(0, |it| it.len());
     cluster.wait_for("the container writes", || size("_data/z") > 0);
     ok(host, "volume snapshot create data one");
-    let (a, z) = (size("snapshots/one/_data/a"), size("snapshots/one/_data/z"));
+    let a = size("snapshots/one/_data/a");
+    let z = size("snapshots/one/_data/z");
     assert!(z > 0 && (z..=z + 1).contains(&a), "{a} {z}");
     cluster.wait_for("the container continues", || size("_data/z") > a);
     ok(host, "rm -f writer");

@@ -53,7 +53,9 @@ pub fn on_disk(host: &Host) -> String {
 #[test]
 fn drain_moves_a_volume_with_its_files_labels_and_snapshots() {
     let cluster = with_database(start(2));
-    let (first, second, before) = (cluster.host(1), cluster.host(2), files(&cluster));
+    let first = cluster.host(1);
+    let second = cluster.host(2);
+    let before = files(&cluster);
     ok(first, "volume snapshot create data monday");
     ok(second, "create --name reader -v data:/d busybox");
     fails(first, "volume move data --to host1", "container reader uses it");
@@ -108,7 +110,8 @@ fn move_continues_after_each_daemon_is_killed_and_can_be_cancelled() {
 #[test]
 fn full_target_changes_nothing_and_full_source_can_be_emptied() {
     let cluster = with_database(Cluster::with_disks(Path::new(env!("CARGO_BIN_EXE_orca")), 3, Some("512m")));
-    let (first, before) = (cluster.host(1), files(&cluster));
+    let first = cluster.host(1);
+    let before = files(&cluster);
     cluster.host(3).fill_disk();
     fails(first, "volume move data --to host3", "the disk is full");
     cluster.wait_for("the partial copy is deleted", || on_disk(cluster.host(3)).is_empty());

@@ -223,7 +223,8 @@ fn device(item: &mut Node, path: &KeyPath) -> Result<(), Error> {
 fn external(map: &mut Map, path: &KeyPath, warnings: &mut Vec<Warning>) -> Result<(), Error> {
     let Some(external) = map.get_mut("external") else { return Ok(()) };
     let Value::Map(old) = &external.value else { return Ok(()) };
-    let (span, name) = (external.span, old.get("name").cloned());
+    let span = external.span;
+    let name = old.get("name").cloned();
     external.value = Value::Bool(true);
     let Some(name) = name else { return Ok(()) };
     warnings

@@ -82,7 +82,8 @@ impl Interpolator<'_> {
                 self.warnings.push(Warning::new(node.span, message));
             }
         }
-        let (at, key_path) = (node.span.into(), path.to_string());
+        let at = node.span.into();
+        let key_path = path.to_string();
         let is_plain = !text.contains('$');
         let cast = match result {
             Ok(text) => match target {

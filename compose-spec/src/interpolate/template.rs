@@ -64,7 +64,8 @@ fn substitute_at_depth(
     let mut rest = text;
     while let Some(dollar) = rest.find('$') {
         out.push_str(&rest[..dollar]);
-        let (after, length) = (&rest[dollar + 1..], out.len());
+        let after = &rest[dollar + 1..];
+        let length = out.len();
         rest = match after.as_bytes().first() {
             Some(b'$') => {
                 out.push('$');
@@ -117,7 +118,9 @@ pub(super) fn split_braced(text: &str) -> Result<(&str, &str), TemplateError> {
     if text.as_bytes().get(after_name) == Some(&b'}') {
         return Ok((&text[1..after_name], &text[after_name + 1..]));
     }
-    let (mut open, mut end, mut is_skipped) = (0usize, None, false);
+    let mut open = 0usize;
+    let mut end = None;
+    let mut is_skipped = false;
     for (at, byte) in text.bytes().take_while(|byte| *byte != b'\n').enumerate() {
         if byte == b'}' {
             end = Some(at);

@@ -46,7 +46,8 @@ fn collect_from_text(text: &str, found: &mut BTreeMap<String, Variable>, depth: 
     }
     let mut rest = text;
     // The pending expressions of the current line, and the offset just after that line's last brace.
-    let (mut pending, mut later) = (Vec::new(), text.len());
+    let mut pending = Vec::new();
+    let mut later = text.len();
     while let Some(dollar) = rest.find('$') {
         let at = text.len() - rest.len() + dollar;
         if at >= later {

@@ -181,7 +181,8 @@ fn first_existing(
     let first = found.next()?;
     let others: Vec<String> = found.map(|path| path_string(&path)).collect();
     if !others.is_empty() {
-        let (first, others) = (path_string(&first), others.join(", "));
+        let first = path_string(&first);
+        let others = others.join(", ");
         let message = format!("Found multiple {kind} files with supported names: {first}, {others}; using {first}");
         warnings.push(Warning::new(Span::default(), message));
     }

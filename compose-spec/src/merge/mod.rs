@@ -127,14 +127,16 @@ fn without_replaced_routes(mut earlier: Node, later: &Node) -> Node {
 }
 
 fn append(earlier: Node, later: Node) -> Node {
-    let (key_span, span) = (later.key_span, later.span);
+    let key_span = later.key_span;
+    let span = later.span;
     let mut items = into_items(earlier);
     items.extend(into_items(later));
     Node { value: Value::List(items), span, key_span, directive: None }
 }
 
 fn append_unique(earlier: Node, later: Node) -> Node {
-    let (key_span, span) = (later.key_span, later.span);
+    let key_span = later.key_span;
+    let span = later.span;
     let mut items = into_items(earlier);
     for item in into_items(later) {
         if !items.contains(&item) {
@@ -196,7 +198,8 @@ fn same_driver(earlier: &Node, later: &Node) -> bool {
 
 /// Merges IPAM pools by subnet. Pools with the same subnet are merged, and other pools are appended.
 fn ipam_config(earlier: Node, later: Node, path: &KeyPath) -> Result<Node, Error> {
-    let (key_span, span) = (later.key_span, later.span);
+    let key_span = later.key_span;
+    let span = later.span;
     let (Value::List(originals), Value::List(overrides)) = (earlier.value, later.value) else {
         return Err(Error::wrong_type(&Node::new(Value::Null, span), path, "a list in every file"));
     };

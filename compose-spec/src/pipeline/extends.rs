@@ -123,7 +123,8 @@ impl ExtendsResolver<'_, '_, '_> {
             None => join(self.scope.directory, other),
             Some(Ok(path)) => path,
             Some(Err(error)) => {
-                let (file, reason) = (other.to_owned(), error.reason);
+                let file = other.to_owned();
+                let reason = error.reason;
                 return Err(Error::Read { at: extends.span.into(), what: "fetch", file, reason }.into());
             }
         };

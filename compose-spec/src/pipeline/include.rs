@@ -83,7 +83,8 @@ fn local_path(
     match loader.files.fetch_remote(path) {
         Some(Ok(file)) => Ok(file),
         Some(Err(error)) => {
-            let (file, reason) = (path.to_owned(), error.reason);
+            let file = path.to_owned();
+            let reason = error.reason;
             Err(Error::Read { at: entry.span.into(), what: "fetch", file, reason })
         }
         None => Err(Error::Unsupported {

@@ -52,6 +52,7 @@ fn is_socket(mount: &Mount) -> bool {
 }
 
 fn bind(path: &str) -> MountSource {
-    let (propagation, recursive) = (Propagation::Rprivate, Recursive::Enabled);
+    let propagation = Propagation::Rprivate;
+    let recursive = Recursive::Enabled;
     MountSource::Bind { path: path.into(), create: false, propagation, recursive, relabel: None }
 }

@@ -167,7 +167,8 @@ fn with_gpu_capability(mut request: DeviceRequest) -> DeviceRequest {
 }
 
 fn devices(fields: &Fields, diagnostics: &mut Diagnostics) -> (Vec<Device>, Vec<DeviceRequest>) {
-    let (mut devices, mut requests) = (Vec::new(), Vec::new());
+    let mut devices = Vec::new();
+    let mut requests = Vec::new();
     for (index, node) in fields.list("devices").iter().enumerate() {
         let device = Fields::new(node, format!("{}[{index}]", fields.path("devices")));
         let source = device.text("source").unwrap_or_default();

@@ -210,7 +210,8 @@ pub fn mount(
                 true => stack.secrets.iter().any(|secret| secret.name == name),
                 false => stack.configs.iter().any(|config| config.name == name),
             };
-            let (file, template) = (target(&item, directory), object.take("template_driver").is_some());
+            let file = target(&item, directory);
+            let template = object.take("template_driver").is_some();
             match (is_stored || object.flag("external"), object.text("file")) {
                 (true, _) if is_secret => container.secrets.push(SecretFile { secret: name, id: None, template, file }),
                 (true, _) => container.configs.push(ConfigFile { config: name, id: None, template, file }),

@@ -86,7 +86,8 @@ pub struct Translation {
 /// Reports invalid values, unreadable files and unknown services. Returns [`Error::Unsupported`] for a setting that
 /// Orca does not implement and that cannot be ignored safely.
 pub fn translate(project: &Project, options: &TranslateOptions, files: &dyn Files) -> Result<Translation, Errors> {
-    let (mut project, mut diagnostics) = (project.clone(), Diagnostics::default());
+    let mut project = project.clone();
+    let mut diagnostics = Diagnostics::default();
     let mut stack = build_stack(&mut project, options, files, &mut diagnostics);
     if options.is_stack && !diagnostics.rejected.is_empty() {
         diagnostics = swarm::ignore_invalid(&mut project, &diagnostics.rejected);
@@ -115,7 +116,8 @@ pub fn unused_resources(project: &Project) -> Result<UnusedResources, Errors> {
     profiles::prune(&mut used);
     let name = |key: &str, node: &Node| node.get("name").and_then(Node::as_str).unwrap_or(key).to_owned();
     let is_managed = |node: &Node| node.get("external").and_then(Node::as_bool) != Some(true);
-    let (mut unused, mut diagnostics) = (UnusedResources::default(), Diagnostics::default());
+    let mut unused = UnusedResources::default();
+    let mut diagnostics = Diagnostics::default();
     let mut stack = Stack::default();
     let mut rest = project.clone();
     rest.networks.retain(|key, _| !used.networks.contains_key(key));

@@ -80,7 +80,8 @@ fn volume(project: &Project, mount: &Fields, key: Option<String>, diagnostics: &
         name = node.get("name").and_then(Node::as_str).map(str::to_owned);
         spec = volume_spec(project, key, node, diagnostics);
     }
-    let (mut no_copy, mut subpath) = (false, None);
+    let mut no_copy = false;
+    let mut subpath = None;
     if let Some(options) = mount.nested("volume") {
         no_copy = options.flag("nocopy");
         subpath = options.text("subpath");
@@ -127,8 +128,10 @@ pub fn volume_spec(project: &Project, key: &str, node: &Node, diagnostics: &mut 
 }
 
 fn bind(mount: &Fields, path: String, diagnostics: &mut Diagnostics) -> MountSource {
-    let (mut create, mut propagation) = (false, Propagation::default());
-    let (mut recursive, mut relabel) = (Recursive::default(), None);
+    let mut create = false;
+    let mut propagation = Propagation::default();
+    let mut recursive = Recursive::default();
+    let mut relabel = None;
     if let Some(options) = mount.nested("bind") {
         // The canonical form omits `create_host_path: true`, so a missing value means true.
         create = options.take("create_host_path").and_then(Node::as_bool).unwrap_or(true);
@@ -189,7 +192,10 @@ fn parse_tmpfs_entry(fields: &Fields, line: &str, diagnostics: &mut Diagnostics)
         fields.invalid("tmpfs", format!("{target:?} is not an absolute path in the container"), diagnostics);
         return None;
     }
-    let (mut size, mut mode, mut read_only, mut extra_options) = (None, None, false, Vec::new());
+    let mut size = None;
+    let mut mode = None;
+    let mut read_only = false;
+    let mut extra_options = Vec::new();
     for option in options.split(',').filter(|option| !option.is_empty()) {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         match name {

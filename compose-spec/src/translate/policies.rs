@@ -23,7 +23,8 @@ pub fn restart(fields: &Fields, is_stack: bool, diagnostics: &mut Diagnostics) -
         });
         return container_restart(fields, ("restart", name), ("restart", attempts), diagnostics);
     };
-    let (name, attempts) = (section.text("condition"), section.integer("max_attempts").unwrap_or(0));
+    let name = section.text("condition");
+    let attempts = section.integer("max_attempts").unwrap_or(0);
     let policy = if is_stack {
         task_restart(&section, name.as_deref(), attempts, diagnostics)
     } else if let Some(name) = name {

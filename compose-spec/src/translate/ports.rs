@@ -16,7 +16,8 @@ pub fn published(
     is_stack: bool,
     diagnostics: &mut Diagnostics,
 ) -> Vec<PortSpec> {
-    let (mut ports, mut bound) = (Vec::new(), HashSet::new());
+    let mut ports = Vec::new();
+    let mut bound = HashSet::new();
     for (index, node) in fields.list("ports").iter().enumerate() {
         let entry = Fields::new(node, format!("{}[{index}]", fields.path("ports")));
         if let Some(port) = port(&entry, is_stack, diagnostics) {
@@ -54,7 +55,8 @@ pub fn published(
 /// Parses a host port range such as `8000-8010`, from which one port is chosen.
 fn range(text: &str) -> Option<PortRange> {
     let (first, last) = text.split_once('-')?;
-    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    let first = first.parse().ok()?;
+    let last = last.parse().ok()?;
     (0 < first && first <= last).then_some(PortRange { first, last })
 }
 

@@ -210,7 +210,8 @@ services:
     assert_eq!(a.container.resources.reservations.generic["gpu"], 2);
     let job = ServiceMode::ReplicatedJob { max_concurrent: 4, total_completions: 4 };
     assert_eq!(stack.services[1].mode, job);
-    let (update, rollback) = (stack.services[2].update_config(), stack.services[2].rollback.unwrap());
+    let update = stack.services[2].update_config();
+    let rollback = stack.services[2].rollback.unwrap();
     assert_eq!((update, rollback.parallelism, rollback.delay.as_secs()), (Some(model::UpdateConfig::default()), 0, 3));
     assert_eq!((rollback.failure_action.as_str(), rollback.order.as_str()), ("continue", "start-first"));
     let bad = "services: {a: {image: x, deploy: {rollback_config: {failure_action: rollback}}}}";

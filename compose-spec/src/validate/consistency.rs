@@ -97,7 +97,9 @@ type References<'a> = Vec<(&'a str, &'a Node)>;
 
 fn check_references(project: &Project, requested: &[String], service: Service, errors: &mut Vec<Error>) {
     let mut undefined = |node: &Node, relation: &'static str, name: &str, hint: String| {
-        let (at, service, name) = (node.key_span.into(), service.name.to_owned(), name.to_owned());
+        let at = node.key_span.into();
+        let service = service.name.to_owned();
+        let name = name.to_owned();
         errors.push(Error::Undefined { at, service, relation, name, hint });
     };
     let resources: [(&Map, &str, &'static str, References); 7] = [

@@ -130,7 +130,8 @@ impl<'a> TreeBuilder<'a> {
             let node = Node::new(value, span);
             self.define(properties.anchor, &node)?;
             let Value::String(key) = node.value else {
-                let (at, key) = (span.into(), if text.is_empty() { "null".into() } else { text.to_owned() });
+                let at = span.into();
+                let key = if text.is_empty() { "null".into() } else { text.to_owned() };
                 return Err(Error::NonStringKey { at, place: self.location(), key });
             };
             return self.key(key, span);
@@ -175,7 +176,8 @@ impl<'a> TreeBuilder<'a> {
         if self.stack.len() >= DEPTH_LIMIT {
             return Err(Self::error(span, format!("YAML is nested deeper than {DEPTH_LIMIT} levels")));
         }
-        let (node, anchor) = (Node { directive: properties.directive(), ..Node::new(value, span) }, properties.anchor);
+        let node = Node { directive: properties.directive(), ..Node::new(value, span) };
+        let anchor = properties.anchor;
         self.anchors.extend(anchor.map(|name| (name, Anchor::Open(self.stack.len()))));
         self.stack.push(Frame { node, anchor, key: None, merges: Vec::new(), merge_key: None, merged_at: None });
         Ok(())

@@ -170,11 +170,13 @@ impl<'a> Parser<'a> {
 
     /// Parses a node in a block collection at column `parent`. In a mapping, a sequence may start in that same column.
     fn block_node(&mut self, parent: u32, is_in_mapping: bool) -> Result<(), Error> {
-        let (context, start) = (Context::Block(parent), self.cursor.span);
+        let context = Context::Block(parent);
+        let start = self.cursor.span;
         let mut properties = Properties::default();
         loop {
             self.skip_space(context)?;
-            let (at_item, at_text) = (self.cursor.at_indicator('-'), matches!(self.cursor.peek(), Some('|' | '>')));
+            let at_item = self.cursor.at_indicator('-');
+            let at_text = matches!(self.cursor.peek(), Some('|' | '>'));
             let may_align = at_item && is_in_mapping || at_text;
             if self.is_outdented(parent.saturating_add(u32::from(!may_align))) {
                 return self.tree.scalar("", true, properties, start);

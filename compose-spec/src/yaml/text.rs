@@ -37,7 +37,8 @@ fn plain_word<'a>(cursor: &mut Cursor<'a>, context: Context) -> &'a str {
 
 /// Consumes white space. Returns the blanks before the first line break, and the number of line breaks.
 fn white_space<'a>(cursor: &mut Cursor<'a>) -> (&'a str, usize) {
-    let (blanks, mut breaks) = (cursor.take_blanks(), 0);
+    let blanks = cursor.take_blanks();
+    let mut breaks = 0;
     while cursor.eat_break() {
         breaks += 1;
         cursor.take_blanks();
@@ -155,7 +156,8 @@ fn block_header(cursor: &mut Cursor) -> Result<BlockHeader, Error> {
 /// Consumes empty lines and the indentation of the next line, at most up to `column`. Returns the number of empty lines
 /// and the highest column reached.
 fn block_indentation(cursor: &mut Cursor, column: u32) -> (usize, u32) {
-    let (mut lines, mut highest) = (0, 0);
+    let mut lines = 0;
+    let mut highest = 0;
     loop {
         cursor.take_while(|at, c| c == ' ' && at.span.column < column);
         highest = highest.max(cursor.span.column);
@@ -177,7 +179,9 @@ pub fn block(cursor: &mut Cursor, parent: u32) -> Result<String, Error> {
         return Err(cursor.error(TAB_INDENTATION));
     }
     let column = explicit.unwrap_or(highest.max(parent.saturating_add(1)));
-    let (mut text, mut has_break, mut can_fold) = (String::new(), false, false);
+    let mut text = String::new();
+    let mut has_break = false;
+    let mut can_fold = false;
     while cursor.span.column == column && !cursor.at_document_end() {
         // Lines that are indented further keep the line breaks around them.
         let is_foldable = is_folded && !cursor.peek().is_some_and(is_blank);

@@ -46,7 +46,8 @@ fn number(text: &str, width: usize) -> Option<u32> {
 fn date(text: &str) -> Option<String> {
     let mut parts = text.split('-');
     let year = parts.next().filter(|year| year.len() == 4).and_then(|year| number(year, 4))?;
-    let (month, day) = (number(parts.next()?, 2)?, number(parts.next()?, 2)?);
+    let month = number(parts.next()?, 2)?;
+    let day = number(parts.next()?, 2)?;
     let leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
     let days = match month {
         4 | 6 | 9 | 11 => 30,
@@ -61,7 +62,9 @@ fn date(text: &str) -> Option<String> {
 /// Parses and normalizes `H:M:S[.FRACTION]`, dropping trailing zeros from the fraction.
 fn clock(text: &str) -> Option<String> {
     let mut parts = text.split(':');
-    let (hour, minute, second) = (number(parts.next()?, 2)?, number(parts.next()?, 2)?, parts.next()?);
+    let hour = number(parts.next()?, 2)?;
+    let minute = number(parts.next()?, 2)?;
+    let second = parts.next()?;
     let (second, fraction) = second.split_once('.').map_or((second, None), |(second, part)| (second, Some(part)));
     let second = number(second, 2)?;
     if hour > 23 || minute > 59 || second > 59 || parts.next().is_some() {
@@ -84,7 +87,8 @@ fn zone(text: &str) -> Option<Zone> {
     }
     let (hours, minutes) = text[1..].split_once(':')?;
     let shape = hours.len() == 2 && minutes.len() == 2;
-    let (hours, minutes) = (number(hours, 2)?, number(minutes, 2)?);
+    let hours = number(hours, 2)?;
+    let minutes = number(minutes, 2)?;
     if !shape || hours > 24 || minutes > 59 {
         return None;
     }

@@ -159,7 +159,8 @@ async fn connect_ssh(args: &[String]) -> Result<Channel, Error> {
         command.args(&own).stdin(Stdio::piped()).stdout(Stdio::piped());
         async move {
             let mut child = command.spawn()?;
-            let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
+            let stdin = child.stdin.take();
+            let stdout = child.stdout.take();
             let (Some(stdin), Some(stdout)) = (stdin, stdout) else {
                 return Err(std::io::Error::other("failed to open the stdin and stdout of ssh"));
             };
@@ -183,7 +184,8 @@ pub async fn connect_unix(path: &Path) -> Result<Channel, Error> {
     let mut first = Some(first);
     let socket = path.to_path_buf();
     let connector = tower::service_fn(move |_: Uri| {
-        let (ready, socket) = (first.take(), socket.clone());
+        let ready = first.take();
+        let socket = socket.clone();
         async move {
             let stream = match ready {
                 Some(stream) => stream,

@@ -63,7 +63,8 @@ impl PipeBroker {
     async fn offer(self: Arc<Self>, mut client: UnixStream) -> Option<()> {
         let mut ticket = Ticket::default();
         SystemRandom::new().fill(&mut ticket).ok()?;
-        let ((stdin, input_writer), (output_reader, output)) = (io::pipe().ok()?, io::pipe().ok()?);
+        let (stdin, input_writer) = io::pipe().ok()?;
+        let (output_reader, output) = io::pipe().ok()?;
         self.0.lock().insert(ticket, [stdin.into(), output.into()]);
         if send(&mut client, &ticket, [input_writer.into(), output_reader.into()]).await.is_ok() {
             // The client sends nothing, so this read waits until it disconnects.
@@ -146,7 +147,8 @@ impl Output {
     /// # Errors
     /// Returns any read or write error.
     pub async fn copy_to(mut self, stdout: Option<&File>, stderr: Option<&File>) -> io::Result<()> {
-        let (mut header, mut buffer) = ([0; HEADER_LEN], vec![0; CHUNK]);
+        let mut header = [0; HEADER_LEN];
+        let mut buffer = vec![0; CHUNK];
         // Headers are written atomically, so a single read returns a complete header.
         while self.0.read(&mut header).await? == HEADER_LEN {
             let [length @ .., kind] = header;
@@ -182,7 +184,8 @@ mod tests {
     use super::*;
 
     async fn offered() -> (Arc<PipeBroker>, ClientPipes) {
-        let (dir, broker) = (tempfile::tempdir().unwrap(), Arc::<PipeBroker>::default());
+        let dir = tempfile::tempdir().unwrap();
+        let broker = Arc::<PipeBroker>::default();
         let socket = dir.path().join("orca.sock");
         assert!(ClientPipes::fetch(&socket).await.is_none());
         tokio::spawn(broker.clone().serve(UnixListener::bind(broker_socket_path(&socket)).unwrap()));

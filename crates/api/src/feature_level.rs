@@ -88,7 +88,8 @@ pub fn without_unknown(level: u32, message: &str, bytes: &[u8]) -> Result<Vec<u8
 /// # Errors
 /// Returns an error if `bytes` is not valid protobuf.
 pub fn sum_fields(message: &str, mut bytes: &[u8], cost: fn(Option<&str>) -> usize) -> Result<usize, DecodeError> {
-    let (fields, mut sum) = (FIELDS.get(message), 0_usize);
+    let fields = FIELDS.get(message);
+    let mut sum = 0_usize;
     while !bytes.is_empty() {
         let (number, kind) = decode_key(&mut bytes)?;
         let inner = fields.and_then(|fields| fields.get(&number)?.message);
@@ -104,7 +105,8 @@ pub fn sum_fields(message: &str, mut bytes: &[u8], cost: fn(Option<&str>) -> usi
 }
 
 fn strip(known: Option<&FieldNumbers>, message: &str, mut bytes: &[u8]) -> Result<Vec<u8>, DecodeError> {
-    let (fields, known_here) = (FIELDS.get(message), known.map(|known| known.get(message)));
+    let fields = FIELDS.get(message);
+    let known_here = known.map(|known| known.get(message));
     let mut kept = Vec::with_capacity(bytes.len());
     while !bytes.is_empty() {
         let begin = bytes;
@@ -130,7 +132,8 @@ fn strip(known: Option<&FieldNumbers>, message: &str, mut bytes: &[u8]) -> Resul
 }
 
 fn find_unknown(known: Option<&FieldNumbers>, message: &str, mut bytes: &[u8]) -> Result<Option<String>, DecodeError> {
-    let (fields, known_here) = (FIELDS.get(message), known.map(|known| known.get(message)));
+    let fields = FIELDS.get(message);
+    let known_here = known.map(|known| known.get(message));
     while !bytes.is_empty() {
         let (number, kind) = decode_key(&mut bytes)?;
         let Some(field) = fields.and_then(|fields| fields.get(&number)) else {

@@ -56,11 +56,14 @@ pub fn peer(certificate: &CertificateDer<'_>) -> Option<Peer> {
     certificate.valid_dns_names().find_map(|name| {
         let mut labels = name.split('.');
         let mut next = || labels.next();
-        let (node, role, cluster) = (next()?, next()?, next()?);
+        let node = next()?;
+        let role = next()?;
+        let cluster = next()?;
         if next() != Some(SUFFIX) || next().is_some() {
             return None;
         }
-        let (node, role) = (node.parse().ok()?, role.parse().ok()?);
+        let node = node.parse().ok()?;
+        let role = role.parse().ok()?;
         Some(Peer { node, role, cluster: cluster.parse().ok()?, key: key.clone() })
     })
 }
@@ -142,7 +145,8 @@ impl NodeKey {
     /// # Errors
     /// Returns [`Error::Identity`] if either argument is not a CA certificate.
     pub fn cross_sign(&self, own: &str, other: &str) -> Result<String, Error> {
-        let (own, other) = (ca_certificate(own)?, ca_certificate(other)?);
+        let own = ca_certificate(own)?;
+        let other = ca_certificate(other)?;
         Ok(pem("CERTIFICATE", &x509::reissue(&other, &own, &self.signing_key()?)?))
     }
 
@@ -246,7 +250,8 @@ mod tests {
 
     #[test]
     fn csr_verifies_only_with_its_own_key() {
-        let (own, other) = (NodeKey::generate().unwrap(), NodeKey::generate().unwrap());
+        let own = NodeKey::generate().unwrap();
+        let other = NodeKey::generate().unwrap();
         let request = own.csr().unwrap();
         assert!(is_signed_by(&request, &own.public));
         assert!(!is_signed_by(&request, &other.public) && !is_signed_by(&request, b"x"));

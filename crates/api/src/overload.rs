@@ -48,7 +48,8 @@ pub(crate) async fn call_with_retries<S: Service<Request<Body>, Response = Respo
         Ok(body) => body.to_bytes(),
         Err(status) => return Ok(status.into_http()),
     };
-    let (start, mut delay) = (Instant::now(), FIRST_DELAY);
+    let start = Instant::now();
+    let mut delay = FIRST_DELAY;
     loop {
         service.ready().await?;
         let response = service.call(Request::from_parts(parts.clone(), Body::new(Full::new(body.clone())))).await?;
@@ -72,7 +73,8 @@ mod tests {
 
     /// Calls a server that fails twice with `error`. Returns the result and the number of attempts.
     async fn call(error: Status, timeout: Duration) -> (Code, u32) {
-        let (attempts, error) = (&Cell::new(0), &error);
+        let attempts = &Cell::new(0);
+        let error = &error;
         let server = tower::service_fn(|request: Request<Body>| async move {
             assert_eq!(request.into_body().collect().await?.to_bytes(), "change");
             attempts.set(attempts.get() + 1);

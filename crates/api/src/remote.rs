@@ -121,7 +121,10 @@ async fn connect_as(
     let first = dial(&addresses, &config, &server, timeout).await.map_err(|error| failed(explain(&error)))?;
     let mut first = Some(first);
     let connector = tower::service_fn(move |_: Uri| {
-        let (ready, addresses, config, server) = (first.take(), addresses.clone(), config.clone(), server.clone());
+        let ready = first.take();
+        let addresses = addresses.clone();
+        let config = config.clone();
+        let server = server.clone();
         async move {
             let stream = match ready {
                 Some(stream) => stream,

@@ -236,7 +236,9 @@ pub fn verify_chain(ca: &str, chain: &str, name: &str) -> Result<(), Error> {
     let chain = certificates("certificate", chain)?;
     let (first, rest) =
         chain.split_first().ok_or_else(|| identity_error("certificate")("the chain is empty".into()))?;
-    let (roots, provider, now) = (Arc::new(roots(ca)?), Arc::new(ring::default_provider()), UnixTime::now());
+    let roots = Arc::new(roots(ca)?);
+    let provider = Arc::new(ring::default_provider());
+    let now = UnixTime::now();
     let refused = |error: rustls::Error| identity_error("certificate")(error.to_string());
     let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
     let clients = clients.map_err(|error| identity_error("CA")(error.to_string()))?;

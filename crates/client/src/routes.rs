@@ -49,7 +49,10 @@ impl TryFrom<ListRoutesResponse> for RouteTable {
             for spec in routes {
                 let spec = RouteSpec::try_from(spec)?;
                 let certificate = certificates.get(&spec.host).cloned().map(TryInto::try_into).transpose()?;
-                let (url, service, stack, backends) = (spec.url(ports), name.clone(), stack.clone(), backends.clone());
+                let url = spec.url(ports);
+                let service = name.clone();
+                let stack = stack.clone();
+                let backends = backends.clone();
                 table.routes.push(RouteStatus { spec, url, service, stack, backends, certificate });
             }
         }

@@ -37,7 +37,8 @@ pub async fn follow_managers(
     // As on a node, `until` alone starts at the oldest event.
     let since = Some(request.since.or(request.until.map(|_| 0)).unwrap_or_else(|| clock::now().0));
     // The state version of the last event, and how many events of that version have been forwarded.
-    let (mut last_version, mut forwarded) = (0_u64, 0_usize);
+    let mut last_version = 0_u64;
+    let mut forwarded = 0_usize;
     let mut gap_reported = false;
     loop {
         let time_left = request.until.map_or(Duration::MAX, |until| Timestamp(until).since(clock::now()));

@@ -71,7 +71,8 @@ pub fn start_error(task: &Task) -> Option<String> {
 }
 
 fn evaluate_task(service: &Service, task: &Task, condition: WaitCondition) -> WaitStatus {
-    let (name, state) = (&task.name, task.status.state);
+    let name = &task.name;
+    let state = task.status.state;
     if let Some(reason) = start_error(task) {
         return WaitStatus::Failed(reason);
     }

@@ -277,16 +277,19 @@ async fn submit(
     plan: &Plan,
     mut view: ProjectState,
 ) -> Result<Deployment> {
-    let (session, graph) = (lifecycle.session, ServiceGraph::from_specs(&stack.services));
-    let (mut progress, keys) = (Progress::new(session), graph.keys(&[]));
+    let session = lifecycle.session;
+    let graph = ServiceGraph::from_specs(&stack.services);
+    let mut progress = Progress::new(session);
+    let keys = graph.keys(&[]);
     let planned = |action: PlanAction| -> Vec<Task> {
         let tasks =
             plan.reply.services.iter().flat_map(|service| &service.tasks).filter(|task| task.action() == action);
         let names: BTreeSet<&str> = tasks.map(|task| task.name.as_str()).collect();
         view.tasks.iter().filter(|task| names.contains(task.name.as_str())).cloned().collect()
     };
-    let (removed, replaced, dependents) =
-        (planned(PlanAction::Stopped), planned(PlanAction::Replaced), planned(PlanAction::Restarted));
+    let removed = planned(PlanAction::Stopped);
+    let replaced = planned(PlanAction::Replaced);
+    let dependents = planned(PlanAction::Restarted);
     let unchanged = plan.reply.steps.iter().filter(|step| step.action() == PlanAction::Unchanged);
     let unchanged: BTreeSet<&str> = unchanged.map(|step| step.name.as_str()).collect();
     for task in view.tasks_of_keys(&keys).filter(|task| unchanged.contains(task.name.as_str())) {
@@ -297,7 +300,8 @@ async fn submit(
         lifecycle.stop_tasks(&dependents, &mut progress).await?;
         view = session.state(&stack.name).await?;
     }
-    let (baseline, startup) = (Baseline::new(&view, &keys), Startup::new(graph, &view));
+    let baseline = Baseline::new(&view, &keys);
+    let startup = Startup::new(graph, &view);
     let removed_ids = removed.iter().filter_map(|task| Some(task.status.container.as_ref()?.id.to_string())).collect();
     lifecycle.stop_within_timeout(&[&removed[..], &replaced].concat()).await?;
     // The managers order only the starts of new containers. If an existing container must start too, they would take
@@ -351,7 +355,8 @@ impl CreateOptions<'_> {
         stale: &BTreeSet<String>,
         keep_replicas: Vec<String>,
     ) -> ApplyStackRequest {
-        let (start, recreate_options) = (self.start && !self.defer_start, self.recreate);
+        let start = self.start && !self.defer_start;
+        let recreate_options = self.recreate;
         let stale = || containers.iter().filter(|it| stale.contains(&it.id));
         let outdated: BTreeSet<&str> = stale().map(containers::service).collect();
         let recreate = if self.no_recreate { Recreate::Never } else { Recreate::Changed };

@@ -57,7 +57,8 @@ impl Deployment {
 
     /// Shows progress until all containers have started. With `until_serving`, also waits until they are healthy.
     pub async fn start(mut self, session: &Session, until_serving: bool) -> Result<()> {
-        let (keys, lifecycle) = (self.keys(), Lifecycle::new(session, &self.stack.name));
+        let keys = self.keys();
+        let lifecycle = Lifecycle::new(session, &self.stack.name);
         lifecycle.run_startup(self.startup, self.since, &mut self.progress).await?;
         if until_serving {
             lifecycle.wait_until_serving(&keys, &mut self.progress).await?;

@@ -91,7 +91,8 @@ pub async fn remove_one_offs(
     };
     one_offs.iter().for_each(|container| progress.working(&container.name, "Stopping"));
     let removals = one_offs.iter().map(|container| async move {
-        let (mut node, container) = (lifecycle.session.node(), container.id.clone());
+        let mut node = lifecycle.session.node();
+        let container = container.id.clone();
         let stop = StopContainerRequest { container: container.clone(), timeout, signal: None };
         ignore_missing(node.stop_container(stop).await.map(drop))?;
         ignore_missing(

@@ -47,7 +47,8 @@ fn healthcheck_output(container: &Container) -> String {
 }
 
 async fn log_tail(session: &Session, container: &Container) -> String {
-    let (container, tail) = (container.id.clone(), Some(TAIL_LINES as u64));
+    let container = container.id.clone();
+    let tail = Some(TAIL_LINES as u64);
     let request = LogsRequest { container, tail, stdout: true, stderr: true, ..LogsRequest::default() };
     let mut text = Vec::new();
     if let Ok(reply) = session.node().logs_batched(request).await {

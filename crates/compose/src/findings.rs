@@ -12,7 +12,8 @@ use crate::reporter::Reporter;
 /// Warns about each setting that has no effect, and fails with the messages for the invalid ones. Text that several
 /// services share through an anchor is reported once.
 pub fn report(reporter: &dyn Reporter, project: &Project, findings: Vec<SettingFinding>) -> Result<()> {
-    let (mut problems, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut problems = Vec::new();
+    let mut seen = BTreeSet::new();
     for SettingFinding { service, setting, value, reason, is_error } in findings {
         let setting = Setting::from_name(&setting);
         let volume = project.locate_resource(ResourceKind::Volume, &value).filter(|_| setting == Some(Setting::Volume));

@@ -141,7 +141,8 @@ impl ForeignReplicas {
             lifecycle.session.report_dry_run(self.steps(action));
             return Ok(());
         }
-        let (mut levels, mut progress) = (self.graph().levels(), Progress::new(lifecycle.session));
+        let mut levels = self.graph().levels();
+        let mut progress = Progress::new(lifecycle.session);
         if matches!(action, Action::Stop | Action::Remove) {
             levels.reverse();
         }
@@ -173,7 +174,8 @@ impl ForeignReplicas {
 }
 
 async fn request(lifecycle: Lifecycle<'_>, container: String, action: Action) -> Result<()> {
-    let (mut node, signal) = (lifecycle.session.node(), None);
+    let mut node = lifecycle.session.node();
+    let signal = None;
     let timeout = lifecycle.timeout.map(|timeout| u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX));
     match action {
         Action::Start => drop(node.start_container(StartContainerRequest { container }).await?),

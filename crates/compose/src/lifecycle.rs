@@ -38,7 +38,8 @@ impl<'a> Lifecycle<'a> {
     /// Starts the stopped containers of the services in `graph`. With `until_serving`, also waits until they are
     /// running and healthy.
     pub async fn start(self, view: &ProjectState, graph: ServiceGraph, until_serving: bool) -> Result<()> {
-        let (mut progress, keys) = (Progress::new(self.session), graph.keys(&[]));
+        let mut progress = Progress::new(self.session);
+        let keys = graph.keys(&[]);
         self.run_startup(Startup::new(graph, view), view.version, &mut progress).await?;
         if until_serving { self.wait_until_serving(&keys, &mut progress).await } else { Ok(()) }
     }

@@ -14,7 +14,8 @@ use crate::session::Session;
 /// Warns if the project is named after its directory, and a running project from another directory has the same name.
 /// Remote projects are exempt, because each version is fetched into a different directory.
 pub async fn check(session: &Session, project: &Project, is_remote: bool) -> Result<()> {
-    let (name, directory) = (&project.name, &project.directory);
+    let name = &project.name;
+    let directory = &project.directory;
     if !project.named_by_directory || is_remote {
         return Ok(());
     }

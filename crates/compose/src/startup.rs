@@ -172,7 +172,8 @@ impl Startup {
         for &task in tasks {
             let container = task.status.container.as_ref();
             let phase = container.map(|container| container.phase);
-            let (is_old, is_wanted) = (self.old.contains(&task.id), self.wanted.contains(&task.id));
+            let is_old = self.old.contains(&task.id);
+            let is_wanted = self.wanted.contains(&task.id);
             if phase == Some(ContainerPhase::Paused) && !self.restarts {
                 return Err(format!("cannot start a paused container, try unpause instead: {}", task.name));
             }

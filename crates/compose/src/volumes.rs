@@ -83,7 +83,8 @@ impl VolumeChanges {
         foreign: &mut ForeignReplicas,
         yes: bool,
     ) -> Result<bool, H::Error> {
-        let (session, mut is_recreated) = (lifecycle.session, false);
+        let session = lifecycle.session;
+        let mut is_recreated = false;
         for (name, spec) in self.diverged {
             let question = format!(
                 "Volume {name:?} exists but doesn't match configuration in compose file. Recreate (data will be lost)?"

@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn user_names_are_cached_until_ttl() {
-        let (names, now) = (UserNameCache::default(), Instant::now());
+        let names = UserNameCache::default();
+        let now = Instant::now();
         let after = |time, found: &str| names.get_or_look_up(7, now + time, || found.to_owned());
         assert_eq!(
             [after(Duration::ZERO, "ann"), after(CACHE_TTL / 2, "bob"), after(CACHE_TTL, "bob")],

@@ -36,7 +36,8 @@ pub fn ensure(store: &Store, program: &Path) -> Result<()> {
 
 /// Returns the digest and the size in bytes of `file`.
 fn hash_and_rewind(file: &mut File) -> io::Result<(Digest, u64)> {
-    let (mut hasher, mut buffer) = (Hasher::new(), vec![0; 64 << 10]);
+    let mut hasher = Hasher::new();
+    let mut buffer = vec![0; 64 << 10];
     while let count @ 1.. = file.read(&mut buffer)? {
         hasher.update(&buffer[..count]);
     }

@@ -51,7 +51,8 @@ impl Admitted {
 
     fn grow_to(mut self, weight: usize) -> Option<Self> {
         if self.principal.role != Role::Admin {
-            let (added, total_max) = (weight - self.weight, self.quota.total_max);
+            let added = weight - self.weight;
+            let total_max = self.quota.total_max;
             let mut used = self.quota.used.lock();
             let own = used.get(&self.principal.name).unwrap_or(&0) + added;
             if own > PER_CLIENT_MAX.min(total_max / 2) || used.values().sum::<usize>() + added > total_max {

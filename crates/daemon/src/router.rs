@@ -115,7 +115,8 @@ impl Router {
         // Requests addressed to another node are also proxied through the manager.
         let for_manager =
             is_manager_path(request.uri().path()) || request.headers().contains_key(api::tunnel::NODE_HEADER);
-        let (gate, node_services) = (self.manager.borrow().clone(), self.node_services);
+        let gate = self.manager.borrow().clone();
+        let node_services = self.node_services;
         let is_locked = *self.locked.borrow();
         let is_forwarded = node_services.is_none() && middleware::is_forwarded(request.headers());
         let Ok(response) = match (for_manager, gate, node_services) {

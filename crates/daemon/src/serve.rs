@@ -147,7 +147,8 @@ async fn serve(config: Config) -> Result<Option<PendingUpgrade>> {
     servers.spawn("serve its agent", projects.serve_with_incoming_shutdown(incoming, servers.stopped()));
 
     if has_demo {
-        let (images, program) = (Arc::clone(&agent.node().images), program.clone());
+        let images = Arc::clone(&agent.node().images);
+        let program = program.clone();
         // A full disk must not prevent the node from running its existing containers.
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || demo_image::ensure(&images, &program)).await {
             tracing::error!(%error, "failed to import the built-in demo image");

@@ -154,7 +154,8 @@ async fn forward_output(
     sender: &Sender,
     unprocessed: &watch::Sender<usize>,
 ) -> Result<i32> {
-    let (mut window, mut is_skipping) = (unprocessed.subscribe(), false);
+    let mut window = unprocessed.subscribe();
+    let mut is_skipping = false;
     while let Some(message) = output.message().await? {
         let bytes = match message.output {
             Some(Output::Stdout(bytes) | Output::Stderr(bytes)) => bytes,

@@ -45,7 +45,8 @@ pub fn brief(CanaryEvidence { stable, canary }: &CanaryEvidence) -> String {
 
 /// Describes the latest canary release in several lines: its phase, its evidence and the user's choices.
 pub fn report(service: &Service) -> Option<String> {
-    let (canary, name) = (service.canary()?, &service.spec.name);
+    let canary = service.canary()?;
+    let name = &service.spec.name;
     let mut lines = vec![format!("canary {}", phase(service)?)];
     if canary.evidence.requests() > 0 {
         lines.push(row(["VERSION", "REQUESTS", "5XX/ABORTED", "4XX/UNFINISHED", "MEAN", "P95"]));

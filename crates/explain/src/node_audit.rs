@@ -15,7 +15,8 @@ const NODE_BYTES_MAX: usize = 64 << 20;
 /// Fails if the caller is not an admin, or if the log is oversized or contains control characters.
 pub async fn read(client: &mut Connection, since: Timestamp) -> Result<Vec<AuditEvent>, Status> {
     let mut stream = client.daemon.list_audit_events(ListAuditEventsRequest { since: since.0 }).await?.into_inner();
-    let (mut events, mut bytes) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut bytes = 0;
     while let Some(event) = stream.message().await? {
         let attributes = event.attributes.iter().flat_map(|(key, value)| [key, value]);
         let texts = [&event.actor, &event.kind, &event.action, &event.id, &event.name].into_iter().chain(attributes);

@@ -79,17 +79,20 @@ mod tests {
     #[test]
     fn describes_pull_progress_source_and_error() {
         let mut node = crate::test_fixture::node(1, "b");
-        let (key, address) = (model::MeshKey::new([1; 32]), [10, 0, 0, 2].into());
+        let key = model::MeshKey::new([1; 32]);
+        let address = [10, 0, 0, 2].into();
         let images = Some(std::net::SocketAddr::new(address, 2377));
         node.description.mesh =
             Some(model::WireGuardEndpoint { key, address, port: 2378, images, mtu: None, stale_since: None });
         let mut state = ClusterState::default();
         state.put_node(node);
         let describe = |current, total, from: &str, retry_reason: Option<&str>| {
-            let (from, retry_reason) = (vec![from.to_owned()], retry_reason.map(str::to_owned));
+            let from = vec![from.to_owned()];
+            let retry_reason = retry_reason.map(str::to_owned);
             describe_pull("web:2", &ImagePull { current, total, from, retry_reason, ..ImagePull::default() }, &state)
         };
-        let (size, registry) = (200_000_000, "r.example:5000");
+        let size = 200_000_000;
+        let registry = "r.example:5000";
         assert_eq!(describe(34_000_000, size, "10.0.0.2:2377", None), "pulling web:2 (34MB of 200MB, from node b)");
         assert_eq!(describe(0, 0, registry, None), "pulling web:2 (from r.example:5000)");
         let text = describe(size, size, registry, Some("it stalls; trying again in 4 s"));

@@ -29,7 +29,8 @@ pub fn result(status: &RunStatus) -> String {
 
 /// Formats the latest run, such as `succeeded 2 hours ago`. Empty for a service without a schedule.
 pub fn last_run(job: &Service, now: Timestamp) -> String {
-    let (runs, ago) = (&job.runs, |at| human::ago(at, now).to_lowercase());
+    let runs = &job.runs;
+    let ago = |at| human::ago(at, now).to_lowercase();
     match (runs.in_state(RunState::Running), runs.last_finished()) {
         _ if !job.is_scheduled() => String::new(),
         (Some(run), _) => format!("started {}", ago(run.started_at)),
@@ -56,7 +57,8 @@ pub fn next_run(job: &Service, now: Timestamp) -> String {
 
 /// Explains when a job runs and why occurrences did not, for `orca why`. Returns `None` if there is no schedule.
 pub fn explain(job: &Service, now: Timestamp) -> Option<Vec<String>> {
-    let (schedule, runs) = (job.spec.schedule.as_ref()?, &job.runs);
+    let schedule = job.spec.schedule.as_ref()?;
+    let runs = &job.runs;
     let mut lines = vec![format!("Service {} is a job with the schedule {schedule}", job.spec.name)];
     lines.push(match schedule.validate() {
         Err(error) => format!("The schedule is invalid: {error}"),

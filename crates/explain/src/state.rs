@@ -192,7 +192,9 @@ mod tests {
 
     #[test]
     fn indexes_follow_a_task_and_leave_nothing_behind() {
-        let (mut state, node, pending) = (ClusterState::default(), NodeId::from_random(1), task(1, 1, None));
+        let mut state = ClusterState::default();
+        let node = NodeId::from_random(1);
+        let pending = task(1, 1, None);
         state.put_task(pending.clone(), Some("no node".into()));
         assert_eq!((state.waiting(pending.id), state.tasks_on(node).count()), (Some("no node"), 0));
         state.put_task(task(1, 1, Some(node)), None);

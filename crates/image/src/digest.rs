@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn chain_ids_follow_oci_definition() {
-        let (a, b) = (Digest::sha256(b"a"), Digest::sha256(b"b"));
+        let a = Digest::sha256(b"a");
+        let b = Digest::sha256(b"b");
         let chain = chain_ids(&[a, b]);
         assert_eq!(chain[0], a);
         assert_eq!(chain[1], Digest::sha256(format!("{a} {b}").as_bytes()));

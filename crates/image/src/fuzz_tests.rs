@@ -41,7 +41,8 @@ fn unpack(dir: &Path, archive: &[u8], limits: Limits) -> Result<()> {
     let mut plain = Vec::new();
     let decoded = Decoder::detect(archive).and_then(|decoder| decoder.take(64 << 20).read_to_end(&mut plain));
     let diff_id = Digest::sha256(if decoded.is_ok() { &plain } else { archive });
-    let (digest, size) = (Digest::sha256(archive), archive.len() as u64);
+    let digest = Digest::sha256(archive);
+    let size = archive.len() as u64;
     let layer = Layer { blob, digest, size, diff_id, chain_id: diff_id, parents: &[] };
     unpack_in_process(&layer, into.path(), limits).map(drop)
 }
@@ -247,7 +248,9 @@ fn decompression_bomb_is_rejected_early() {
     let Err(error) = ingest(&store, bomb.as_slice(), 64 << 30) else { panic!("a decompression bomb was accepted") };
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
     // A copy has no declared size, so extraction stops when the compression ratio gets too high.
-    let (owner, on_conflict, resolve_mode) = (Owner::Caller, OnConflict::Fail, ResolveMode::InRoot);
+    let owner = Owner::Caller;
+    let on_conflict = OnConflict::Fail;
+    let resolve_mode = ResolveMode::InRoot;
     let options = ExtractOptions { owner, on_conflict, keep_directories: false, resolve_mode, rename: None };
     let error = extract(member.repeat(640).as_slice(), &Root::open(dir.path()).unwrap(), b"", options).unwrap_err();
     assert!(matches!(error, Error::LimitExceeded { .. }), "{error}");
@@ -291,8 +294,9 @@ fn mutated_archives_never_panic_or_escape() {
         let _ = unpack(dir.path(), &bytes, limits);
         if round % 4 == 0 {
             let into = tempfile::tempdir_in(dir.path()).unwrap();
-            let (owner, on_conflict, resolve_mode) =
-                (Owner::Preserve(IdMap::default()), OnConflict::Fail, ResolveMode::InRoot);
+            let owner = Owner::Preserve(IdMap::default());
+            let on_conflict = OnConflict::Fail;
+            let resolve_mode = ResolveMode::InRoot;
             let options = ExtractOptions { owner, on_conflict, keep_directories: false, resolve_mode, rename: None };
             let _ = extract(bytes.as_slice(), &Root::open(into.path()).unwrap(), b"", options);
         }

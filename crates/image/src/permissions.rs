@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn new_and_existing_paths_become_private() {
         let dir = tempfile::tempdir().unwrap();
-        let (data, log) = (dir.path().join("parent/data"), dir.path().join("log"));
+        let data = dir.path().join("parent/data");
+        let log = dir.path().join("log");
         for _ in 0..2 {
             ensure_dir(&data, 0o700).unwrap();
             open_private_log(&log).unwrap();

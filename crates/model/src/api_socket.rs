@@ -71,7 +71,9 @@ mod tests {
 
     fn access(sources: &[&str]) -> Option<SocketAccess> {
         let bind = |path: &&str| {
-            let (path, propagation, recursive) = ((*path).to_owned(), Propagation::Rprivate, Recursive::Enabled);
+            let path = (*path).to_owned();
+            let propagation = Propagation::Rprivate;
+            let recursive = Recursive::Enabled;
             let source = MountSource::Bind { path, create: false, propagation, recursive, relabel: None };
             Mount { target: "/socket".into(), read_only: true, source }
         };

@@ -111,7 +111,8 @@ pub fn format(nanos: i64) -> String {
         1_000..1_000_000 => format!("{sign}{}µs", fraction(nanos, 1_000)),
         1_000_000..1_000_000_000 => format!("{sign}{}ms", fraction(nanos, 1_000_000)),
         _ => {
-            let (minutes, rest) = (nanos / 60_000_000_000, nanos % 60_000_000_000);
+            let minutes = nanos / 60_000_000_000;
+            let rest = nanos % 60_000_000_000;
             let seconds = fraction(rest, 1_000_000_000);
             match (minutes / 60, minutes % 60) {
                 (0, 0) => format!("{sign}{seconds}s"),

@@ -16,7 +16,8 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> Result<bool, GlobError> {
     check(pattern)?;
     // Backtracking point: the pattern position after the last `*`, and the end of its match in `name`.
     let mut retry: Option<(usize, usize)> = None;
-    let (mut p, mut n) = (0, 0);
+    let mut p = 0;
+    let mut n = 0;
     loop {
         if p < pattern.len() && pattern[p] == b'*' {
             retry = Some((p + 1, n));
@@ -88,7 +89,8 @@ fn match_class(pattern: &[u8], p: usize, ch: char) -> Option<(bool, usize)> {
             return Some((found != negated, at + 1));
         }
         let (low, next) = class_member(pattern, at)?;
-        let (mut high, mut end) = (low, next);
+        let mut high = low;
+        let mut end = next;
         if pattern.get(next) == Some(&b'-') {
             (high, end) = class_member(pattern, next + 1)?;
         }

@@ -114,7 +114,8 @@ impl FromStr for JoinToken {
         if (digest.len(), secret.len()) != (DIGEST_DIGITS, SECRET_DIGITS) {
             return Err(TokenError::Length { found: text.chars().count(), expected });
         }
-        let (mut digest_bytes, mut secret_bytes) = ([0; DIGEST_LEN], [0; SECRET_LEN]);
+        let mut digest_bytes = [0; DIGEST_LEN];
+        let mut secret_bytes = [0; SECRET_LEN];
         from_base36(digest, &mut digest_bytes).ok_or(TokenError::InvalidCharacters)?;
         from_base36(secret, &mut secret_bytes).ok_or(TokenError::InvalidCharacters)?;
         Ok(Self { digest: digest_bytes, secret: SecretData::new(secret_bytes.to_vec()) })

@@ -120,8 +120,13 @@ pub struct Service {
 impl Service {
     /// Creates a service at spec version 1.
     pub fn new(id: ServiceId, meta: Meta, spec: ServiceSpec, create_only: bool) -> Self {
-        let (endpoint, previous, update) = (Endpoint::default(), None, None);
-        let (spec_version, volumes_since, removing, rebalances) = (1, 0, false, false);
+        let endpoint = Endpoint::default();
+        let previous = None;
+        let update = None;
+        let spec_version = 1;
+        let volumes_since = 0;
+        let removing = false;
+        let rebalances = false;
         Self {
             id,
             meta,
@@ -358,7 +363,10 @@ pub struct Config {
 impl Node {
     /// Creates a node with the default spec and no keys, address or Raft identity.
     pub fn new(id: NodeId, meta: Meta, description: NodeDescription, state: NodeState) -> Self {
-        let (spec, key, manager, address) = (NodeSpec::default(), Vec::new(), None, String::new());
+        let spec = NodeSpec::default();
+        let key = Vec::new();
+        let manager = None;
+        let address = String::new();
         Self { id, meta, description, state, spec, key, manager, address, agent_key: Vec::new(), stale_since: None }
     }
 
@@ -380,7 +388,10 @@ impl Cluster {
     /// Creates a single-node cluster that other nodes cannot join yet.
     pub fn new(id: ClusterId, meta: Meta, address_pools: Vec<AddressPool>) -> Self {
         let (spec, removed, outstanding_leases, certificates_expire_by) = Default::default();
-        let (identity, data_path_port, level, firewall) = (None, MESH_PORT, 0, Firewall::default());
+        let identity = None;
+        let data_path_port = MESH_PORT;
+        let level = 0;
+        let firewall = Firewall::default();
         Self {
             id,
             meta,

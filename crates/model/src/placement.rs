@@ -39,7 +39,8 @@ impl Placement {
 
     /// Returns whether the image supports the node's platform. Returns `true` if either platform is unknown.
     pub fn supports_platform(&self, node: &Node) -> bool {
-        let (os, own) = (node.description.os.as_str(), normalize_arch(&node.description.architecture));
+        let os = node.description.os.as_str();
+        let own = normalize_arch(&node.description.architecture);
         let matches_node = |platform: &String| {
             platform.split('/').next() == Some(os) && platform.split('/').nth(1).map(normalize_arch) == Some(own)
         };

@@ -46,7 +46,9 @@ pub fn format_utc(seconds: i64, nanos: u32) -> String {
 
 /// Formats `time` without a fraction or zone.
 fn format_seconds(time: DateTime) -> String {
-    let (year, month, day) = (time.year(), time.month(), time.day());
+    let year = time.year();
+    let month = time.month();
+    let day = time.day();
     format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}", time.hour(), time.minute(), time.second())
 }
 
@@ -87,7 +89,8 @@ struct Fields {
 fn scan(text: &[u8]) -> Option<Fields> {
     let mut input = Scanner(text);
     let year = input.number(4).filter(|_| text.len() - input.0.len() == 4)?;
-    let (month, day) = (input.field(b"-")?, input.field(b"-")?);
+    let month = input.field(b"-")?;
+    let day = input.field(b"-")?;
     let mut clock = [0; 3];
     for (value, separators) in clock.iter_mut().zip([&b"Tt "[..], b":", b":"]) {
         let Some(field) = input.field(separators) else { break };
@@ -148,7 +151,8 @@ impl<'a> Scanner<'a> {
             return Some(0);
         }
         let sign = if self.0.starts_with(b"-") { -1 } else { 1 };
-        let (hours, minutes) = (self.field(b"+-")?, self.field(b":")?);
+        let hours = self.field(b"+-")?;
+        let minutes = self.field(b":")?;
         Some(sign * (i32::from(hours) * 3600 + i32::from(minutes) * 60))
     }
 }

@@ -82,7 +82,8 @@ impl Schedule {
 
     /// Creates a schedule in UTC with the default settings. Does not validate `cron`.
     pub fn new(cron: impl Into<String>) -> Self {
-        let (cron, timezone) = (cron.into(), "UTC".into());
+        let cron = cron.into();
+        let timezone = "UTC".into();
         Self { cron, timezone, overlap: OverlapPolicy::Skip, deadline: None, timeout: None, history: 5 }
     }
 

@@ -32,7 +32,8 @@ impl SlotHistory {
 
     /// Records a change of the replica count. Slots are added and removed at the high end.
     pub fn scale(&mut self, before: u32, after: u32) {
-        let (old_highest, new_highest) = (self.highest(before), self.numbers(after).last().unwrap_or(0));
+        let old_highest = self.highest(before);
+        let new_highest = self.numbers(after).last().unwrap_or(0);
         self.skipped.retain(|slot| *slot < new_highest);
         self.added.retain(|slot| *slot <= new_highest);
         self.added.extend((old_highest..new_highest).map(|slot| slot + 1));

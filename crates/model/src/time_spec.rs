@@ -52,7 +52,8 @@ fn unix(text: &str) -> Option<Timestamp> {
     if fraction.len() > 9 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let (seconds, nanos): (i64, i64) = (seconds.parse().ok()?, format!("{fraction:0<9}").parse().ok()?);
+    let seconds: i64 = seconds.parse().ok()?;
+    let nanos: i64 = format!("{fraction:0<9}").parse().ok()?;
     Some(Timestamp(seconds.checked_mul(NANOS_PER_SECOND)?.checked_add(nanos)?))
 }
 
@@ -109,7 +110,8 @@ mod tests {
     #[test]
     fn time_without_a_zone_uses_the_current_local_offset() {
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        let (winter, summer) = (Timestamp::from_date(2026, 1, 15, 0), Timestamp::from_date(2026, 7, 15, 0));
+        let winter = Timestamp::from_date(2026, 1, 15, 0);
+        let summer = Timestamp::from_date(2026, 7, 15, 0);
         for (text, now, utc) in [
             ("2026-01-02", winter, "2026-01-01T23:00:00Z"),
             ("2026-01-02T15:04", winter, "2026-01-02T14:04:00Z"),

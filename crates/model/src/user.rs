@@ -117,7 +117,9 @@ impl UserDatabase {
     fn users(&self) -> impl Iterator<Item = PasswdEntry<'_>> {
         self.passwd.lines().filter_map(|line| {
             let mut fields = line.trim().split(':');
-            let (name, uid, gid) = (fields.next()?, Id::parse(fields.nth(1)?)?, Id::parse(fields.next()?)?);
+            let name = fields.next()?;
+            let uid = Id::parse(fields.nth(1)?)?;
+            let gid = Id::parse(fields.next()?)?;
             Some(PasswdEntry { name, uid, gid, home: fields.nth(1).unwrap_or("") })
         })
     }
@@ -125,7 +127,8 @@ impl UserDatabase {
     fn groups(&self) -> impl Iterator<Item = GroupEntry<'_>> {
         self.group.lines().filter_map(|line| {
             let mut fields = line.trim().split(':');
-            let (name, gid) = (fields.next()?, Id::parse(fields.nth(1)?)?);
+            let name = fields.next()?;
+            let gid = Id::parse(fields.nth(1)?)?;
             Some(GroupEntry { name, gid, members: fields.next().unwrap_or("") })
         })
     }

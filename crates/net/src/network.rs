@@ -318,7 +318,8 @@ impl Network {
     /// input rules. A failure is added to `report` but is not fatal, so that containers still get a network.
     fn check_host_firewall(&self, plan: &NodePlan, report: &mut Report) {
         let named_bridges = plan.named_bridges();
-        let (first, commits) = (nft::generation().unwrap_or_default(), nft::commits());
+        let first = nft::generation().unwrap_or_default();
+        let commits = nft::commits();
         match nft::allow_forwarding(&self.node_key, &named_bridges) {
             Ok(policy) => {
                 *self.named_bridges.lock() = named_bridges;
@@ -424,7 +425,8 @@ impl Network {
             return Ok(());
         }
         let removed = loaded.as_ref().map(|known| known.guards.removed_tasks(&desired.guards)).unwrap_or_default();
-        let (known, commits) = (before.and_then(|before| before.generation), nft::commits());
+        let known = before.and_then(|before| before.generation);
+        let commits = nft::commits();
         let first = nft::generation()?;
         let untouched = before.filter(|_| known == Some(first));
         let result = self.commit_rules(before, untouched, &mut desired, &removed, report);

@@ -110,7 +110,8 @@ fn forged_frames_do_not_open_connections_for_overlay_networks_or_the_lan() {
 fn container_cannot_send_into_a_neighbours_connections_on_other_networks() {
     with_bridges(|t, mut plan| {
         plan.attachments.push(attachment(&t.path("b"), 6, 2, "eth2"));
-        let (address, backends) = (ip("10.2.0.2").into(), [IpAddr::from(ip("10.2.0.7"))].into());
+        let address = ip("10.2.0.2").into();
+        let backends = [IpAddr::from(ip("10.2.0.7"))].into();
         plan.vips.push(VipPlan { network: plan.networks[1].id, address, backends, ..vip(&[]) });
         plan.ports.push(port(Protocol::Udp, 99, &[(6, 99)]));
         apply(t, &Network::new(key()), &plan);
@@ -205,7 +206,8 @@ fn gateway_modes_open_container_addresses_only_to_other_machines() {
             t.serve("a", Ipv6Addr::UNSPECIFIED, port);
         }
         let network = Network::new(key());
-        let (routed, unprotected) = (GatewayMode::Routed, GatewayMode::NatUnprotected);
+        let routed = GatewayMode::Routed;
+        let unprotected = GatewayMode::NatUnprotected;
         for (modes, source) in [([routed, unprotected], four), ([unprotected, routed], HOST.into())] {
             plan.networks[0].subnets.iter_mut().zip(modes).for_each(|(side, mode)| side.mode = mode);
             apply(t, &network, &plan);

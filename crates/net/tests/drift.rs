@@ -65,8 +65,10 @@ fn manual_changes_are_reported_and_repaired() {
     assert_eq!(t.on_host(|| network.repair_drift(&plan).unwrap()).drift, []);
     t.serve("a", Ipv4Addr::new(10, 1, 0, 5), 80);
     t.serve("outside", OUTSIDE, 99);
-    let (table, device) = (key().table(), plan.device(&plan.attachments[0]));
-    let (port, bridge) = (plan.device(&plan.attachments[3]), "br-shop");
+    let table = key().table();
+    let device = plan.device(&plan.attachments[0]);
+    let port = plan.device(&plan.attachments[3]);
+    let bridge = "br-shop";
     for (script, kind, what) in [
         (format!("nft delete table ip {table}"), DriftKind::Filter, "is missing"),
         (format!("nft flush set ip {table} members"), DriftKind::Filter, "set members"),
@@ -132,7 +134,8 @@ fn routes_to_other_nodes_are_repaired() {
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     assert_eq!(t.on_host(|| network.repair_drift(&plan).unwrap()).drift, []);
     t.on_host(|| network.may_have_drifted());
-    let (mesh, ingress) = (key().mesh_device(), key().ingress_device());
+    let mesh = key().mesh_device();
+    let ingress = key().ingress_device();
     let zone = plan.mesh.as_ref().unwrap().mesh.peers[0].zone;
     for (script, kind, what) in [
         (format!("ip link delete {mesh}"), DriftKind::Device, mesh.as_str()),

@@ -148,7 +148,8 @@ fn check_spoofing_fails(link: NetworkDriver) {
     assert!(report.failures.is_empty(), "{:?}", report.failures);
     t.serve("b", Ipv4Addr::UNSPECIFIED, 80);
     t.serve("outside", OUTSIDE, 99);
-    let (v4, v6) = (Ipv4Addr::new(10, 1, 0, 6), "fd00:1::6".parse::<IpAddr>().unwrap());
+    let v4 = Ipv4Addr::new(10, 1, 0, 6);
+    let v6 = "fd00:1::6".parse::<IpAddr>().unwrap();
     t.serve("b", v6, 81);
     let check = |when: &str| {
         assert_eq!(t.request("host", "tcp", v4, 80), "b 10.1.0.1", "{when}");

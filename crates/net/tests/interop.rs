@@ -95,9 +95,11 @@ fn check_rekeying_loses_no_packets(t: &Topology, device: &str) {
         let shown = String::from_utf8(t.run("outside", "wg", &["show", device, "latest-handshakes"]).stdout).unwrap();
         shown.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
-    let (before, count) = (handshake(), 10 * seconds + 2);
+    let before = handshake();
+    let count = 10 * seconds + 2;
     // With a deadline, ping keeps sending while it waits for late replies. So check each reply by its sequence number.
-    let (times, deadline) = (count.to_string(), (2 * seconds + 10).to_string());
+    let times = count.to_string();
+    let deadline = (2 * seconds + 10).to_string();
     let output = t.run("host", "ping", &["-n", "-i", "0.1", "-c", &times, "-w", &deadline, "10.5.0.2"]).stdout;
     let output = String::from_utf8(output).unwrap();
     let lost: Vec<u32> = (1..=count).filter(|number| !output.contains(&format!("icmp_seq={number} ttl="))).collect();
@@ -201,7 +203,8 @@ fn mesh_interoperates_with_wireguard_go() {
     // Invalid datagrams must not be delivered or disturb the session. `make mutate` runs more rounds.
     wait_until("each message type is captured", || messages.exists());
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u32>().ok()).unwrap_or(1);
-    let (seed, rounds) = (number("SEED"), number("FUZZ_ROUNDS"));
+    let seed = number("SEED");
+    let rounds = number("FUZZ_ROUNDS");
     eprintln!("SEED={seed} FUZZ_ROUNDS={rounds}");
     let before = rx_counters();
     python(NOISE, &format!("{},{seed},{}", messages.display(), 10_000 * rounds));

@@ -48,7 +48,8 @@ fn parse<T: std::str::FromStr<Err: std::fmt::Debug>, const N: usize>(texts: [&st
 
 fn peer(node: u128, key: MeshKey, address: Ipv4Addr, prefixes: &[IpSubnet]) -> Peer {
     let node = NodeId::from_random(node);
-    let (endpoint, prefixes) = ((address, 2378).into(), prefixes.iter().copied().collect());
+    let endpoint = (address, 2378).into();
+    let prefixes = prefixes.iter().copied().collect();
     Peer { node, key, endpoint, prefixes, zone: assign_zones([node])[&node] }
 }
 
@@ -109,7 +110,8 @@ impl Cluster {
             mesh(NODES[0], vec![peer(NODES[1], key, OUTSIDE, &leased), absent])
         };
         let other_mesh = |key| mesh(NODES[1], vec![peer(NODES[0], key, HOST, &own)]);
-        let (network_id, unknown) = (plan.networks[0].id, MeshKey::new([9; 32]));
+        let network_id = plan.networks[0].id;
+        let unknown = MeshKey::new([9; 32]);
         let forwarded =
             [Protocol::Tcp, Protocol::Udp].map(|protocol| (protocol, REMOTE, host_mesh(unknown).peers[0].zone));
         // The remote node also has a task with the local task's address. That remote task must not receive the local
@@ -131,8 +133,8 @@ impl Cluster {
             .push(AttachmentPlan { addresses: remote.into(), ..attachment(&t.namespace("r"), 130, 1, "eth0") });
         let local_backends =
             remote.into_iter().flat_map(|at| [(at, Protocol::Tcp, 80), (at, Protocol::Udp, 80)]).collect();
-        let (remote_prefixes, ingress) =
-            ([(network_id, own.into())].into(), IngressPlan { local_backends, ..IngressPlan::default() });
+        let remote_prefixes = [(network_id, own.into())].into();
+        let ingress = IngressPlan { local_backends, ..IngressPlan::default() };
         other.mesh = Some(MeshPlan { mesh: other_mesh(unknown), remote_prefixes, ingress });
         let report = t.within("outside", || Network::new(other.node_key.clone()).apply(&other).unwrap());
         assert!(report.failures.is_empty(), "{:?}", report.failures);
@@ -221,7 +223,8 @@ fn packets_are_reinjected_once_behind_common_firewalls() {
     cluster.assert_served(&nft(&[&format!("filter hook input priority 10; policy drop; {allowed}")]), 1);
     // Test iptables-legacy last, because its tables cannot be removed again.
     for variant in ["nft", "legacy"] {
-        let (iptables, ip6tables) = (format!("iptables-{variant}"), format!("ip6tables-{variant}"));
+        let iptables = format!("iptables-{variant}");
+        let ip6tables = format!("ip6tables-{variant}");
         cluster.assert_served(
             &format!("{iptables} -A INPUT -s 198.51.100.77 -j DROP; {ip6tables} -A INPUT -p tcp --dport 22 -j DROP"),
             1,
@@ -326,7 +329,8 @@ fn hostile_node_cannot_spoof_or_reach_other_networks() {
     // The other node turns hostile: it drops its rules, takes more addresses, and sends all of 10/8 to the host.
     let hostile = mesh(NODES[1], vec![peer(NODES[0], tunnels[0].key(), HOST, &parse(["10.0.0.0/8"]))]);
     t.within("outside", || tunnels[1].set_peers(&hostile).unwrap());
-    let (device, ingress) = (&hostile.device, &hostile.ingress.as_ref().unwrap().device);
+    let device = &hostile.device;
+    let ingress = &hostile.ingress.as_ref().unwrap().device;
     t.sh("outside", &format!("nft flush ruleset; ip route add 10.0.0.0/8 dev {device}"));
     t.sh("outside", "for at in 10.1.0.200 10.1.0.6 10.2.0.200; do ip addr add $at/32 dev lo; done");
     let listeners = ["a", "c", "host"].map(|name| t.listen(name, "0.0.0.0:99"));

@@ -64,14 +64,16 @@ fn kernel_nftables_table_matches_rendered_ruleset() {
 fn assert_table_matches(topology: &Topology, plan: &NodePlan, family: Family, nft_family: &str) {
     let listed = topology.run("host", "nft", &["list", "table", nft_family, &key().table()]);
     let listed = String::from_utf8(listed.stdout).unwrap();
-    let (expected, listed) = (normalize(&Ruleset::new(family, plan).to_text()), normalize(&listed));
+    let expected = normalize(&Ruleset::new(family, plan).to_text());
+    let listed = normalize(&listed);
     for line in expected.iter().filter(|line| !listed.contains(line)) {
         println!("missing: {line}");
     }
     for line in listed.iter().filter(|line| !expected.contains(line)) {
         println!("unexpected: {line}");
     }
-    let (mut expected, mut listed) = (expected, listed);
+    let mut expected = expected;
+    let mut listed = listed;
     expected.sort();
     listed.sort();
     assert!(expected == listed, "the table listed by nft differs from the ruleset's text form");

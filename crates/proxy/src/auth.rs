@@ -64,7 +64,8 @@ impl Users {
         }
         let _queued = self.queue.try_acquire().map_err(|_| Rejection::TooManyLogins)?;
         let _turn = self.turn.acquire().await;
-        let (users, permit) = (Arc::clone(self), Arc::clone(hashers).acquire_owned().await);
+        let users = Arc::clone(self);
+        let permit = Arc::clone(hashers).acquire_owned().await;
         let verified = tokio::task::spawn_blocking(move || {
             // Hashing continues even if the client disconnects.
             let _permit = permit;
@@ -98,7 +99,9 @@ mod tests {
     async fn password_flood_blocks_neither_other_sources_nor_verified_users() {
         let hash = bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap();
         let users = Arc::new(Users::parse(format!("ana:{hash}").as_bytes()).unwrap());
-        let (hashers, attacker, visitor) = (Arc::new(Semaphore::new(0)), Source::default(), Source::default());
+        let hashers = Arc::new(Semaphore::new(0));
+        let attacker = Source::default();
+        let visitor = Source::default();
         let login = |text, source| {
             let field = format!("Basic {}", STANDARD.encode(text)).parse().unwrap();
             Box::pin(tokio::task::unconstrained(users.authenticate(field, source, &hashers)))

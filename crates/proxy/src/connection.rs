@@ -203,7 +203,9 @@ impl Watchdog<'_> {
     }
 
     fn check(&self) -> Verdict {
-        let (activity, limits, now) = (&self.client.activity, &self.client.local.shared.limits, Instant::now());
+        let activity = &self.client.activity;
+        let limits = &self.client.local.shared.limits;
+        let now = Instant::now();
         // Requests do not reset the timer, so it must fire before any timeout that starts later could expire.
         let next_check = now + self.idle_timeout.min(limits.stall_timeout);
         if activity.requests.get() > activity.blocked.get() {

@@ -157,7 +157,8 @@ impl Drop for Exchange {
         }
         self.end(if self.is_blocked { End::Delivered } else { End::Abandoned });
         self.set_blocked(false);
-        let (activity, now) = (&self.client.activity, Instant::now());
+        let activity = &self.client.activity;
+        let now = Instant::now();
         activity.requests.update(|count| count - 1);
         activity.buffered_bytes.update(|total| total - self.request_bytes);
         activity.last_progress.set(Some(now));

@@ -50,7 +50,8 @@ pub async fn forward(
 ) -> Result<Response<Incoming>, Rejection> {
     let client = Rc::clone(&exchange.client);
     let shared = &client.local.shared;
-    let (own, total) = (&client.source.forwarded_requests, &shared.forwarded_requests);
+    let own = &client.source.forwarded_requests;
+    let total = &shared.forwarded_requests;
     let limit = shared.limits.max_connections;
     if total.get() >= limit as u64 || exceeds_share(own.get(), total.get(), limit) {
         return Err(Rejection::Overloaded);

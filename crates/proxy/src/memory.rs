@@ -43,7 +43,8 @@ impl<'a> Reservation<'a> {
             return true;
         }
         let shared = &self.client.local.shared;
-        let (own, total) = (self.client.source.buffered_bytes.load(Relaxed), shared.buffered_bytes.load(Relaxed));
+        let own = self.client.source.buffered_bytes.load(Relaxed);
+        let total = shared.buffered_bytes.load(Relaxed);
         let limit = shared.limits.max_buffered_bytes;
         total <= limit && !exceeds_share(own as u64, total as u64, limit)
     }

@@ -29,7 +29,8 @@ pub fn full(bytes: impl Into<Bytes>) -> Body {
 
 /// Returns a body that streams `length` bytes of a file from offset `first`, reading on demand.
 pub fn file_range_body(file: File, first: u64, length: u64) -> Body {
-    let (file, end) = (Arc::new(file), first + length);
+    let file = Arc::new(file);
+    let end = first + length;
     // Spawn a blocking task per read rather than per response, so that slow clients cannot exhaust the blocking thread
     // pool.
     let reads = futures::stream::iter((first..end).step_by(CHUNK_SIZE as usize)).map(move |at| {

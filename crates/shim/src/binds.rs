@@ -143,7 +143,8 @@ fn attach(root: &Rootfs, tree: &OwnedFd, path: &str) -> io::Result<()> {
 /// Mounts the container's `pts/ptmx` over `ptmx` in the host's `/dev`, so that new terminals are allocated from the
 /// container's devpts.
 fn redirect_ptmx(root: &Rootfs, devices: &str) -> io::Result<()> {
-    let (host_ptmx, container_ptmx) = (format!("{devices}/ptmx"), format!("{devices}/pts/ptmx"));
+    let host_ptmx = format!("{devices}/ptmx");
+    let container_ptmx = format!("{devices}/pts/ptmx");
     // If `ptmx` is a symlink, it already points to `pts/ptmx`.
     if root.open_resolved(&host_ptmx).is_err() || root.open_resolved(&container_ptmx).is_err() {
         return Ok(());

@@ -97,7 +97,8 @@ fn report_result(result: Result<()>) -> ExitCode {
 fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Arguments> {
     let mut args = args.into_iter().peekable();
     args.next_if(|first| first == "shim");
-    let (mut bundle, mut cleanup) = (None, false);
+    let mut bundle = None;
+    let mut cleanup = false;
     while let Some(arg) = args.next() {
         match arg.to_str() {
             Some("--cleanup") => cleanup = true,

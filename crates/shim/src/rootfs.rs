@@ -55,7 +55,8 @@ impl Rootfs {
     /// Fails on a symlink loop, an overlong path, or a file where a directory is expected.
     pub fn resolve(&self, path: &str) -> io::Result<String> {
         let mut pending: Vec<String> = components(path).rev().map(str::to_owned).collect();
-        let (mut resolved, mut symlinks) = (String::new(), 0);
+        let mut resolved = String::new();
+        let mut symlinks = 0;
         for _ in 0..MAX_COMPONENTS {
             let Some(name) = pending.pop() else { return Ok(if resolved.is_empty() { "/".into() } else { resolved }) };
             if name == ".." {
@@ -204,7 +205,8 @@ mod tests {
 
     #[test]
     fn symlinks_cannot_escape_rootfs() {
-        let (dir, volume) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let volume = tempfile::tempdir().unwrap();
         symlink("../../../..", dir.path().join("out")).unwrap();
         symlink("loop", dir.path().join("loop")).unwrap();
         symlink("/data/link", dir.path().join("into")).unwrap();
@@ -221,7 +223,8 @@ mod tests {
 
     #[test]
     fn component_replaced_by_symlink_after_resolution_is_rejected() {
-        let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
         let root = Rootfs::open(dir.path()).unwrap();
         let resolved = root.resolve("/a/b").unwrap();
         symlink(outside.path(), dir.path().join("a")).unwrap();

@@ -166,7 +166,8 @@ fn clone_and_chown(bind: &StagedBind, namespace: &UserNamespace<'_>) -> Result<O
     let tree = clone_unmapped(bind)?;
     let status = rustix::fs::fstat(&tree).map_err(ShimError::io("inspect", &bind.source))?;
     if let Some((uid, gid)) = namespace.map.root().filter(|_| (status.st_uid, status.st_gid) == (0, 0)) {
-        let (uid, gid) = (rustix::fs::Uid::from_raw(uid), rustix::fs::Gid::from_raw(gid));
+        let uid = rustix::fs::Uid::from_raw(uid);
+        let gid = rustix::fs::Gid::from_raw(gid);
         // A file server with root squashing may reject the chown. Either it grants access anyway, or the container
         // reports the permission error.
         let _ = rustix::fs::chownat(&tree, "", Some(uid), Some(gid), rustix::fs::AtFlags::EMPTY_PATH);

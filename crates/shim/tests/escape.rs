@@ -72,7 +72,8 @@ fn created_process_has_no_host_file_open_and_no_privileges() {
         let own = entries.filter(|entry| entry.file_name() != "0").filter_map(|entry| fs::read_link(entry.path()).ok());
         own.map(|link| link.display().to_string()).collect()
     };
-    let (of_container, of_shim) = (links(pid.into()), links(sandbox.shim_pid().into()));
+    let of_container = links(pid.into());
+    let of_shim = links(sandbox.shim_pid().into());
     assert!(of_shim.iter().any(|link| link.starts_with('/')), "{of_shim:?}");
     for link in &of_container {
         assert!(link.starts_with("pipe:") || (link.starts_with("socket:") && !of_shim.contains(link)), "{link}");

@@ -257,7 +257,8 @@ fn boottime(after: Duration) -> Duration {
 #[test]
 fn container_is_killed_when_node_lease_expires() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "echo began; exec sleep 100"]);
-    let (file, grace) = (sandbox.path().join("lease"), Duration::from_millis(300));
+    let file = sandbox.path().join("lease");
+    let grace = Duration::from_millis(300);
     let renew = |until| {
         write_atomic(&file, lease_text(until).as_bytes(), 0o644, Durability::Unsynced).unwrap();
     };

@@ -320,7 +320,8 @@ impl<'a> Evaluator<'a> {
         if name == "and" || name == "or" {
             return self.and_or(name == "or", args, dot, last);
         }
-        let (mut values, mut arg_bytes) = (Vec::new(), 0);
+        let mut values = Vec::new();
+        let mut arg_bytes = 0;
         for (index, arg) in args.iter().enumerate() {
             let value = self.operand(arg, dot).and_then(|value| self.count_copy(value))?;
             let constant = match &arg.kind {

@@ -240,7 +240,8 @@ impl<'a> Lexer<'a> {
 
     fn number(&mut self) {
         let rest = self.rest();
-        let (mut before, mut points) = (' ', 0);
+        let mut before = ' ';
+        let mut points = 0;
         let end = rest.char_indices().find(|(index, c)| {
             let sign = matches!(c, '+' | '-') && (*index == 0 || matches!(before, 'e' | 'E' | 'p' | 'P'));
             points += usize::from(*c == '.');

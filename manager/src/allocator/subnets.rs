@@ -28,7 +28,8 @@ pub fn allocate(state: &State, commands: &mut Vec<Command>) {
     if lacking.peek().is_none() || state.nodes.is_empty() {
         return;
     }
-    let (mut taken, mut forbidden) = (used_subnets(state), trusted_used_subnets(state));
+    let mut taken = used_subnets(state);
+    let mut forbidden = trusted_used_subnets(state);
     for network in lacking {
         let mut subnets = network.subnets.clone();
         if !network.spec.ipam.no_ipv4 && !subnets.iter().any(IpSubnet::is_ipv4) {

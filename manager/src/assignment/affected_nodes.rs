@@ -281,7 +281,8 @@ impl AffectedNodes {
         // The cluster view lists the managers.
         let manager = |node: &Node| Some((node.manager.clone()?, node.spec.role));
         self.all_nodes |= old.and_then(manager) != new.and_then(manager);
-        let (before, now) = (visible_containers(old), visible_containers(new));
+        let before = visible_containers(old);
+        let now = visible_containers(new);
         if before != now {
             self.changes.containers = true;
             self.networks.extend(before.iter().chain(now).map(|attached| attached.network));

@@ -289,7 +289,8 @@ mod tests {
     fn waking_only_for_awaited_nodes_matches_a_full_check() {
         for (order, expected_wakeups) in [([1, 2, 3], 1), ([2, 3, 1], 2), ([3, 1, 2], 2), ([3, 2, 1], 3)] {
             let (world, mut balancers) = stopping_task();
-            let (mut result, mut wakeups) = (poll_shutdown(&world, &mut balancers, 0), 0);
+            let mut result = poll_shutdown(&world, &mut balancers, 0);
+            let mut wakeups = 0;
             for id in order {
                 acknowledge(&world, &mut balancers, id, 1);
                 let mut uncached = DrainBarrier { blockers: BTreeMap::new(), ..balancers.clone() };

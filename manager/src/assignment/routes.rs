@@ -56,7 +56,9 @@ mod tests {
 
     /// Returns the assignments of node 2 after `change`, and checks that an incremental update delivers them.
     fn after(world: &mut TestCluster, change: impl FnOnce(&mut TestCluster)) -> model::Assignments {
-        let (before, mut tracker, mut due) = (world.state.clone(), AssignmentTracker::default(), Changes::default());
+        let before = world.state.clone();
+        let mut tracker = AssignmentTracker::default();
+        let mut due = Changes::default();
         let mut shared = SharedTables::default();
         tracker.update(&before, &mut shared, node(2), &Changes::everything(), |_| ());
         change(world);

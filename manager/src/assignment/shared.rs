@@ -81,7 +81,8 @@ mod tests {
     const AGENTS: usize = 2;
 
     fn register(number: u8, edit: fn(&mut NodeDescription)) -> Command {
-        let (key, address) = (MeshKey::new([number; 32]), [192, 0, 2, number].into());
+        let key = MeshKey::new([number; 32]);
+        let address = [192, 0, 2, number].into();
         let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None });
         let mut description = NodeDescription { mesh, ..description() };
         edit(&mut description);
@@ -89,7 +90,9 @@ mod tests {
     }
 
     fn join(world: &mut TestCluster, number: u8) {
-        let (address, role, availability) = (format!("192.0.2.{number}"), NodeRole::Worker, Availability::Active);
+        let address = format!("192.0.2.{number}");
+        let role = NodeRole::Worker;
+        let availability = Availability::Active;
         let admit = Command::AdmitNode { node: node(number.into()), key: vec![number], role, address, availability };
         world.apply([admit, register(number, |_| ())]);
     }

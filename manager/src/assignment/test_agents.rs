@@ -31,10 +31,12 @@ impl TestAgents {
     /// Updates the affected agents to `state`, and returns the size of the table updates in bytes.
     pub fn sync(&mut self, state: &State) -> usize {
         let before = std::mem::replace(&mut self.state, state.clone());
-        let (affected, mut bytes) = (AffectedNodes::between(&before, state), 0);
+        let affected = AffectedNodes::between(&before, state);
+        let mut bytes = 0;
         self.shared.invalidate(&affected);
         for (node, tracker, sender, receiver) in &mut self.sessions {
-            let (mut due, mut diff) = (Changes::default(), AssignmentsDiff::default());
+            let mut due = Changes::default();
+            let mut diff = AssignmentsDiff::default();
             if affected.contains(*node) {
                 due.merge(&affected, *node);
                 diff = tracker.update(state, &mut self.shared, *node, &due, |_| ());

@@ -132,7 +132,8 @@ fn host_ports_are_sent_only_to_task_nodes() {
     let own = NetworkMode::Networks(vec![AttachmentSpec { local: true, ..on("lan") }]);
     world.up(stack([ServiceSpec { ports: vec![host], network: own, ..service("web") }])).unwrap();
     world.converge();
-    let (task, before) = (world.task("web"), world.state.clone());
+    let task = world.task("web");
+    let before = world.state.clone();
     world.run(&task, Health::Unhealthy);
     let result = AffectedNodes::between(&before, &world.state);
     for node in (1..=3).map(node) {
@@ -199,7 +200,8 @@ fn orphaned_addresses_are_sent_until_node_returns() {
     let web = ServiceSpec { ports: vec![port(Some(80))], ..rolling("web", |_| ()) };
     world.up(stack([web])).unwrap();
     world.finish();
-    let (task, address) = (world.task("web"), "10.0.0.7".parse().unwrap());
+    let task = world.task("web");
+    let address = "10.0.0.7".parse().unwrap();
     let at = task.node.unwrap();
     world.report(&task, TaskState::Running, |status| {
         let attachments = &mut status.container.as_mut().unwrap().attachments;
@@ -248,7 +250,10 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
     let mut state = world.state.clone();
     let cluster = state.cluster_mut();
     let secret = || SecretData::new(vec![1]);
-    let (ca, ca_key, worker_secret, manager_secret) = (String::new(), secret(), secret(), secret());
+    let ca = String::new();
+    let ca_key = secret();
+    let worker_secret = secret();
+    let manager_secret = secret();
     cluster.identity = Some(RootCa {
         ca,
         ca_key,

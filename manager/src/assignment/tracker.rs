@@ -91,9 +91,11 @@ impl AssignmentTracker {
         due: &Changes,
     ) -> (Assignments, Assignments) {
         let sent = &self.own;
-        let (mut before, mut next) = (Assignments::default(), Assignments::default());
+        let mut before = Assignments::default();
+        let mut next = Assignments::default();
         for id in due.tasks.union(&self.withheld) {
-            let (was, is) = (sent.tasks.get(id), state.tasks.get(id).filter(|task| is_assigned_to(task, node)));
+            let was = sent.tasks.get(id);
+            let is = state.tasks.get(id).filter(|task| is_assigned_to(task, node));
             before.tasks.extend(was.map(|task| (*id, task.clone())));
             next.tasks.extend(is.map(|task| (*id, task.clone())));
         }

@@ -192,7 +192,8 @@ async fn rotate_to_builtin(
     let key = NodeKey::from_pem(std::str::from_utf8(next.ca_key.reveal()).unwrap_or_default());
     let csr = key.and_then(|key| key.csr()).map_err(|error| external_ca_error(&identity.signer, error))?;
     let subject = [ca::CA_NAME.to_owned(), String::new(), cluster.to_string()];
-    let (url, ca) = (identity.signer.clone(), identity.ca.clone());
+    let url = identity.signer.clone();
+    let ca = identity.ca.clone();
     let signing_request = SigningRequest { url, ca, csr, names: Vec::new(), subject, profile: CA_PROFILE };
     Ok(RootRotation { cross: request_signature(signers, signing_request).await?, ..next })
 }
@@ -243,8 +244,10 @@ mod tests {
         async fn sign(&self, signing_request: SigningRequest) -> Result<String, SignerError> {
             if signing_request.profile == CA_PROFILE {
                 // Behave like a server without this profile, and issue a leaf certificate.
-                let (node, key) = (NodeId::from_random(9), NodeKey::generate().unwrap());
-                let (role, validity) = (NodeRole::Worker, EXPIRY_MIN);
+                let node = NodeId::from_random(9);
+                let key = NodeKey::generate().unwrap();
+                let role = NodeRole::Worker;
+                let validity = EXPIRY_MIN;
                 let requested = Request { node, role, cluster: self.cluster, public_key: &key.public, validity };
                 return Ok(ca::issue(&self.external, requested, crate::store::now()).unwrap().chain);
             }
@@ -253,7 +256,8 @@ mod tests {
             // The public key is a BIT STRING of 65 bytes with no unused bits (X.690, 8.6).
             let at = csr.windows(4).position(|bytes| bytes == [3, 0x42, 0, 4]).unwrap() + 3;
             let mut labels = signing_request.names[0].split('.');
-            let (node, role) = (labels.next().unwrap().parse().unwrap(), labels.next().unwrap().parse().unwrap());
+            let node = labels.next().unwrap().parse().unwrap();
+            let role = labels.next().unwrap().parse().unwrap();
             let mut fields = CertFields { node, role, key: csr[at..at + 65].to_vec() };
             (self.tamper)(&mut fields);
             let CertFields { node, role, key } = fields;
@@ -270,8 +274,11 @@ mod tests {
 
     #[tokio::test]
     async fn external_ca_certificates_must_match_request() {
-        let (cluster, node, now) = (ClusterId::from_random(1), NodeId::from_random(2), crate::store::now());
-        let (identity, external) = (ca::new_identity(cluster, now).unwrap(), ca::new_identity(cluster, now).unwrap());
+        let cluster = ClusterId::from_random(1);
+        let node = NodeId::from_random(2);
+        let now = crate::store::now();
+        let identity = ca::new_identity(cluster, now).unwrap();
+        let external = ca::new_identity(cluster, now).unwrap();
         let server =
             |tamper: Tamper| Some(Arc::new(Server { external: external.clone(), cluster, tamper }) as Arc<dyn Signer>);
         let at = ("https://ca/sign", external.ca.as_str());

@@ -242,7 +242,8 @@ mod tests {
 
     #[test]
     fn certificate_identifies_node_and_is_trusted() {
-        let (cluster, node) = (ClusterId::from_random(1), NodeId::from_random(2));
+        let cluster = ClusterId::from_random(1);
+        let node = NodeId::from_random(2);
         let now = Timestamp(1_800_000_000_000_000_000);
         let identity = new_identity(cluster, now).unwrap();
         let key = NodeKey::generate().unwrap();
@@ -263,7 +264,8 @@ mod tests {
     #[test]
     fn certificates_tolerate_one_day_of_clock_skew() {
         const DAY: i64 = 86_400_000_000_000;
-        let (cluster, node) = (ClusterId::from_random(1), NodeId::from_random(2));
+        let cluster = ClusterId::from_random(1);
+        let node = NodeId::from_random(2);
         let here = crate::store::now();
         for there in [Timestamp(here.0 - DAY), Timestamp(here.0 + DAY)] {
             // The issuing manager's clock is off by a day, both for the CA and for the node certificate.
@@ -279,12 +281,14 @@ mod tests {
 
     #[test]
     fn old_and_new_certificates_interoperate_during_rotation() {
-        let (cluster, node) = (ClusterId::from_random(1), NodeId::from_random(2));
+        let cluster = ClusterId::from_random(1);
+        let node = NodeId::from_random(2);
         let now = crate::store::now();
         let mut identity = new_identity(cluster, now).unwrap();
         let key = NodeKey::generate().unwrap();
         let certificate = |identity: &RootCa| {
-            let (role, validity) = (NodeRole::Manager, EXPIRY_MIN);
+            let role = NodeRole::Manager;
+            let validity = EXPIRY_MIN;
             let request = Request { node, role, cluster, public_key: &key.public, validity };
             let chain = issue(identity, request, now).unwrap().chain;
             Identity { ca: identity.trust_bundle(), cert: chain, key: key.pem.clone() }

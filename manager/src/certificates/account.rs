@@ -12,7 +12,8 @@ use crate::state::certificates::{AcmeAccount, AcmeSettings, CertificateChange};
 /// Returns the account at the configured server, and registers one if there is none.
 pub(super) async fn open(context: &Context, settings: &AcmeSettings) -> Result<Account, Failure> {
     let builder = builder(context, settings.ca.clone()).await?;
-    let (directory, email) = (settings.directory_url().to_owned(), settings.email.clone());
+    let directory = settings.directory_url().to_owned();
+    let email = settings.email.clone();
     let mailto = format!("mailto:{email}");
     let contact = Vec::from_iter((!email.is_empty()).then_some(mailto.as_str()));
     let save =

@@ -69,7 +69,8 @@ pub(crate) async fn run(store: Arc<Store>, acks: Arc<AckTracker>, connect: Optio
 /// Executes plans until the ACME settings change. Returning cancels the attempts that use the old settings.
 async fn lead(context: &Arc<Context>) {
     let store = &*context.store;
-    let (mut attempts, mut active) = (JoinSet::new(), BTreeSet::new());
+    let mut attempts = JoinSet::new();
+    let mut active = BTreeSet::new();
     let mut state = store.snapshot();
     let settings = state.certificates.acme.version;
     while state.certificates.acme.version == settings {

@@ -70,7 +70,8 @@ impl Attempt {
     }
 
     async fn save(&mut self, record: HostCertificate) -> Result<(), Error> {
-        let (host, based_on) = (self.host.clone(), self.based_on);
+        let host = self.host.clone();
+        let based_on = self.based_on;
         let put = CertificateChange::Put { host, record: Some(Box::new(record.clone())), based_on };
         let applied = self.context.store.propose(vec![Command::ChangeCertificates(put)]).await?;
         (self.record, self.based_on) = (record, applied.after.version);

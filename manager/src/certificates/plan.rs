@@ -40,7 +40,9 @@ pub struct Plan {
 
 /// Returns the work that is due. `active` holds the hosts whose orders this leader is working on.
 pub fn plan(state: &State, active: &BTreeSet<String>, now: Timestamp) -> Plan {
-    let (mut plan, mut orders, mut managed) = (Plan::default(), Vec::new(), BTreeSet::new());
+    let mut plan = Plan::default();
+    let mut orders = Vec::new();
+    let mut managed = BTreeSet::new();
     let empty = HostCertificate::default();
     for host in state.route_hosts() {
         let directory = match state.certificate_source(host) {
@@ -119,7 +121,8 @@ pub fn after_success(record: &HostCertificate, issued: Issued) -> HostCertificat
 pub fn after_failure(record: &HostCertificate, kind: FailureKind, reason: &str, now: Timestamp) -> HostCertificate {
     let mut next = record.clone();
     let earlier = next.failure.take().unwrap_or_default();
-    let (count, mut validations) = (earlier.count.saturating_add(1), earlier.validations);
+    let count = earlier.count.saturating_add(1);
+    let mut validations = earlier.validations;
     let mut reason = sanitize_line(reason, REASON_MAX);
     let delay = match kind {
         FailureKind::Unavailable { retry_after } => {

@@ -40,7 +40,8 @@ fn put(host: &str, record: HostCertificate, based_on: u64) -> Command {
 #[test]
 fn renewal_is_due_after_two_thirds_or_a_change_of_directory() {
     let mut world = cluster([HOST.into()]);
-    let (now, idle) = (world.now, BTreeSet::new());
+    let now = world.now;
+    let idle = BTreeSet::new();
     world.apply([put(HOST, acme_record(now), 0)]);
     assert_eq!(plan(&world.state, &idle, now), Plan { wake_at: Some(now.plus(DAY * 60)), ..Plan::default() });
     assert_eq!(plan(&world.state, &idle, now.plus(DAY * 60)).order, [HOST]);
@@ -146,7 +147,8 @@ fn unused_certificates_are_bounded_and_expire() {
 
 #[test]
 fn failed_challenges_alternate_and_back_off() {
-    let (mut record, now) = (HostCertificate::default(), Timestamp(1));
+    let mut record = HostCertificate::default();
+    let now = Timestamp(1);
     for (attempt, minutes) in [0, 2, 8, 32, 128, 360].into_iter().enumerate() {
         record = after_failure(&record, FailureKind::Validation, &format!("\x1b{attempt}"), now);
         assert_eq!(record.prefers_tls_alpn, attempt % 2 == 0);
@@ -191,7 +193,8 @@ fn deployer_gets_local_certificates_only_for_local_names() {
 #[test]
 fn commands_and_state_round_trip() {
     let mut world = cluster([HOST.into()]);
-    let (now, text) = (world.now, String::from);
+    let now = world.now;
+    let text = String::from;
     let pair = issue(HOST, now).pair;
     let record = |challenge| HostCertificate {
         order: Some(AcmeOrder {

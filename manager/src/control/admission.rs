@@ -142,7 +142,8 @@ mod tests {
     async fn deployer_cannot_plan_changes_outside_its_stacks() {
         let dir = tempfile::tempdir().unwrap();
         let manager = start(&dir).await;
-        let (node, spec) = (node(1).to_string(), Some(model::NodeSpec::default().into()));
+        let node = node(1).to_string();
+        let spec = Some(model::NodeSpec::default().into());
         for change in [
             Change::MoveVolume(MoveVolumeRequest { name: "data".into(), source: node.clone(), target: None }),
             Change::UpdateNode(UpdateNodeRequest { node, spec, ..Default::default() }),

@@ -59,7 +59,8 @@ impl ClusterDiff {
     }
 
     fn queue_objects(&mut self, old: &State) {
-        let (new, unsent) = (&*self.state, &mut self.unsent);
+        let new = &*self.state;
+        let unsent = &mut self.unsent;
         let services = changed_keys(&old.services, &new.services);
         let routes = |state: &State, id: &ServiceId| -> Vec<_> {
             let service = state.services.get(id).filter(|service| !service.removing);
@@ -100,7 +101,8 @@ impl ClusterDiff {
 
     /// Returns the next chunk of changes. It is empty if there are none.
     pub fn next_message(&mut self) -> ClusterUpdate {
-        let (mut update, mut bytes) = (ClusterUpdate::default(), 0);
+        let mut update = ClusterUpdate::default();
+        let mut bytes = 0;
         while bytes < CHUNK_BYTES
             && let Some(change) = self.unsent.pop_front()
         {
@@ -222,8 +224,10 @@ mod tests {
     fn sends_a_task_again_when_its_reason_changes() {
         let mut spec = service("web");
         spec.placement.constraints = vec!["node.labels.disk==ssd".parse().unwrap()];
-        let (world, mut diff) = (world_with(spec), ClusterDiff::default());
-        let (first, task) = (advance(&mut diff, &world.state), world.task("web").id);
+        let world = world_with(spec);
+        let mut diff = ClusterDiff::default();
+        let first = advance(&mut diff, &world.state);
+        let task = world.task("web").id;
         assert!(first.waiting.contains_key(&task.to_string()));
         diff.advance(diff.state.clone(), [(task, "delayed".into())].into());
         let delayed = diff.next_message();
@@ -233,7 +237,8 @@ mod tests {
 
     #[test]
     fn follows_the_certificates_of_routes() {
-        let (mut world, mut diff) = (world_with(service("web")), ClusterDiff::default());
+        let mut world = world_with(service("web"));
+        let mut diff = ClusterDiff::default();
         advance(&mut diff, &world.state);
         world.update("web", |spec| spec.routes = vec![RouteSpec { target: 80, ..RouteSpec::named("shop.test") }]);
         assert!(advance(&mut diff, &world.state).certificates.contains_key("shop.test"));

@@ -49,7 +49,9 @@ impl Watcher {
         if self.diff.is_sent() {
             self.wait().await?;
             self.changes.mark_unchanged();
-            let (state, nodes, mut diff) = (self.store.snapshot(), self.nodes.clone(), std::mem::take(&mut self.diff));
+            let state = self.store.snapshot();
+            let nodes = self.nodes.clone();
+            let mut diff = std::mem::take(&mut self.diff);
             let advance = move || {
                 let delays = nodes.orphan_delays(&state);
                 diff.advance(state, delays.into_iter().map(|(task, delay)| (task, delay.to_string())).collect());

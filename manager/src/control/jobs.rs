@@ -14,7 +14,8 @@ pub fn validate_schedule(spec: &ServiceSpec) -> Result<(), Status> {
 }
 
 pub async fn run(api: &ControlApi, request: RunJobRequest) -> Result<RunJobResponse, Status> {
-    let (id, request): (ServiceId, _) = (parse(&request.service)?, api.request_meta.request_id);
+    let id: ServiceId = parse(&request.service)?;
+    let request = api.request_meta.request_id;
     let applied = api.propose(Command::RunJob { service: id, request }).await?;
     let gone = || Status::aborted("the run was started, but its record has already been removed");
     let service = applied.after.services.get(&id).ok_or_else(gone)?;

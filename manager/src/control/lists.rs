@@ -31,7 +31,8 @@ impl<'a, M: Clone, W: Message + From<M>> Page<'a, M, W> {
     /// Takes objects until the page is full, or all of them unless `is_paged`. Objects with the same `token` stay
     /// together.
     fn fill(objects: impl Iterator<Item = &'a M>, is_paged: bool, token: impl Fn(&M) -> String) -> Self {
-        let (mut page, mut bytes) = (Self { objects: Vec::new(), encoded: Vec::new(), next_token: None }, 0);
+        let mut page = Self { objects: Vec::new(), encoded: Vec::new(), next_token: None };
+        let mut bytes = 0;
         for object in objects {
             if is_paged && bytes >= PAGE_BYTES {
                 page.next_token = page.objects.last().map(|last| token(last)).filter(|last| *last != token(object));
@@ -213,7 +214,8 @@ mod tests {
     #[test]
     fn task_pages_equal_a_scan_with_the_same_filter() {
         let world = bulky();
-        let (state, some) = (&world.state, world.live("b").remove(0));
+        let state = &world.state;
+        let some = world.live("b").remove(0);
         let check = |request: ListTasksRequest, is_wanted: &dyn Fn(&Task) -> bool| {
             let pages = pages(|page_token| {
                 let page = tasks(state, &ListTasksRequest { page_token, ..request.clone() }, BTreeMap::new).unwrap();
@@ -227,7 +229,8 @@ mod tests {
             assert_eq!(listed, expected, "{request:?}");
             assert_eq!(tasks(state, &request, BTreeMap::new).unwrap().tasks.len(), expected.len(), "without paging");
         };
-        let (all, nodes) = (ListTasksRequest::default, vec![some.node.unwrap().to_string()]);
+        let all = ListTasksRequest::default;
+        let nodes = vec![some.node.unwrap().to_string()];
         check(all(), &|_| true);
         check(ListTasksRequest { stack: Some("other".into()), ..all() }, &|_| false);
         check(ListTasksRequest { services: vec![some.service.to_string()], ..all() }, &|it| it.service == some.service);

@@ -135,7 +135,8 @@ pub async fn set_firewall_rule(
         .rule
         .ok_or_else(|| Status::invalid_argument("cannot set the firewall rule: the request has no rule"))?;
     let FirewallRule { clients, access } = rule.try_into()?;
-    let (before, is_done) = (api.store.snapshot(), api.is_already_applied());
+    let before = api.store.snapshot();
+    let is_done = api.is_already_applied();
     let applied =
         api.propose(Command::SetFirewallRule { clients, access: (!request.remove).then_some(access) }).await?;
     let rules = |state: &State| state.cluster.as_ref().map(|cluster| cluster.firewall.clone());
@@ -158,7 +159,8 @@ pub async fn rotate_ca(api: &ControlApi, request: RotateCaRequest) -> Result<Rot
     if !signer.is_empty() && certificate.is_empty() && identity.signer.is_empty() {
         return Err(Status::invalid_argument("the external CA's certificate is required: specify it with cacert=FILE"));
     }
-    let (subject, now) = ((api.store.node(), id), crate::store::now());
+    let subject = (api.store.node(), id);
+    let now = crate::store::now();
     let next = ca::external::prepare_rotation(&api.signers, &identity, (&signer, &certificate), subject, now).await;
     api.propose(Command::RotateCa(next.map_err(|error| to_status(&error))?)).await?;
     Ok(RotateCaResponse {})
@@ -167,7 +169,8 @@ pub async fn rotate_ca(api: &ControlApi, request: RotateCaRequest) -> Result<Rot
 pub async fn update_node(api: &ControlApi, request: UpdateNodeRequest) -> Result<UpdateNodeResponse, Status> {
     let UpdateNodeRequest { node, spec, expected_version } = request;
     let spec = spec.ok_or_else(|| Status::invalid_argument("the request has no node spec"))?;
-    let (node, spec) = (parse(&node)?, NodeSpec::try_from(spec)?);
+    let node = parse(&node)?;
+    let spec = NodeSpec::try_from(spec)?;
     let was_manager = api.store.snapshot().nodes.get(&node).is_some_and(|it| it.spec.role == NodeRole::Manager);
     if was_manager && spec.role == NodeRole::Worker {
         check_demotion(&api.store, node).await.map_err(|error| to_status(&error))?;
@@ -240,7 +243,8 @@ mod tests {
 
     #[test]
     fn stale_node_update_and_removal_of_a_manager_are_rejected() {
-        let (mut world, node) = (TestCluster::new(1), node(1));
+        let mut world = TestCluster::new(1);
+        let node = node(1);
         let spec = model::NodeSpec { role: model::NodeRole::Manager, ..Default::default() };
         let promote = Command::UpdateNode { node, spec, expected_version: world.state.nodes[&node].meta.version };
         world.apply([promote.clone()]);

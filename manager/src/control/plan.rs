@@ -69,7 +69,8 @@ fn compute(api: &ControlApi, request: PlanRequest) -> Result<PlanResponse, Statu
         }
         Change::UpdateNode(request) => {
             let spec = request.spec.ok_or_else(|| Status::invalid_argument("the request has no node spec"))?;
-            let (node, spec) = (parse(&request.node)?, NodeSpec::try_from(spec)?);
+            let node = parse(&request.node)?;
+            let spec = NodeSpec::try_from(spec)?;
             (String::new(), Command::UpdateNode { node, spec, expected_version: request.expected_version })
         }
         Change::MoveVolume(request) => return plan_move(api, &state, request),

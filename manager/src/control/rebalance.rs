@@ -16,7 +16,8 @@ pub async fn rebalance(api: &ControlApi, request: RebalanceRequest) -> Result<Re
     let is_selected = |id: &ServiceId| named.is_empty() || named.contains(id);
     let selected = state.services.values().filter(|service| is_selected(&service.id) && !service.removing);
     let (stay, movable): (Vec<_>, Vec<_>) = selected.partition(|service| service.spec.rebalance_blocker().is_some());
-    let (snapshot, ids) = (state.clone(), Vec::from_iter(movable.iter().map(|service| service.id)));
+    let snapshot = state.clone();
+    let ids = Vec::from_iter(movable.iter().map(|service| service.id));
     let moves = super::blocking::run(move || plan_moves(&snapshot, &ids)).await?;
     let moving: BTreeSet<ServiceId> =
         moves.iter().filter_map(|found| Some(state.tasks.get(&found.task)?.service)).collect();
@@ -39,8 +40,10 @@ pub async fn rebalance(api: &ControlApi, request: RebalanceRequest) -> Result<Re
 fn describe_move(state: &State, found: &Move) -> Option<TaskMove> {
     let task = state.tasks.get(&found.task)?;
     let name = |node: NodeId| state.nodes.get(&node).map(|node| node.description.hostname.clone()).unwrap_or_default();
-    let (from, to) = (name(found.from), name(found.to));
-    let (own, tasks) = (found.service_tasks, found.tasks);
+    let from = name(found.from);
+    let to = name(found.to);
+    let own = found.service_tasks;
+    let tasks = found.tasks;
     let reason = match (own.0 > own.1 + 1, tasks.0 > tasks.1 + 1) {
         (true, _) => format!("{from} has {} tasks of this service, {to} has {}", own.0, own.1),
         (false, true) => format!("{from} has {} tasks, {to} has {}", tasks.0, tasks.1),

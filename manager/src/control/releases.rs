@@ -39,7 +39,8 @@ fn changes(before: &[ServiceSpec], after: &[ServiceSpec]) -> Vec<ServicePlan> {
     let by_name = |specs: &[ServiceSpec]| -> BTreeMap<String, ServiceSpec> {
         specs.iter().map(|spec| (spec.name.clone(), spec.clone())).collect()
     };
-    let (before, after) = (by_name(before), by_name(after));
+    let before = by_name(before);
+    let after = by_name(after);
     let plan = |name: &String, action: PlanAction, differences: Vec<FieldDiff>, image: &str| ServicePlan {
         name: name.clone(),
         action: action.into(),

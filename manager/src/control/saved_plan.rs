@@ -88,7 +88,9 @@ pub async fn apply(api: &ControlApi, encrypted: &[u8]) -> Result<ApplyPlanRespon
         let mut command = Command::ApplyStack(Box::new(apply));
         api.admit(&state, std::slice::from_mut(&mut command))?;
         let now = {
-            let (state, stack, command) = (state.clone(), stack.clone(), command.clone());
+            let state = state.clone();
+            let stack = stack.clone();
+            let command = command.clone();
             plan::simulate(api.clone(), move |_| plan::dry_run_reply(&state, &stack, command)).await?
         };
         let drift = describe_drift(&state, &saved, &now);
@@ -129,7 +131,8 @@ fn describe_drift(state: &State, saved: &SavedPlan, now: &PlanResponse) -> Vec<S
     for name in names(&saved.services).union(&names(&now.services)) {
         let of =
             |services: &[ServicePlan]| services.iter().find(|service| service.name == *name).map(without_placement);
-        let (then, now) = (of(&saved.services), of(&now.services));
+        let then = of(&saved.services);
+        let now = of(&now.services);
         if then == now {
             continue;
         }

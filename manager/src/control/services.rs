@@ -130,9 +130,11 @@ mod tests {
 
     #[test]
     fn update_rejects_a_new_name_or_mode_and_a_stale_version() {
-        let (mut world, web) = (TestCluster::new(1), rolling("web", |_| ()));
+        let mut world = TestCluster::new(1);
+        let web = rolling("web", |_| ());
         world.up(stack([web.clone()])).unwrap();
-        let (service, version) = (world.service("web").id, world.service("web").meta.version);
+        let service = world.service("web").id;
+        let version = world.service("web").meta.version;
         let update =
             |spec, expected_version| Command::UpdateService { service, spec: Box::new(spec), expected_version };
         for (command, expected) in [

@@ -85,7 +85,8 @@ impl StackDiff {
         if !same_services {
             message.services = self.services.iter().cloned().map(Into::into).collect();
         }
-        let (mut removed_tasks, mut bytes) = (Vec::new(), 0);
+        let mut removed_tasks = Vec::new();
+        let mut bytes = 0;
         while bytes < PAGE_BYTES
             && let Some(id) = self.unsent_tasks.pop_front()
         {

@@ -18,7 +18,8 @@ const TTL_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::f
 fn create_command(state: &State, request: CreateUserRequest) -> Result<Command, Status> {
     let CreateUserRequest { name, role, stacks, ttl, public_key, server_name } = request;
     let role = role.parse::<model::access::Role>().map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let (ttl, now) = (Duration::from_nanos(ttl), now());
+    let ttl = Duration::from_nanos(ttl);
+    let now = now();
     if !TTL_RANGE.contains(&ttl) {
         return Err(Status::invalid_argument("the TTL of a user must be between 1s and 3650d"));
     }

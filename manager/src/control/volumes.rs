@@ -53,7 +53,8 @@ pub async fn abandon(api: &ControlApi, request: AbandonVolumeRequest) -> Result<
 /// Returns the move that the request asks for, which may already have started.
 pub fn requested_move(state: &State, request: MoveVolumeRequest) -> Result<VolumeMove, Status> {
     let MoveVolumeRequest { name, source, target } = request;
-    let (source, target) = (parse(&source)?, target.as_deref().map(parse).transpose()?);
+    let source = parse(&source)?;
+    let target = target.as_deref().map(parse).transpose()?;
     if let Some(started) = state.move_of(&name, source).filter(|it| target.is_none_or(|target| target == it.target)) {
         return Ok(started.clone());
     }

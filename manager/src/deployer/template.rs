@@ -15,8 +15,8 @@ const NAME_MAX: usize = 255;
 
 /// Checks the fields that [`model::TemplateContext::expand_spec`] expands.
 pub fn check(spec: &ServiceSpec) -> Verdict {
-    let (mut names, mut texts) =
-        (Vec::from_iter(&spec.container.hostname), Vec::from_iter(spec.container.env.values()));
+    let mut names = Vec::from_iter(&spec.container.hostname);
+    let mut texts = Vec::from_iter(spec.container.env.values());
     for mount in &spec.container.mounts {
         texts.push(&mount.target);
         if let MountSource::Volume { name, spec, .. } = &mount.source {

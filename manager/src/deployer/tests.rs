@@ -100,7 +100,8 @@ fn deployer_deploys_rolls_back_and_removes_its_stack() {
 
 #[test]
 fn routes_cannot_use_the_hosts_or_secrets_of_another_stack() {
-    let (mut world, mut other) = (TestCluster::new(1), other_stack());
+    let mut world = TestCluster::new(1);
+    let mut other = other_stack();
     other.services[0].routes = vec!["eu.shop.test:80".parse().unwrap()];
     world.up(other).unwrap();
     let mut route = |text: &str| deploy(&mut world, stack([web(|it| it.routes = vec![text.parse().unwrap()])]));
@@ -195,7 +196,8 @@ fn later_stack_does_not_adopt_the_objects_of_a_deployer() {
         ("shop_eu_conf", |it| it.configs.push(config("shop_eu_conf", "x"))),
     ];
     for (planted, change) in cases {
-        let (mut world, mut shop) = (TestCluster::new(1), stack([web(|_| ())]));
+        let mut world = TestCluster::new(1);
+        let mut shop = stack([web(|_| ())]);
         change(&mut shop);
         deploy(&mut world, shop).unwrap();
         let error = world.up(other_stack()).unwrap_err();
@@ -235,11 +237,13 @@ fn networks_cannot_use_host_interfaces_or_capture_addresses() {
 #[test]
 fn other_stacks_cannot_be_changed_or_probed() {
     let mut world = cluster();
-    let (unchanged, ids) = (world.apply_command(other_stack(), |_| ()), IdSource::new(9));
+    let unchanged = world.apply_command(other_stack(), |_| ());
+    let ids = IdSource::new(9);
     assert_denied(run(&mut world, unchanged), "outside the stacks");
     world.reconcile();
     let db = world.state.service_named("shop_eu_db").unwrap().clone();
-    let (service, expected_version) = (db.id, db.meta.version);
+    let service = db.id;
+    let expected_version = db.meta.version;
     let tasks = world.state.tasks_of(service).map(|task| task.id).collect();
     for command in [
         Command::RemoveStack { stack: "shop_eu".into(), services: Vec::new() },
@@ -265,7 +269,8 @@ fn privileged_spec_of_an_admin_cannot_be_kept_restored_or_reconfigured() {
     assert_denied(run(&mut world, keep), "only an admin");
 
     world.up(stack([web(|_| ())])).unwrap();
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let service = world.service("web").id;
+    let expected_version = world.service("web").meta.version;
     for command in [
         Command::RollbackService { service, failed: None, expected_version },
         Command::RollbackStack { stack: STACK.into(), release: 1, ids: IdSource::new(9) },
@@ -284,7 +289,8 @@ fn deployer_promotes_only_canaries_of_its_own_stacks() {
         deploy(&mut world, stack([ServiceSpec { kind, force_update, ..web(|_| ()) }])).unwrap();
         world.finish();
     }
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let service = world.service("web").id;
+    let expected_version = world.service("web").meta.version;
     let promote = Command::PromoteService { service, expected_version };
     assert!(admit(&world.state, &Scope(["blog".into()].into()), &mut [promote.clone()], world.now).is_err());
     run(&mut world, promote).unwrap();

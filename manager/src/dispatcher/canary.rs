@@ -28,7 +28,8 @@ impl CanaryReports {
     /// # Errors
     /// Fails if the report is malformed.
     pub fn record(&self, store: &Arc<Store>, node: NodeId, report: CanaryReport) -> Result<(), api::Error> {
-        let (state, mut commands) = (store.snapshot(), Vec::new());
+        let state = store.snapshot();
+        let mut commands = Vec::new();
         for stats in report.stats.into_iter().take(state.services.len()) {
             commands.extend(self.ledger.lock().record(&state, node, &stats.try_into()?, self.start.elapsed()));
         }

@@ -52,7 +52,8 @@ mod tests {
 
     #[tokio::test]
     async fn unchanged_description_is_written_only_after_a_cancelled_write() {
-        let (dir, node) = (tempfile::tempdir().unwrap(), NodeId::from_random(1));
+        let dir = tempfile::tempdir().unwrap();
+        let node = NodeId::from_random(1);
         let store = Store::open(dir.path(), node, PeerConfig::standalone(), None, None).await.unwrap();
         let registrar = Registrar::default();
         let named = |name: &str| NodeDescription { hostname: name.into(), ..NodeDescription::default() };

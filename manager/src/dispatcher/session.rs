@@ -259,7 +259,8 @@ async fn send(
     let mut sender = agent.tables;
     let mut needs_lease = shared.store.snapshot().tasks_on(node).any(|task| task.fencing_token.is_some());
     let mut last_view = None;
-    let (mut sequence, mut answered) = (0, 0);
+    let mut sequence = 0;
+    let mut answered = 0;
     loop {
         // Wait for room in the queue first, so that the diff is computed from the newest state.
         drop(outgoing.reserve().await.ok()?);

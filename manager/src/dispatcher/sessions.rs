@@ -118,7 +118,8 @@ impl Sessions {
         let mut live = self.live.lock();
         live.last_id += 1;
         let id = live.last_id;
-        let ((superseded_tx, superseded), (changed_tx, changes)) = (oneshot::channel(), watch::channel(None));
+        let (superseded_tx, superseded) = oneshot::channel();
+        let (changed_tx, changes) = watch::channel(None);
         let session = Session { id, superseded_tx, changed_tx, pending: Changes::everything() };
         if let Some(older) = live.by_node.insert(node, session) {
             // The older session may have ended already.
@@ -216,7 +217,8 @@ mod tests {
 
     #[test]
     fn newest_session_supersedes_older_ones() {
-        let (sessions, node) = (Sessions::default(), NodeId::from_random(1));
+        let sessions = Sessions::default();
+        let node = NodeId::from_random(1);
         let mut first = sessions.register(node);
         let mut second = sessions.register(node);
         assert!(first.superseded.try_recv().is_ok());

@@ -52,7 +52,8 @@ async fn run(store: Arc<Store>, mut queue: mpsc::Receiver<Report>) {
             () = store.stopped() => return,
         };
         let Some(first) = first else { return };
-        let (mut batch, mut size) = (Batch::new(), first.1.len());
+        let mut batch = Batch::new();
+        let mut size = first.1.len();
         merge(&mut batch, first);
         while size < MAX_BATCH_SIZE
             && let Ok(report) = queue.try_recv()
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn batch_keeps_only_newest_status_per_task() {
-        let (node, task) = (NodeId::from_random(1), TaskId::from_random(1));
+        let node = NodeId::from_random(1);
+        let task = TaskId::from_random(1);
         let status = |revision| TaskStatus { revision, ..TaskStatus::default() };
         let mut batch = Batch::new();
         for revision in [1, 3, 2] {

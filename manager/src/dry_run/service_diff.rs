@@ -71,11 +71,13 @@ pub fn diff_services(
         let mut differences = old.map(|old| differences(before, declared, old, service)).unwrap_or_default();
         add_schedule_values(&mut differences, old, service);
         differences.extend(canary_release(service).filter(|_| action == Action::Updated));
-        let (was, is) = (newest_task_per_slot(before, *id), newest_task_per_slot(after, *id));
+        let was = newest_task_per_slot(before, *id);
+        let is = newest_task_per_slot(after, *id);
         let mut task_changes = Vec::new();
         let mut unchanged_tasks = 0;
         for slot_key in was.keys().chain(is.keys()).collect::<BTreeSet<_>>() {
-            let (old, new) = (was.get(slot_key).copied(), is.get(slot_key).copied());
+            let old = was.get(slot_key).copied();
+            let new = is.get(slot_key).copied();
             // A run in progress continues, and must not make a saved plan stale.
             if service.is_scheduled() && !service.removing && new.or(old).is_some_and(|task| task.run.is_some()) {
                 continue;
@@ -89,7 +91,8 @@ pub fn diff_services(
             };
             let Some(task) = new.or(old) else { continue };
             let pending_reason = new.filter(|task| task.node.is_none()).and_then(|task| refused.get(&task.id).cloned());
-            let (from, to) = (old.and_then(|task| task.node), new.and_then(|task| task.node));
+            let from = old.and_then(|task| task.node);
+            let to = new.and_then(|task| task.node);
             task_changes.push(TaskChange {
                 name: display_name(after, &service.spec, task),
                 action,
@@ -98,7 +101,8 @@ pub fn diff_services(
                 pending_reason,
             });
         }
-        let (name, image) = (service.spec.name.clone(), service.spec.container.image.clone());
+        let name = service.spec.name.clone();
+        let image = service.spec.container.image.clone();
         Some(ServiceDiff { name, action, differences, image, task_changes, unchanged_tasks })
     };
     let mut diffs: Vec<ServiceDiff> = touched.iter().filter_map(diff_service).collect();
@@ -331,7 +335,8 @@ mod tests {
     fn reports_restart_caused_by_dependency() {
         type Make = fn(&str) -> ServiceSpec;
         let app = |make_spec: Make, image: &str| {
-            let (mut db, mut web) = (make_spec("db"), make_spec("web"));
+            let mut db = make_spec("db");
+            let mut web = make_spec("web");
             db.container.image = image.into();
             let started = dependency(DependencyCondition::ServiceStarted);
             web.depends_on.insert("db".into(), Dependency { restart: true, ..started });

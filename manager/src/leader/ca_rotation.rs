@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn rotation_waits_for_every_member_node() {
-        let (cluster, now) = (ClusterId::from_random(1), Timestamp(1_800_000_000_000_000_000));
+        let cluster = ClusterId::from_random(1);
+        let now = Timestamp(1_800_000_000_000_000_000);
         let mut identity = ca::new_identity(cluster, now).unwrap();
         let before = ca::issuer_digest(&identity).unwrap();
         identity.next = Some(ca::new_cross_signed_ca(&identity, cluster, now).unwrap());

@@ -7,7 +7,8 @@ use crate::store::Store;
 
 /// Raises the feature level whenever all managers support a higher one. Runs for one leader term.
 pub async fn run(store: &Store) {
-    let (mut changes, mut levels) = (store.watch(), store.raft().watch_feature_levels());
+    let mut changes = store.watch();
+    let mut levels = store.raft().watch_feature_levels();
     let mut backoff = Backoff::default();
     loop {
         changes.mark_unchanged();

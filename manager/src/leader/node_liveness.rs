@@ -65,7 +65,8 @@ impl NodeMonitor {
     pub(super) async fn run(&self, store: &Store) {
         self.start_term(&store.snapshot(), store::now());
         let mut changes = store.watch();
-        let (mut backoff, mut probes) = (Backoff::default(), HangProbes::default());
+        let mut backoff = Backoff::default();
+        let mut probes = HangProbes::default();
         loop {
             changes.mark_unchanged();
             if let Some(hung) = probes.probe(store).await {
@@ -230,7 +231,8 @@ mod tests {
 
     #[test]
     fn node_goes_down_on_timeout_and_ready_on_heartbeat() {
-        let (mut state, node) = (State::default(), NodeId::from_random(1));
+        let mut state = State::default();
+        let node = NodeId::from_random(1);
         let mut watch = NodeMonitor::default();
         apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
         watch.record_heartbeat(node);
@@ -251,7 +253,8 @@ mod tests {
 
     #[test]
     fn deadlines_restart_after_full_disk() {
-        let (mut state, node) = (State::default(), NodeId::from_random(1));
+        let mut state = State::default();
+        let node = NodeId::from_random(1);
         apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
         let mut watch = NodeMonitor::default();
         assert_eq!(watch.pending_commands(&state), []);
@@ -265,7 +268,9 @@ mod tests {
 
     #[test]
     fn new_leader_waits_for_leases_granted_before_heartbeat_was_shortened() {
-        let (mut world, seconds, day) = (TestCluster::new(2), Duration::from_secs, Duration::from_secs(86_400));
+        let mut world = TestCluster::new(2);
+        let seconds = Duration::from_secs;
+        let day = Duration::from_secs(86_400);
         world.up(stack([ServiceSpec { singleton: true, ..rolling("web", |_| ()) }])).unwrap();
         world.finish();
         let task = world.task("web");
@@ -286,7 +291,8 @@ mod tests {
 
     #[test]
     fn new_leader_waits_full_timeout_before_marking_node_down() {
-        let (mut state, node) = (State::default(), NodeId::from_random(1));
+        let mut state = State::default();
+        let node = NodeId::from_random(1);
         apply_commands(&mut state, vec![Command::RegisterNode { node, description: NodeDescription::default() }]);
         let mut watch = NodeMonitor::default();
         assert_eq!(watch.pending_commands(&state), []);

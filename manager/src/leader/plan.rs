@@ -61,8 +61,11 @@ pub struct WorkQueue {
 
 impl Default for WorkQueue {
     fn default() -> Self {
-        let (dirty, remaining) = (DirtySet::everything(), DirtySet::default());
-        let (last_state, wakes, clock_stable_since) = (State::default(), BTreeMap::new(), Timestamp::NEVER);
+        let dirty = DirtySet::everything();
+        let remaining = DirtySet::default();
+        let last_state = State::default();
+        let wakes = BTreeMap::new();
+        let clock_stable_since = Timestamp::NEVER;
         let (open, planned_open, scheduler) = Default::default();
         Self {
             last_state,
@@ -171,7 +174,8 @@ impl WorkQueue {
 
 /// Computes a plan for all objects, including the time of the next deadline.
 pub fn plan(state: &State, now: Timestamp, ids: &mut IdSource) -> PlanOutcome {
-    let (mut open, mut scheduler) = (OpenSlots::new(), Scheduler::default());
+    let mut open = OpenSlots::new();
+    let mut scheduler = Scheduler::default();
     run_reconcilers(state, &DirtySet::everything(), &mut open, &mut scheduler, ReconcileLimits::default(), now, ids)
 }
 
@@ -305,7 +309,8 @@ mod tests {
         world.up(stack([ServiceSpec { mode: replicas(49), ..web }])).unwrap();
         world.finish();
         world.update("web", |spec| spec.container.image = "next".into());
-        let (mut queue, id) = (WorkQueue::default(), world.service("web").id);
+        let mut queue = WorkQueue::default();
+        let id = world.service("web").id;
         let mut sizes = std::collections::BTreeSet::new();
         for round in 0..200 {
             let expected = plan(&world.state, world.now, &mut { world.ids }).plan;
@@ -329,7 +334,8 @@ mod tests {
             world.ids = IdSource::new((limit as u128) << 64);
             let services = ["a", "b", "c"].map(|key| ServiceSpec { mode: replicas(2), ..service(key) });
             world.up(stack(services)).unwrap();
-            let (mut queue, mut is_due) = (WorkQueue::default(), true);
+            let mut queue = WorkQueue::default();
+            let mut is_due = true;
             while is_due {
                 queue.max_commands = limit;
                 let commands = queue.plan(&world.state, NOW, &mut world.ids).plan.commands;

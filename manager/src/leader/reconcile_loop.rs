@@ -29,7 +29,8 @@ enum Next {
 pub async fn run(store: &Store) {
     let mut changes = store.watch();
     let mut backoff = Backoff::default();
-    let (mut queue, loop_start) = (WorkQueue::default(), Instant::now());
+    let mut queue = WorkQueue::default();
+    let loop_start = Instant::now();
     catch_up(store, &mut backoff).await;
     loop {
         changes.mark_unchanged();
@@ -87,7 +88,9 @@ async fn reconcile_once(store: &Store, queue: &mut WorkQueue, loop_start: Instan
 
 /// Plans on a blocking thread, because a large plan would delay the sessions and the other leader loops.
 async fn compute_plan(store: &Store, queue: &mut WorkQueue, now: Timestamp) -> Result<PlanOutcome, Error> {
-    let (state, mut ids, mut moved) = (store.snapshot(), id_source()?, std::mem::take(queue));
+    let state = store.snapshot();
+    let mut ids = id_source()?;
+    let mut moved = std::mem::take(queue);
     let planned = tokio::task::spawn_blocking(move || (moved.plan(&state, now, &mut ids), moved)).await;
     let (outcome, moved) = planned.map_err(|error| Error::Stopped { reason: format!("failed to plan: {error}") })?;
     *queue = moved;

@@ -102,7 +102,8 @@ impl MembershipApi {
         if known.key != key {
             return Err(Status::permission_denied("a node must keep the same key when it renews its certificate"));
         }
-        let (role, availability) = (known.spec.role, known.spec.availability);
+        let role = known.spec.role;
+        let availability = known.spec.availability;
         let moved = validate_move(&state, known, &request.address)?;
         let change = moved.map(|address| Command::AdmitNode { node, key, role, address, availability });
         Ok(Grant { node, role, change })

@@ -30,7 +30,8 @@ impl InFlight {
     /// Returns `RESOURCE_EXHAUSTED` if the worker has reached [`authz::concurrency_max`].
     pub fn acquire(&self, caller: Caller, path: &str) -> Result<Option<Permit>, Status> {
         let Caller::Node { node, role: NodeRole::Worker } = caller else { return Ok(None) };
-        let (key, limit) = ((node, path.to_owned()), authz::concurrency_max(path));
+        let key = (node, path.to_owned());
+        let limit = authz::concurrency_max(path);
         let mut counts = self.0.lock();
         let count = counts.entry(key.clone()).or_default();
         if *count >= limit {

@@ -64,7 +64,8 @@ impl AuthProxyLayer {
 
     /// Opens a new connection to `leader`.
     pub(super) fn connect(&self, leader: &str) -> Connecting {
-        let (tls, timeout) = (self.shared.tls.borrow().clone(), self.timeout());
+        let tls = self.shared.tls.borrow().clone();
+        let timeout = self.timeout();
         let address = leader.parse().map_err(|_| Status::internal(format!("invalid manager address {leader:?}")));
         Box::pin(async move {
             let tls = tls.ok_or_else(|| Status::unavailable("this manager has no certificate yet"))?;

@@ -24,8 +24,8 @@ impl LeaderContact {
     /// the peer's certificate for Raft calls.
     pub fn identify(&self, store: &Store, peer: &Peer, path: &str) -> Result<Caller, Denial> {
         let state = store.snapshot();
-        let (known, manager) =
-            (authz::identify(&state, peer, path), Caller::Node { node: peer.node, role: NodeRole::Manager });
+        let known = authz::identify(&state, peer, path);
+        let manager = Caller::Node { node: peer.node, role: NodeRole::Manager };
         let last_contact = || self.0.lock();
         if known == Ok(manager) {
             if authz::is_from_known_leader(&state, peer, path) {

@@ -21,7 +21,8 @@ pub async fn diagnose(store: &Store, tls: Arc<ClientConfig>) -> Option<Status> {
     let total = probes.len() + 1;
     let mut missing: Vec<String> = futures::future::join_all(probes).await.into_iter().flatten().collect();
     missing.sort();
-    let (reachable, needed) = (total - missing.len(), total / 2 + 1);
+    let reachable = total - missing.len();
+    let needed = total / 2 + 1;
     (reachable < needed).then(|| {
         Status::unavailable(format!(
             "the cluster has no leader: {reachable} of {total} managers can be reached, and {needed} are needed. \

@@ -54,7 +54,8 @@ impl Service<Request<Body>> for FlakyLeader {
 
 async fn start(dir: &std::path::Path) -> Manager {
     let node = NodeId::from_random(1);
-    let (data_dir, peers) = (dir.to_owned(), PeerConfig::standalone());
+    let data_dir = dir.to_owned();
+    let peers = PeerConfig::standalone();
     let config = ManagerConfig { data_dir, node, peers, joins: None, unlock: None, signers: None, acme: None };
     Manager::start(config).await.unwrap()
 }
@@ -63,7 +64,8 @@ async fn start(dir: &std::path::Path) -> Manager {
 async fn retry_after_lost_response_is_applied_once() {
     let dir = tempfile::tempdir().unwrap();
     let manager = start(dir.path()).await;
-    let (store, drop_response) = (manager.store().clone(), Arc::new(AtomicBool::new(false)));
+    let store = manager.store().clone();
+    let drop_response = Arc::new(AtomicBool::new(false));
     let leader = FlakyLeader { control: manager.control_service(), drop_response: drop_response.clone() };
     let node_proxy = Arc::new(NodeProxy::new(store.clone()));
     let mut control = ControlClient::new(AuthProxyLayer::new(
@@ -120,7 +122,8 @@ async fn client_sees_a_refusal_only_if_no_earlier_attempt_can_commit() {
     let dir = tempfile::tempdir().unwrap();
     let manager = start(dir.path()).await;
     let errors = vec![refusal(), Status::unavailable("no response"), refusal(), Status::already_exists("key")];
-    let (leader, store) = (Routes::new(FailingLeader(Arc::new(Mutex::new(errors)))), manager.store().clone());
+    let leader = Routes::new(FailingLeader(Arc::new(Mutex::new(errors))));
+    let store = manager.store().clone();
     let node_proxy = Arc::new(NodeProxy::new(store.clone()));
     let mut control =
         ControlClient::new(AuthProxyLayer::new(leader, store, node_proxy, PeerConfig::standalone().tls()));
@@ -160,9 +163,13 @@ async fn open_streams_end_when_manager_is_demoted() {
 async fn audit_stream_ends_after(change: impl FnOnce(&model::Node) -> Command) {
     let dir = tempfile::tempdir().unwrap();
     let manager = start(dir.path()).await;
-    let (store, own, other) = (manager.store(), NodeKey::generate().unwrap(), NodeKey::generate().unwrap());
+    let store = manager.store();
+    let own = NodeKey::generate().unwrap();
+    let other = NodeKey::generate().unwrap();
     let (identity, issued) = manager.prepare_swarm(ClusterSpec::default(), &own.public).unwrap();
-    let (node, role, availability) = (NodeId::from_random(2), NodeRole::Manager, Availability::Active);
+    let node = NodeId::from_random(2);
+    let role = NodeRole::Manager;
+    let availability = Availability::Active;
     let wanted =
         ca::Request { node, role, cluster: store.cluster(), public_key: &other.public, validity: ca::EXPIRY_MIN };
     let other_cert = ca::issue(&identity, wanted, crate::store::now()).unwrap();

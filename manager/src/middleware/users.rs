@@ -66,12 +66,14 @@ impl AuthProxyLayer {
         let caught_up = async {
             let mut current_at = self.shared.users_current_at.lock().await;
             while current_at.is_none_or(|at| at < since) {
-                let (asked_at, request) = (Instant::now(), ListUsersRequest { name: Some(name.to_owned()) });
+                let asked_at = Instant::now();
+                let request = ListUsersRequest { name: Some(name.to_owned()) };
                 let Ok(reply) = ControlClient::new(self.clone()).list_users(request).await else {
                     sleep(RETRY_DELAY).await;
                     continue;
                 };
-                let (store, version) = (&self.shared.store, reply.into_inner().version);
+                let store = &self.shared.store;
+                let version = reply.into_inner().version;
                 store.watch().wait_for(|_| store.snapshot().version >= version).await.ok()?;
                 *current_at = Some(asked_at);
             }

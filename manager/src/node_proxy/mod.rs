@@ -191,7 +191,8 @@ impl NodeProxy {
                 "too many concurrent requests to node {name} ({limits}): try again later"
             ))
         })?;
-        let (proxy, name) = (self.clone(), name.to_owned());
+        let proxy = self.clone();
+        let name = name.to_owned();
         let windows =
             if shares { (SHARED_STREAM_WINDOW, SHARED_STREAM_WINDOW * MAX_CALLS_PER_TUNNEL) } else { (WINDOW, WINDOW) };
         let opened = async move { proxy.open(key.node, &name, windows).await }.boxed().shared();

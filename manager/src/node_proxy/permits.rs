@@ -36,7 +36,8 @@ impl Permits {
     pub fn acquire(&mut self, key: TunnelKey) -> Result<Permit, LimitReached> {
         self.0.retain(|permit| permit.strong_count() > 0);
         let share = |max: usize| if key.is_restricted { max / 4 * 3 } else { max };
-        let (per_node, total) = (share(MAX_TUNNELS_PER_NODE), share(MAX_TUNNELS));
+        let per_node = share(MAX_TUNNELS_PER_NODE);
+        let total = share(MAX_TUNNELS);
         let to_node = self.0.iter().filter_map(Weak::upgrade).filter(|open| open.node == key.node).count();
         if to_node >= per_node || self.0.len() >= total {
             return Err(LimitReached { per_node, total });

@@ -125,7 +125,8 @@ impl Release<'_> {
     }
 
     fn enter(&self, phase: CanaryPhase, reason: String) -> Option<Command> {
-        let (service, expected_version) = (self.service.id, self.service.meta.version);
+        let service = self.service.id;
+        let expected_version = self.service.meta.version;
         if phase == CanaryPhase::Failed {
             return Some(Command::RollbackService { service, failed: Some(reason), expected_version });
         }

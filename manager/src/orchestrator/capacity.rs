@@ -8,7 +8,8 @@ use crate::state::State;
 pub fn is_exceeded_by(state: &State, node: &Node, task: &Task) -> bool {
     // A node that has not connected yet has not described its resources.
     let Some(wanted) = scheduled_reservations(task).filter(|_| node.state == NodeState::Ready) else { return false };
-    let (load, total) = (state.load_of(node.id), &node.description);
+    let load = state.load_of(node.id);
+    let total = &node.description;
     if wanted.generic.is_empty() && load.nano_cpus <= total.nano_cpus.into() && load.memory <= total.memory.into() {
         return false;
     }

@@ -202,7 +202,8 @@ fn failed_dependency_update(service: &Service, other: &Service, condition: Depen
     if continues_on_failure && condition != DependencyCondition::ServiceCompletedSuccessfully {
         return None;
     }
-    let (own, other_update) = (service.update.as_ref()?, other.update.as_ref()?);
+    let own = service.update.as_ref()?;
+    let other_update = other.update.as_ref()?;
     let waits =
         matches!(own.state, UpdateState::Updating | UpdateState::Paused) && other_update.started_at >= own.started_at;
     let description = match other_update.state {

@@ -78,7 +78,8 @@ fn next_step(state: &State, current: &VolumeMove) -> Option<VolumeMove> {
     let [source, target] =
         [current.source, current.target].map(|id| state.nodes.get(&id).filter(|node| !state.has_left(node)));
     let report = source.into_iter().chain(target).find_map(|node| current.report_of(node));
-    let (outcome, error) = (report.map(|it| it.outcome), report.map_or("", |it| &it.error));
+    let outcome = report.map(|it| it.outcome);
+    let error = report.map_or("", |it| &it.error);
     let is_down = source.into_iter().chain(target).any(|node| node.state == NodeState::Down);
     Some(match (current.phase, outcome) {
         (Copying | Stopping | Verifying, _) if source.is_none() || target.is_none() => {

@@ -28,7 +28,8 @@ pub fn next_step(
     };
     let all = std::iter::successors(timetable.after(period.end), |at| timetable.after(*at));
     let passed: Vec<Timestamp> = all.take_while(|at| *at <= now).take(MAX_COUNTED + 1).collect();
-    let (counted, count) = (*passed.last()?, passed.len() as u64);
+    let counted = *passed.last()?;
+    let count = passed.len() as u64;
     let newest = timetable.at_or_before(now).map_or(counted, |at| at.max(counted));
     // A previous leader whose clock was slightly ahead has already passed over these occurrences.
     let is_behind = runs.handled.iter().any(|period| period.start > now && period.start.since(now) <= MAX_CLOCK_SKEW);

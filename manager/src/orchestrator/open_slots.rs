@@ -39,7 +39,8 @@ pub fn reconcile(
         return false;
     }
     let nodes = keys().filter_map(|key| if let SlotKey::Node(id) = key { state.nodes.get(&id) } else { None });
-    let (desired, mut removals) = (DesiredSlots::on_nodes(service, nodes), Plan::default());
+    let desired = DesiredSlots::on_nodes(service, nodes);
+    let mut removals = Plan::default();
     let slots = replicas_among(state, service, &desired, keys(), tasks.iter().copied(), &mut removals);
     let next = Vec::from_iter(slots.iter().filter(|slot| is_queued(service, slot) && open.contains(&slot.key)));
     let needs_all_slots = match update::running(service) {

@@ -154,7 +154,8 @@ fn must_not_overlap(task: &Task) -> bool {
 /// Detects whether most nodes were just lost. Nodes that fail together are marked down one by one, so a node counts as
 /// lost as soon as it misses a heartbeat.
 fn detect_mass_failure(state: &State, liveness: &Liveness, now: Duration) -> Option<DelayReason> {
-    let (mut lost, mut total) = (0, 0);
+    let mut lost = 0;
+    let mut total = 0;
     for node in state.nodes.values().filter(|node| node.state != NodeState::Unknown) {
         let silence = liveness.since_heartbeat(node.id, now);
         let has_tasks = || state.tasks_on(node.id).any(|task| can_orphan(state, node, task));
@@ -233,7 +234,8 @@ mod tests {
 
     #[test]
     fn hung_daemon_delays_orphaning_running_tasks() {
-        let (world, mut liveness) = (first_node_down(2, false), Liveness::default());
+        let world = first_node_down(2, false);
+        let mut liveness = Liveness::default();
         step(&mut liveness, Event::Heartbeat(node(1)), Duration::ZERO);
         step(&mut liveness, Event::Heartbeat(node(2)), HUNG_DAEMON_GRACE);
         let orphaned_count =

@@ -30,7 +30,8 @@ pub fn reconcile(state: &State, service: &Service, now: Timestamp, ids: &mut IdS
     let service = serving.as_ref().unwrap_or(service);
     let Some(schedule) = &service.spec.schedule else { return };
     let running = service.runs.in_state(RunState::Running);
-    let (desired, mut current) = (DesiredSlots::new(state, service), BTreeMap::new());
+    let desired = DesiredSlots::new(state, service);
+    let mut current = BTreeMap::new();
     let is_outdated = |task: &Task| task.spec_version != service.spec_version || !desired.contains(task.slot_key());
     for task in state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove) {
         match task.run.and_then(|number| service.runs.get(number)) {
@@ -74,7 +75,8 @@ struct Job<'a> {
 
 impl Job<'_> {
     fn set_status(&self, run: &JobRun, status: RunStatus) -> Command {
-        let (service, revision) = (self.service.id, self.service.runs.revision);
+        let service = self.service.id;
+        let revision = self.service.runs.revision;
         Command::SetRunStatus { service, run: run.number, status, revision }
     }
 

@@ -32,7 +32,8 @@ impl<'a> DesiredSlots<'a> {
         if let Some(slots) = service.spec.mode.slots() {
             return Self::Numbered(slots, &service.slots);
         }
-        let (mut active, mut keep_only) = (BTreeSet::new(), BTreeSet::new());
+        let mut active = BTreeSet::new();
+        let mut keep_only = BTreeSet::new();
         for node in nodes.filter(|node| is_eligible(service, node)) {
             match (service.spec.placement.availability(node), node.state) {
                 (Availability::Drain, _) => false,

@@ -36,10 +36,13 @@ pub fn judge(config: &CanaryConfig, evidence: &CanaryEvidence) -> Verdict {
     if let Some(reason) = failure(config, evidence, FINAL_Z) {
         Verdict::Fail(reason)
     } else if !has_enough_requests(config, evidence) {
-        let (canary, stable, min) = (canary.requests(), stable.requests(), config.min_requests);
+        let canary = canary.requests();
+        let stable = stable.requests();
+        let min = config.min_requests;
         Verdict::Inconclusive(format!("it had {canary} requests and the stable version {stable}, but each needs {min}"))
     } else if canary.error_rate() - stable.error_rate() > fraction(config.max_error_rate) {
-        let (errors, requests) = (canary.errors(), canary.requests());
+        let errors = canary.errors();
+        let requests = canary.requests();
         Verdict::Inconclusive(format!(
             "{errors} of {requests} requests failed, which is above the limit but may be chance"
         ))
@@ -60,7 +63,8 @@ fn failure(config: &CanaryConfig, evidence: &CanaryEvidence, z: f64) -> Option<S
     let CanaryEvidence { stable, canary } = evidence;
     let excess = least_excess(evidence, RequestCounts::errors, z);
     if canary.requests() >= MIN_SAMPLE && excess > fraction(config.max_error_rate) {
-        let (canary, stable) = (canary.error_rate() * 100.0, stable.error_rate() * 100.0);
+        let canary = canary.error_rate() * 100.0;
+        let stable = stable.error_rate() * 100.0;
         let limit = f64::from(config.max_error_rate) / 1e4;
         return Some(format!("its 5xx rate is {canary:.1}%, and the stable version's {stable:.1}% (limit: +{limit}%)"));
     }
@@ -132,14 +136,16 @@ fn wilson_bound(count: u64, total: u64, z: f64) -> (f64, f64) {
     if total == 0 {
         return (0.0, 0.0);
     }
-    let (count, total) = (count.min(total) as f64, total as f64);
+    let count = count.min(total) as f64;
+    let total = total as f64;
     let spread = z * (count * (total - count) / total + z * z / 4.0).sqrt();
     (count / total, (count + z * z / 2.0 + spread) / (total + z * z))
 }
 
 /// Estimates the standard error of the mean latency in microseconds, from the upper bounds of the buckets.
 fn standard_error(counts: &RequestCounts) -> f64 {
-    let (mean, total) = (counts.mean_micros() as f64, counts.requests().max(1) as f64);
+    let mean = counts.mean_micros() as f64;
+    let total = counts.requests().max(1) as f64;
     // The last bucket has no bound, but its requests cannot have taken longer than all requests together.
     let [.., unbounded] = counts.latencies;
     let bounds = LATENCY_BOUNDS_MICROS.into_iter().chain([counts.latency_sum_micros / unbounded.max(1)]);

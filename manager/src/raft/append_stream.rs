@@ -113,7 +113,8 @@ mod tests {
         let echo = RaftServer::new(Echo { streams: AtomicU32::new(0) });
         tokio::spawn(Server::builder().serve_with_incoming(echo, incoming));
         let client = RaftClient::new(Channel::from_shared(address).unwrap().connect_lazy());
-        let (mut appends, mut seen) = (AppendStream::default(), Vec::new());
+        let mut appends = AppendStream::default();
+        let mut seen = Vec::new();
         for target in 0..5 {
             let pending = appends.send(client.clone(), RaftMessage { target, ..RaftMessage::default() });
             if cancelled == Some(target) {

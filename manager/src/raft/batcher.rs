@@ -50,7 +50,8 @@ impl ProposalBatcher {
 }
 
 async fn run(raft: openraft::Raft<Types, StateMachine>, mut waiting: mpsc::Receiver<(Proposal, Responder)>) {
-    let (mut batch, mut expected) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut expected = 0;
     while waiting.recv_many(&mut batch, MAX_BATCH).await > 0 {
         if expected >= COMMIT_SIBLINGS {
             let gather =

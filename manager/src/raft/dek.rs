@@ -100,7 +100,8 @@ impl RaftKey {
 
     fn create(path: &Path, joins: Option<ClusterId>) -> Result<Self, Error> {
         let random = SystemRandom::new();
-        let (mut cluster, mut secret) = ([0; 16], [0; KEY_LEN]);
+        let mut cluster = [0; 16];
+        let mut secret = [0; KEY_LEN];
         random.fill(&mut cluster).and_then(|()| random.fill(&mut secret)).map_err(|_| Error::Random)?;
         let cluster = joins.unwrap_or(ClusterId::from_random(u128::from_le_bytes(cluster)));
         let key = Self { cluster, secret };

@@ -70,13 +70,15 @@ pub async fn watch_leadership(
     leadership: watch::Sender<Leadership>,
 ) {
     // `metrics` changes on every entry and tick. `roles` changes only with the vote, role or membership.
-    let (mut metrics, mut roles) = (raft.metrics(), raft.server_metrics());
+    let mut metrics = raft.metrics();
+    let mut roles = raft.server_metrics();
     let mut beat = tokio::time::interval(Duration::from_millis(HEARTBEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let now = current_leadership(&metrics.borrow_and_update(), &address_book, *disk_full.borrow());
         leadership.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
-        let (alone, is_leader) = (is_sole_voter(&raft), matches!(now, Leadership::Leader { .. }));
+        let alone = is_sole_voter(&raft);
+        let is_leader = matches!(now, Leadership::Leader { .. });
         // A learner needs heartbeats too: they show that it is reachable and can be promoted.
         let has_peers = !alone || raft.learner_ids().next().is_some();
         // A leader disables openraft's timer, which ticks five times per heartbeat interval, and triggers heartbeats

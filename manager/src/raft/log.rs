@@ -152,7 +152,8 @@ impl Log {
     /// the limit.
     fn read_disk(&self, start: u64, end: u64, max_bytes: usize) -> Result<Vec<Entry>, Error> {
         let records = self.disk.read(|transaction| {
-            let (mut records, mut bytes) = (Vec::new(), 0);
+            let mut records = Vec::new();
+            let mut bytes = 0;
             for item in transaction.open_table(LOG)?.range(start..end)? {
                 let (index, record) = item?;
                 bytes += record.value().len();
@@ -200,7 +201,8 @@ fn load(disk: &Storage, cipher: &ClusterCipher) -> Result<LogCache, Error> {
                 Ok(entry) if last.is_none_or(|last| last.index + 1 == index) => last = Some(entry.log_id),
                 Ok(_) => {
                     let missing = last.map_or(0, |last| last.index + 1);
-                    let (path, record) = (disk.path.clone(), format!("entry {missing}"));
+                    let path = disk.path.clone();
+                    let record = format!("entry {missing}");
                     problem = Some(Error::Record { path, record, flaw: DecryptError::Missing });
                     break;
                 }

@@ -99,7 +99,8 @@ impl RaftNetworkFactory<Types> for Network {
     /// so they do not block each other.
     async fn new_client(&mut self, target: u64, address: &Address) -> Peer {
         self.address_book.set_configured_address(target, &address.0);
-        let (peers, address_book) = (self.peers.clone(), self.address_book.clone());
+        let peers = self.peers.clone();
+        let address_book = self.address_book.clone();
         Peer { id: self.id, target, peers, address_book, client: None, appends: AppendStream::Closed }
     }
 }
@@ -109,7 +110,8 @@ type RpcResult = Result<Response<RaftMessage>, Status>;
 impl Peer {
     fn message(&self, body: &impl Message) -> RaftMessage {
         let address = self.peers.local_address.borrow().clone();
-        let (body, level) = (body.encode_to_vec(), self.address_book.level);
+        let body = body.encode_to_vec();
+        let level = self.address_book.level;
         RaftMessage { format: FORMAT, target: self.target, body, sender: self.id, address, level }
     }
 

@@ -135,7 +135,9 @@ impl Raft {
             Ok((raft, log, snapshots, address_book, key, leadership)) => {
                 let (batcher, batcher_task) = ProposalBatcher::new(raft.clone());
                 runtime.spawn(batcher_task);
-                let (dir, disk_check_passed_at, runtime) = (config.dir, Mutex::default(), Some(runtime));
+                let dir = config.dir;
+                let disk_check_passed_at = Mutex::default();
+                let runtime = Some(runtime);
                 Ok(Self {
                     raft,
                     batcher,

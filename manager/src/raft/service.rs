@@ -78,7 +78,8 @@ impl PeerApi {
 
     fn respond(&self, message: &impl Message) -> Result<Response<RaftMessage>, Status> {
         let target = *self.raft.node_id();
-        let (body, level) = (message.encode_to_vec(), self.address_book.level);
+        let body = message.encode_to_vec();
+        let level = self.address_book.level;
         Ok(Response::new(RaftMessage { format: FORMAT, target, body, level, ..RaftMessage::default() }))
     }
 }
@@ -147,7 +148,8 @@ impl RaftApi for PeerApi {
         if state.len() as u64 != length {
             return Err(invalid("raft snapshot is truncated"));
         }
-        let (snapshots, snapshot_meta) = (self.snapshots.clone(), meta.clone());
+        let snapshots = self.snapshots.clone();
+        let snapshot_meta = meta.clone();
         let received = tokio::task::spawn_blocking(move || snapshots.receive(&snapshot_meta, &state)).await;
         let snapshot = received.map_err(unavailable)?.map_err(|error| Status::resource_exhausted(error.to_string()))?;
         let snapshot = SnapshotOf::<Types, SnapshotFile> { meta, snapshot };

@@ -86,7 +86,9 @@ pub struct SnapshotBuilder {
 
 impl SnapshotBuilder {
     async fn write(&self) -> Result<SnapshotFile, Error> {
-        let (state, applied, membership) = (self.state.clone(), self.applied, self.membership.clone());
+        let state = self.state.clone();
+        let applied = self.applied;
+        let membership = self.membership.clone();
         let snapshots = self.snapshots.clone();
         // Encoding and fsync are slow for a large state and must not delay applying entries.
         let written = run_blocking(move || snapshots.write_if_newer(applied, &membership, &state())).await;
@@ -134,7 +136,8 @@ impl RaftStateMachine<Types> for StateMachine {
             let reply = match entry.payload {
                 Payload::Blank => Reply::Internal,
                 Payload::Normal(proposal) => {
-                    let (replica, bytes) = (self.replica.clone(), proposal.0.len());
+                    let replica = self.replica.clone();
+                    let bytes = proposal.0.len();
                     let apply = move || replica.lock().apply(index, &proposal.0);
                     inline_bytes += bytes;
                     let applied = if inline_bytes <= INLINE_BYTES {
@@ -183,8 +186,10 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> Result<(), io::Error> {
-        let (replica, snapshots) = (self.replica.clone(), self.snapshots.clone());
-        let (last, membership) = (meta.last_log_id, meta.last_membership.clone());
+        let replica = self.replica.clone();
+        let snapshots = self.snapshots.clone();
+        let last = meta.last_log_id;
+        let membership = meta.last_membership.clone();
         let install = move || {
             let state = snapshot.read()?;
             let index = last.map_or(0, |id| id.index);

@@ -106,8 +106,8 @@ impl Storage {
         let database = self.database.read();
         let database = database.as_ref().ok_or_else(|| Error::database(&self.path, redb::Error::DatabaseClosed))?;
         let (wal, pending) = &mut *self.wal.lock();
-        let (entries, committed) =
-            (batch.iter().flat_map(Write::entries), batch.iter().rev().find_map(Write::position));
+        let entries = batch.iter().flat_map(Write::entries);
+        let committed = batch.iter().rev().find_map(Write::position);
         let only_appends = batch.iter().all(|write| matches!(write, Write::Append { .. } | Write::Committed(_)));
         let is_busy = wal.is_used() || entries.clone().count() >= COMMIT_SIBLINGS;
         if only_appends && is_busy {
@@ -312,7 +312,8 @@ mod tests {
     #[test]
     fn small_batches_and_failed_wal_writes_go_directly_to_database() {
         let dir = tempfile::tempdir().unwrap();
-        let (storage, wal) = (Storage::open(&dir.path().join("log.redb")).unwrap(), dir.path().join("log.intake"));
+        let storage = Storage::open(&dir.path().join("log.redb")).unwrap();
+        let wal = dir.path().join("log.intake");
         let entries: Vec<Record> = (0..20).map(|index| (index, vec![1])).collect();
         assert_eq!((append(&storage, &entries[..1]), wal.exists()), (PersistedTo::Database, false));
         std::fs::create_dir(&wal).unwrap();
@@ -327,7 +328,8 @@ mod tests {
     #[test]
     fn damaged_wal_is_reported_unless_the_shutdown_was_clean() {
         let dir = tempfile::tempdir().unwrap();
-        let (open, wal) = (|| Storage::open(&dir.path().join("log.redb")), dir.path().join("log.intake"));
+        let open = || Storage::open(&dir.path().join("log.redb"));
+        let wal = dir.path().join("log.intake");
         let entries: Vec<Record> = (0..20).map(|index| (index, vec![1])).collect();
         assert_eq!(append(&open().unwrap(), &entries[..10]), PersistedTo::Wal);
         let original = std::fs::read(&wal).unwrap();

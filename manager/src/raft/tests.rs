@@ -259,7 +259,8 @@ async fn replication_batches_are_size_limited() {
     let sizes = [10, 10, 600 << 10, 600 << 10, 3 << 20, 10];
     log.append((0..).zip(sizes).map(entry), IOFlushed::noop()).await.unwrap();
     for _ in 0..2 {
-        let (mut batch_sizes, mut next) = (Vec::new(), 0);
+        let mut batch_sizes = Vec::new();
+        let mut next = 0;
         while next < 6 {
             let batch_size = log.limited_get_log_entries(next, 6).await.unwrap().len();
             next += batch_size as u64;
@@ -340,7 +341,8 @@ async fn many_concurrent_proposals_are_each_applied_once_before_returning() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, entries) = start(dir.path()).await;
     let expected: Vec<String> = (0..700).map(|number| format!("{number:03}")).collect();
-    let (raft, entries) = (&raft, &entries);
+    let raft = &raft;
+    let entries = &entries;
     let propose = |entry: String| async move {
         raft.propose(entry.clone().into_bytes()).await.unwrap();
         assert!(entries.get().contains(&entry));
@@ -412,7 +414,8 @@ impl<F: Fn() + Send + Sync + 'static> Replica for CallbackReplica<F> {
 }
 
 async fn start_with_callback(dir: &std::path::Path, on_apply: impl Fn() + Send + Sync + 'static) -> Raft {
-    let (node, peers) = (model::NodeId::from_random(1), PeerConfig::standalone());
+    let node = model::NodeId::from_random(1);
+    let peers = PeerConfig::standalone();
     let config = RaftConfig { dir: dir.to_owned(), node, peers, joins: None, unlock: None };
     Raft::start(config, Box::new(CallbackReplica(on_apply))).await.unwrap()
 }

@@ -127,7 +127,8 @@ pub fn read(path: &Path, generation: u64, is_registered: bool) -> Result<Vec<Rec
         return Err(Error::Record { path: path.into(), record: "the newest entries".into(), flaw: DecryptError::Lost });
     }
     parse_frames(&bytes, generation).map_err(|at| {
-        let (path, record) = (path.to_owned(), format!("the frame at byte {at}"));
+        let path = path.to_owned();
+        let record = format!("the frame at byte {at}");
         Error::Record { path, record, flaw: DecryptError::Missing }
     })
 }
@@ -135,7 +136,8 @@ pub fn read(path: &Path, generation: u64, is_registered: bool) -> Result<Vec<Rec
 /// Parses all frames of a generation. A torn last frame is dropped, because it was never reported as durable. If an
 /// earlier frame is corrupt, returns its offset as the error.
 fn parse_frames(bytes: &[u8], generation: u64) -> Result<Vec<Record>, usize> {
-    let (mut all, mut expected) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut expected = 0;
     for at in (0..bytes.len()).step_by(BLOCK_SIZE) {
         let Some((length, records)) = parse_frame(&bytes[at..], generation) else { continue };
         if at != expected {

@@ -51,7 +51,8 @@ pub fn rejection_reason(
         return Some(format!("constraint {unmet} not met"));
     }
     if let Some(placement) = placement.filter(|placement| !placement.supports_platform(node)) {
-        let (os, architecture) = (&node.description.os, &node.description.architecture);
+        let os = &node.description.os;
+        let architecture = &node.description.architecture;
         return Some(format!("image supports {}, not {os}/{architecture}", placement.platforms.join(", ")));
     }
     if let Some(moving) = state.blocking_move(task, node.id) {

@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn unschedulable_task_is_retried_only_when_a_node_may_have_room() {
-        let (mut world, mut scheduler) = (TestCluster::new(2), Scheduler::default());
+        let mut world = TestCluster::new(2);
+        let mut scheduler = Scheduler::default();
         let mut web = ServiceSpec { mode: replicas(3), ..rolling("web", |_| ()) };
         web.placement.max_replicas = 1;
         world.up(stack([web])).unwrap();

@@ -202,7 +202,8 @@ impl<'a> Nodes<'a> {
     }
 
     fn with_order(state: &'a State, order: OrdSet<OrderKey>) -> Self {
-        let (resources, images) = (BTreeMap::new(), ImageLocality::new(state));
+        let resources = BTreeMap::new();
+        let images = ImageLocality::new(state);
         Self { state, resources, order, images, volumes: state.volumes.clone() }
     }
 
@@ -255,7 +256,8 @@ struct ServiceScheduler<'a, 'b> {
 impl<'a, 'b> ServiceScheduler<'a, 'b> {
     fn new(nodes: &'b mut Nodes<'a>, service: ServiceId, image: &str) -> Self {
         let state = nodes.state;
-        let (mut task_counts, mut slot_nodes) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::new());
+        let mut task_counts = BTreeMap::<NodeId, usize>::new();
+        let mut slot_nodes = BTreeMap::new();
         let mut live_counts: BTreeMap<NodeId, usize> = BTreeMap::new();
         let mut last_failures: BTreeMap<NodeId, Timestamp> = BTreeMap::new();
         for task in state.tasks_of(service) {
@@ -374,8 +376,8 @@ impl<'a, 'b> ServiceScheduler<'a, 'b> {
     /// Returns the suitable candidate that best spreads the service according to its placement preferences. For
     /// example, with a rack label as the preference, picks a node in the rack with the fewest tasks of the service.
     fn best_of(&self, task: &Task, candidates: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
-        let (branches, current) =
-            (self.branch_counts(self.preferences), self.slot_nodes.get(&task.slot_key()).copied());
+        let branches = self.branch_counts(self.preferences);
+        let current = self.slot_nodes.get(&task.slot_key()).copied();
         candidates.into_iter().filter(|node| self.rejection_reason(task, *node).is_none()).min_by_key(|node| {
             let loads = self.branch_loads(*node, current, self.preferences, &branches);
             // A retry tries the nodes without a failure first, and then the node that failed longest ago.

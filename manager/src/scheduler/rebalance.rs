@@ -36,7 +36,8 @@ pub fn next_move(state: &State, service: &Service) -> Option<Move> {
 
 /// Returns all moves needed to rebalance `services`, in order.
 pub fn plan_moves(state: &State, services: &[ServiceId]) -> Vec<Move> {
-    let (mut draft, mut moves) = (state.clone(), Vec::new());
+    let mut draft = state.clone();
+    let mut moves = Vec::new();
     for service in services.iter().filter_map(|id| state.services.get(id)) {
         // Each move improves the spread, so the task count bounds the number of moves.
         for _ in state.tasks_of(service.id) {

@@ -70,7 +70,8 @@ impl SpreadTree {
     /// Records the rank of a node. Its tasks count towards its branches even if it is not a candidate.
     fn set(&mut self, rank: Rank, is_candidate: bool) {
         let Some(leaf) = self.leaves.get_mut(&rank.node) else { return };
-        let (last_failure, has_conditions) = (leaf.last_failure, rank.has_conditions);
+        let last_failure = leaf.last_failure;
+        let has_conditions = rank.has_conditions;
         let mut new = is_candidate.then_some(Candidate { last_failure, has_conditions, loads: Vec::new(), rank });
         let mut old = std::mem::replace(&mut leaf.candidate, new.clone());
         let old_tasks = std::mem::replace(&mut leaf.tasks, rank.service_tasks);
@@ -114,7 +115,8 @@ impl ServiceScheduler<'_, '_> {
     /// Returns the best candidate as if the task that `task` replaces had stopped.
     fn best_candidate(&mut self, task: &Task, is_retry: bool) -> Option<NodeId> {
         let Some(&current) = self.slot_nodes.get(&task.slot_key()) else { return self.trees.get(&is_retry)?.best() };
-        let (rank, is_candidate) = (self.rank(current), !self.rejected.contains(&current));
+        let rank = self.rank(current);
+        let is_candidate = !self.rejected.contains(&current);
         self.update_trees(self.rank_after_replacement(task, rank), is_candidate);
         let best = self.trees.get(&is_retry).and_then(SpreadTree::best);
         self.update_trees(rank, is_candidate);

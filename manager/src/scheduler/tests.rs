@@ -278,7 +278,8 @@ fn generic_resources_and_host_ports_limit_placement() {
 fn node_platform_must_match_image() {
     let mut world = TestCluster::new(0);
     for (id, architecture) in [(1, "x86_64"), (2, "aarch64")] {
-        let (os, architecture) = ("linux".into(), architecture.into());
+        let os = "linux".into();
+        let architecture = architecture.into();
         let description = NodeDescription { os, architecture, ..crate::test_fixture::description() };
         world.apply([Command::RegisterNode { node: node(id), description }]);
     }

@@ -221,7 +221,8 @@ fn affinity(state: &State, name: &str, recorded: &[&ClusterVolume], unrecorded: 
 /// other volumes. Without such services, returns the nodes with abandoned files, which are better than none.
 pub fn preferred(state: &State, volumes: &Volumes, service: &Service, task: &Task) -> Option<BTreeSet<NodeId>> {
     let mut keys: Vec<String> = SlotVolume::of_task(service, task).map(|wanted| wanted.sharing_key()).collect();
-    let (mut group, mut names) = (BTreeMap::new(), BTreeSet::new());
+    let mut group = BTreeMap::new();
+    let mut names = BTreeSet::new();
     while let Some(key) = keys.pop() {
         for other in state.services_sharing(&key).filter(|other| other.id != service.id) {
             if group.insert(other.id, other).is_none() {

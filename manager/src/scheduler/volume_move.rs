@@ -122,7 +122,8 @@ fn group(state: &State, name: &str, node: &Node) -> VolumeClaims {
     let overlaps = |one: &VolumeUser, other: &VolumeUser| {
         one.service == other.service && (one.slot == other.slot || one.slot.min(other.slot) == 0)
     };
-    let (mut found, mut pending) = (VolumeClaims::new(), vec![name]);
+    let mut found = VolumeClaims::new();
+    let mut pending = vec![name];
     while let Some(name) = pending.pop() {
         if found.insert(name.to_owned(), identity(state, name, node)).is_none() {
             let users = state.volumes.get(name, node.id).into_iter().flat_map(|volume| &volume.users);
@@ -182,7 +183,8 @@ fn check_target(state: &State, volumes: &VolumeClaims, source: &Node, target: &N
             }
         }
     }
-    let (mut free, mut placed) = (AvailableResources::new(state, target), Vec::new());
+    let mut free = AvailableResources::new(state, target);
+    let mut placed = Vec::new();
     placed.extend(state.tasks_on(target.id).filter(|it| !it.status.state.is_terminal()).map(|it| it.service));
     for task in tasks(state, volumes, source) {
         let replicas = placed.iter().filter(|service| **service == task.service).count();

@@ -82,7 +82,8 @@ fn reason(world: &TestCluster) -> String {
 #[test]
 fn slots_keep_their_nodes_through_updates_scaling_and_node_loss() {
     for name in ["data", "data-{{.Task.Slot}}", "data-{{.Node.Hostname}}", "{{.Service.Name}}"] {
-        let (mut world, mut db) = (cluster(), with_volumes("db", 2, &[name]));
+        let mut world = cluster();
+        let mut db = with_volumes("db", 2, &[name]);
         db.placement.max_replicas = 1;
         deploy(&mut world, [db]);
         let before = [Some(node(1)), Some(node(2))];
@@ -103,7 +104,8 @@ fn slots_keep_their_nodes_through_updates_scaling_and_node_loss() {
 
 #[test]
 fn services_that_share_volumes_run_on_one_node() {
-    let (mut world, mut backup) = (cluster(), with_volumes("z", 1, &["aa", "bb"]));
+    let mut world = cluster();
+    let mut backup = with_volumes("z", 1, &["aa", "bb"]);
     backup.placement.constraints =
         vec![Constraint { attribute: Attribute::Hostname, equal: false, value: "n1".into() }];
     deploy(&mut world, [with_volumes("a", 2, &["aa"]), with_volumes("b", 1, &["bb"]), backup]);

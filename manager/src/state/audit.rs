@@ -46,7 +46,8 @@ struct Changes(BTreeMap<String, String>);
 
 impl Changes {
     fn record(&mut self, key: &str, old: impl ToString, new: impl ToString) {
-        let (old, new) = (old.to_string(), new.to_string());
+        let old = old.to_string();
+        let new = new.to_string();
         if old != new {
             self.0.insert(format!("{key}.old"), old);
             self.0.insert(format!("{key}.new"), new);
@@ -119,7 +120,9 @@ pub fn derive_events(
             }
         };
         let (action, name, Changes(attributes)) = found?;
-        let (kind, action, actor) = (kind.to_owned(), action.to_owned(), actor.to_owned());
+        let kind = kind.to_owned();
+        let action = action.to_owned();
+        let actor = actor.to_owned();
         Some(AuditEvent { version: after.version, at: now, actor, kind, action, id, name, attributes })
     };
     events.iter().filter_map(note).collect()
@@ -127,7 +130,9 @@ pub fn derive_events(
 
 /// Describes a user's request for a renewal or change of the ACME settings.
 fn certificates(before: &State, after: &State) -> ObjectChange {
-    let (old, new, mut changes) = (&before.certificates.acme, &after.certificates.acme, Changes::default());
+    let old = &before.certificates.acme;
+    let new = &after.certificates.acme;
+    let mut changes = Changes::default();
     if old == new {
         let (host, _) = after.certificates.hosts.iter().find(|(_, record)| record.version == after.version)?;
         return Some(("renew", host.clone(), changes));
@@ -265,7 +270,8 @@ fn task(old: Option<&Task>, new: Option<&Task>) -> ObjectChange {
 }
 
 fn cluster(old: Option<&Cluster>, new: Option<&Cluster>) -> ObjectChange {
-    let (old, new) = (old?, new?);
+    let old = old?;
+    let new = new?;
     let mut changes = Changes::default();
     changes.record("task-history-limit", old.spec.task_history, new.spec.task_history);
     changes.record("dispatcher-heartbeat", format!("{:?}", old.spec.heartbeat), format!("{:?}", new.spec.heartbeat));
@@ -289,7 +295,8 @@ fn firewall(old: &Firewall, new: &Firewall, changes: &mut Changes) {
     let rules = |firewall: &Firewall| -> BTreeMap<FirewallMatch, FirewallAction> {
         firewall.rules().iter().map(|rule| (rule.clients, rule.access)).collect()
     };
-    let (old, new) = (rules(old), rules(new));
+    let old = rules(old);
+    let new = rules(new);
     for clients in old.keys().chain(new.keys()) {
         let access = |rules: &BTreeMap<FirewallMatch, FirewallAction>| match rules.get(clients) {
             Some(FirewallAction::Allow) => "allow",

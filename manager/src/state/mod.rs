@@ -255,7 +255,8 @@ impl State {
         if task.spec.container.mounts.is_empty() {
             return None;
         }
-        let (service, hostname) = (self.services.get(&task.service)?, &self.nodes.get(&node)?.description.hostname);
+        let service = self.services.get(&task.service)?;
+        let hostname = &self.nodes.get(&node)?.description.hostname;
         let mut names = SlotVolume::of_task(service, task).map(|it| it.name_on(node, hostname));
         names.find_map(|name| self.move_of(&name, node).filter(|it| it.blocks(&name, node)))
     }
@@ -372,7 +373,8 @@ impl State {
     }
 
     pub(crate) fn put_task(&mut self, mut task: Task) {
-        let (id, at) = (task.id, index::TaskKeys::from_task(&task));
+        let id = task.id;
+        let at = index::TaskKeys::from_task(&task);
         if !self.tasks.contains_key(&id) {
             self.share_spec(&mut task);
         }

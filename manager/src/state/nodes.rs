@@ -164,7 +164,8 @@ mod tests {
 
     fn assert_matches_scan(nodes: &Nodes, prefix: &str) {
         let scan = |wanted: &dyn Fn(&Node) -> bool| Vec::from_iter(nodes.values().filter(|it| wanted(it)));
-        let (key, at) = (MeshKey::new([1; 32]), SocketAddr::from(([10, 0, 0, 1], 1)));
+        let key = MeshKey::new([1; 32]);
+        let at = SocketAddr::from(([10, 0, 0, 1], 1));
         let has_endpoint = |mesh: WireGuardEndpoint| mesh.endpoint() == at || mesh.images == Some(at);
         assert_eq!(nodes.pending(), scan(&|it| it.state == NodeState::Unknown).len());
         assert!(nodes.down().eq(scan(&|it| it.state == NodeState::Down)));

@@ -101,7 +101,8 @@ impl Volumes {
 
     /// Binds a slot to the copy on `node`, which is recorded if it is new.
     pub(crate) fn bind(&mut self, wanted: &SlotVolume<'_>, node: &Node) -> &ClusterVolume {
-        let (hostname, node) = (node.description.hostname.clone(), node.id);
+        let hostname = node.description.hostname.clone();
+        let node = node.id;
         let name = wanted.name_on(node, &hostname);
         self.by_node.insert((node, name.clone()));
         self.by_user.insert((wanted.user(), name.clone(), node));
@@ -112,7 +113,8 @@ impl Volumes {
     }
 
     pub(super) fn insert(&mut self, volume: ClusterVolume) {
-        let (name, node) = (volume.name.clone(), volume.node);
+        let name = volume.name.clone();
+        let node = volume.node;
         self.remove(&name, node);
         self.by_node.insert((node, name.clone()));
         self.by_user.extend(volume.users.iter().map(|user| (user.clone(), name.clone(), node)));

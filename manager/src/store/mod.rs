@@ -67,7 +67,8 @@ impl Store {
         joins: Option<ClusterId>,
         unlock: Option<UnlockKey>,
     ) -> Result<Self, Error> {
-        let (shared, level) = (Arc::new(PublishedState::default()), peers.level());
+        let shared = Arc::new(PublishedState::default());
+        let level = peers.level();
         let config = RaftConfig { dir: data_dir.join(RAFT_DIR), node, peers, joins, unlock };
         let raft = Raft::start(config, Box::new(StateReplica::new(shared.clone(), level))).await?;
         let versions = shared.watch();

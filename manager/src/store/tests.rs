@@ -28,7 +28,8 @@ async fn state_survives_restart() {
     let store = open(dir.path()).await;
     store.propose(vec![bootstrap(&store), register(1)]).await.unwrap();
     store.propose(vec![register(2)]).await.unwrap();
-    let (before, cluster) = (store.snapshot(), store.cluster());
+    let before = store.snapshot();
+    let cluster = store.cluster();
     store.shutdown().await;
     drop(store);
     let store = open(dir.path()).await;

@@ -38,8 +38,8 @@ pub fn validate_status(state: &State, sender: Sender, task: TaskId, status: Task
         }
         container.attachments = own_attachments(state, task, &container.attachments);
     }
-    let (message, error) =
-        (sanitize_multiline(&message, MESSAGE_MAX), error.map(|error| sanitize_multiline(&error, ERROR_MAX)));
+    let message = sanitize_multiline(&message, MESSAGE_MAX);
+    let error = error.map(|error| sanitize_multiline(&error, ERROR_MAX));
     Some(TaskStatus { state: reached, revision, at, message, error, container, volumes, has_anonymous_volume })
 }
 

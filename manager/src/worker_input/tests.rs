@@ -19,12 +19,14 @@ fn worker(number: u128) -> Sender {
 }
 
 fn admit(node: NodeId, key: u8) -> Command {
-    let (address, availability) = (format!("192.0.2.{key}"), Availability::Active);
+    let address = format!("192.0.2.{key}");
+    let availability = Availability::Active;
     Command::AdmitNode { node, key: vec![key], role: WORKER, address, availability }
 }
 
 fn mesh(key: u8, address: &str) -> NodeDescription {
-    let (key, address) = (MeshKey::new([key; 32]), address.parse().unwrap());
+    let key = MeshKey::new([key; 32]);
+    let address = address.parse().unwrap();
     NodeDescription {
         mesh: Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None }),
         ..description()
@@ -38,7 +40,8 @@ fn cluster(networks: Vec<AttachmentSpec>) -> TestCluster {
     let identity = RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
     world.state.cluster_mut().identity = Some(identity);
     for number in 1..=2 {
-        let (node, description) = (node(number.into()), mesh(number, &format!("192.0.2.{number}")));
+        let node = node(number.into());
+        let description = mesh(number, &format!("192.0.2.{number}"));
         world.apply([admit(node, number), Command::RegisterNode { node, description }]);
     }
     let network = NetworkMode::Networks(networks);
@@ -84,7 +87,8 @@ fn task_addresses_must_be_in_the_nodes_address_block() {
 #[test]
 fn local_network_addresses_cannot_shadow_cluster_addresses() {
     let world = cluster(vec![on(NET), on("bridge")]);
-    let (local, overlay) = (NetworkId::from_random(77), world.state.network_named(NET).unwrap());
+    let local = NetworkId::from_random(77);
+    let overlay = world.state.network_named(NET).unwrap();
     assert!(keeps(&world, local, [172, 30, 0, 2].into()));
     for address in [overlay.subnets[0].nth(9).unwrap(), [127, 0, 0, 1].into(), [192, 0, 2, 2].into()] {
         assert!(!keeps(&world, local, address), "{address}");
@@ -94,7 +98,8 @@ fn local_network_addresses_cannot_shadow_cluster_addresses() {
 #[test]
 fn reports_about_other_nodes_tasks_and_containers_are_ignored() {
     let mut world = cluster(vec![on(NET)]);
-    let (own, other) = (task_on(&world, 1).id, task_on(&world, 2).id);
+    let own = task_on(&world, 1).id;
+    let other = task_on(&world, 2).id;
     world.apply([Command::ReportStatuses { node: node(2), reports: vec![(other, running(2, Vec::new()))] }]);
     let is_accepted = |task, status| validate_status(&world.state, worker(1), task, status).is_some();
     assert!(is_accepted(own, running(1, Vec::new())));
@@ -117,7 +122,8 @@ fn every_node_description_field_is_size_limited_and_printable() {
     let world = cluster(vec![on(NET)]);
     let network = world.state.network_named(NET).unwrap().id;
     let texts = || (0..3_000).map(|number| format!("{number}\u{1b}\u{9b}\u{202e}{}", "x".repeat(number % 600)));
-    let (long, address) = (texts().collect::<String>(), IpAddr::from([10, 0, 0, 1]));
+    let long = texts().collect::<String>();
+    let address = IpAddr::from([10, 0, 0, 1]);
     let claim = |text: String| AddressClaim {
         status: ReservationStatus::Taken(text.clone()),
         ..AddressClaim::new(network, address, node(1), text, 1)
@@ -211,7 +217,8 @@ fn worker_subnets_cannot_exhaust_address_pools() {
 
 #[test]
 fn join_creates_new_node_unless_retried() {
-    let (mut world, fresh) = (cluster(vec![on(NET)]), node(9));
+    let mut world = cluster(vec![on(NET)]);
+    let fresh = node(9);
     let join = |world: &TestCluster, key, is_signed| {
         assign_id(&world.state, Join { role: WORKER, key: &[key], is_signed }, fresh)
     };
@@ -243,7 +250,8 @@ fn nodes_lose_access_when_they_leave_or_are_removed_or_demoted() {
 
 #[test]
 fn rate_limit_applies_to_writes_and_bytes_per_account() {
-    let (mut budgets, second) = (Budgets::default(), Duration::from_secs(1));
+    let mut budgets = Budgets::default();
+    let second = Duration::from_secs(1);
     let mut spend = |id, bytes, now| {
         (0..999).take_while(|_| budgets.try_spend(Account::Statuses(node(id)), bytes, now).is_ok()).count()
     };

@@ -66,7 +66,8 @@ fn cycle_edges(imports: &Imports) -> Vec<String> {
 }
 
 fn reaches(imports: &Imports, from: &str, to: &str) -> bool {
-    let (mut visited, mut pending) = (BTreeSet::new(), vec![from]);
+    let mut visited = BTreeSet::new();
+    let mut pending = vec![from];
     while let Some(module) = pending.pop() {
         let targets = imports.get(module).into_iter().flat_map(BTreeMap::keys).map(String::as_str);
         pending.extend(targets.filter(|target| visited.insert(*target)));

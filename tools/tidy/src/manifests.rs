@@ -90,7 +90,8 @@ pub fn violations() -> Vec<String> {
 /// Returns the line number and name of every dependency in `manifest`, and whether it is a dev-dependency.
 fn dependencies(manifest: &str) -> Vec<(usize, String, bool)> {
     let mut found = Vec::new();
-    let (mut inside, mut is_dev) = (false, false);
+    let mut inside = false;
+    let mut is_dev = false;
     for (index, line) in manifest.lines().map(str::trim).enumerate() {
         if let Some(section) = line.strip_prefix('[') {
             let section = section.trim_end_matches(']');

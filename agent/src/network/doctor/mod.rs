@@ -69,7 +69,8 @@ impl NetworkController {
         super::host_ports::withhold(&mut node_plan, &self.status.borrow().withheld_ports);
         let differences = {
             let _nothing_is_applied_meanwhile = self.applying.lock().await;
-            let (kernel, node_plan) = (self.kernel.clone(), node_plan.clone());
+            let kernel = self.kernel.clone();
+            let node_plan = node_plan.clone();
             blocking("comparing kernel state with the network plan", move || Ok(kernel.find_drift(&node_plan)?)).await?
         };
         let mut findings = check_kernel(&differences, &self.connectivity_warnings(), self.port_warning());

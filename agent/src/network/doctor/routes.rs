@@ -22,7 +22,8 @@ impl NetworkController {
         services: &BTreeSet<ServiceId>,
     ) -> Vec<Finding> {
         let assigned = self.assignments();
-        let (mut checks, mut has_routes) = (Vec::new(), false);
+        let mut checks = Vec::new();
+        let mut has_routes = false;
         for service in config.services.iter().filter(|it| services.is_empty() || services.contains(&it.id)) {
             has_routes = true;
             let Some(endpoint) = assigned.endpoints.get(&service.id) else { continue };

@@ -15,7 +15,8 @@ use crate::{Error, Result};
 
 pub async fn tag(service: &ImagesService, request: wire::TagRequest) -> Result<wire::TagResponse, Status> {
     let target = request.target.parse::<Reference>().map_err(Error::from)?.with_default_tag();
-    let (store, name) = (service.node().images.clone(), target.familiar());
+    let store = service.node().images.clone();
+    let name = target.familiar();
     let tagged = move || {
         store.tag(&request.source, &target, now_seconds())?;
         Ok(store.get(&target.to_string())?.id)

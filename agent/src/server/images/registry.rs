@@ -158,7 +158,8 @@ async fn resolve_for_cluster(
     name: Reference,
     credentials: Option<&Credentials>,
 ) -> Result<Resolved, Status> {
-    let (store, wanted) = (service.node().images.clone(), name.clone());
+    let store = service.node().images.clone();
+    let wanted = name.clone();
     if is_cluster_image(&name) {
         let known = service.node().image_sources.resolve_cluster_tag(&store, &name).await;
         let missing = || Status::not_found(format!("no manager has the image {}: push it there", name.familiar()));
@@ -251,11 +252,13 @@ fn progress(event: Event) -> Option<wire::progress::Event> {
         Event::Sources(_) => return None,
         Event::Message(message) => Wire::Message(message),
         Event::Layer { digest, state, current, total, detail } => {
-            let (digest, state) = (digest.to_string(), layer_state(state).into());
+            let digest = digest.to_string();
+            let state = layer_state(state).into();
             Wire::Layer(wire::LayerProgress { digest, state, current, total, detail })
         }
         Event::Done(TransferResult { reference, digest, changed, id, size }) => {
-            let (digest, id) = (digest.to_string(), id.to_string());
+            let digest = digest.to_string();
+            let id = id.to_string();
             Wire::Done(wire::TransferDone { reference, digest, changed, id, size })
         }
     })

@@ -19,7 +19,8 @@ pub async fn registry_tunnel(
 ) -> Result<ResponseStream<TunnelData>, Status> {
     let (outgoing, chunks) = mpsc::channel(QUEUED_CHUNKS);
     let (stream, pump) = tunnel::tunnel(incoming, outgoing, Ok);
-    let (copies, node) = (Arc::clone(service.copies()), service.node().clone());
+    let copies = Arc::clone(service.copies());
+    let node = service.node().clone();
     // Spawn a separate task, so that blob data already received is still written if the client disconnects.
     tokio::spawn(pump);
     tokio::spawn(async move {

@@ -28,7 +28,8 @@ impl Invariant for Canary {
 fn check_step(world: &World, before: &Service) -> Result<(), String> {
     let after = world.state().services.get(&before.id).and_then(Service::canary);
     let Some((status, config)) = after.zip(before.spec.canary()) else { return Ok(()) };
-    let (name, counts) = (&before.spec.name, status.evidence.canary);
+    let name = &before.spec.name;
+    let counts = status.evidence.canary;
     if status.phase != CanaryPhase::Promoted {
         let early =
             world.state().tasks_of(before.id).find(|it| !it.is_canary() && it.spec_version == before.spec_version);

@@ -24,7 +24,8 @@ impl Invariant for Jobs {
             Observation::Entry { before, touched, .. } => {
                 for event in touched {
                     let Event::Task(id) = event else { continue };
-                    let (old, now) = (before.tasks.get(id), world.state().tasks.get(id));
+                    let old = before.tasks.get(id);
+                    let now = world.state().tasks.get(id);
                     let Some(task) = now.or(old) else { continue };
                     let slot = (task.service, task.run.unwrap_or(task.spec_version), task.slot_key());
                     let is_done = now.is_some_and(|task| task.is_live() && task.status.state == TaskState::Complete);

@@ -16,7 +16,8 @@ impl Invariant for Monotonic {
         for event in *touched {
             let Event::Task(id) = event else { continue };
             let (Some(old), Some(task)) = (before.tasks.get(id), world.state().tasks.get(id)) else { continue };
-            let (then, now) = (&old.status, &task.status);
+            let then = &old.status;
+            let now = &task.status;
             if now.state < then.state || now.revision < then.revision && then.state > TaskState::Assigned {
                 let text = format!("{}#{} to {}#{}", then.state, then.revision, now.state, now.revision);
                 return Err(format!("the status of task {} moved backwards: {text}", short_id(id)));

@@ -31,7 +31,9 @@ pub fn missing_resource(state: &State, node: &Node, task: &Task) -> Option<Strin
 
 /// Returns the first resource for which the reservations exceed the node's capacity.
 fn exceeded<'a>(node: &NodeDescription, reserved: impl Iterator<Item = &'a Reserved>) -> Option<String> {
-    let (mut nano_cpus, mut memory, mut generic) = (0, 0, BTreeMap::new());
+    let mut nano_cpus = 0;
+    let mut memory = 0;
+    let mut generic = BTreeMap::new();
     for reservations in reserved {
         nano_cpus += reservations.nano_cpus;
         memory += reservations.memory;

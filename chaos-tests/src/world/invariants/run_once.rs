@@ -11,7 +11,8 @@ pub struct RunOnce;
 impl Invariant for RunOnce {
     fn check(&mut self, world: &World, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Started { node, container } = observation else { return Ok(()) };
-        let (state, record) = (world.state(), world.nodes[*node].containers.get(container));
+        let state = world.state();
+        let record = world.nodes[*node].containers.get(container);
         let Some(task) = record.and_then(|record| state.tasks.get(&record.task)) else { return Ok(()) };
         // A rerun that a user requests has a new spec version, or deletes the earlier task.
         let has_run = |other: &Task| {

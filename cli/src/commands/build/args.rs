@@ -155,7 +155,8 @@ pub async fn build(host: &DaemonTarget, args: BuildArgs) -> Result<()> {
     contexts.extend(context.map(|context| (String::new(), context)));
     let mut client = Client::connect_or_start(host).await?;
     let mut show = BuildProgress::new(mode, None);
-    let (cache_from, cache_to) = (args.cache_from.clone(), args.cache_to.clone());
+    let cache_from = args.cache_from.clone();
+    let cache_to = args.cache_to.clone();
     let job = BuildJob { start, contexts, layouts, agents, cache_from, cache_to, output, quiet: mode.is_quiet() };
     let done = execute(&mut client, job, &mut show).await?;
     args.report_result(&done, mode)
@@ -293,7 +294,8 @@ impl BuildArgs {
 
 /// Parses a `--build-context` value, `NAME=SOURCE`.
 fn parse_context(text: &str) -> Result<(&str, &str)> {
-    let (flag, reason) = ("--build-context", "expected NAME=SOURCE".into());
+    let flag = "--build-context";
+    let reason = "expected NAME=SOURCE".into();
     text.split_once('=').ok_or_else(|| Error::Flag { flag, value: text.to_owned(), reason })
 }
 
@@ -327,7 +329,9 @@ pub fn source_date_epoch(args: &BTreeMap<String, String>) -> Result<Option<i64>>
 /// `src` names a variable.
 fn read_secret(text: &str) -> Result<(String, Vec<u8>)> {
     let invalid = |reason: String| Error::Flag { flag: "--secret", value: text.to_owned(), reason };
-    let (mut id, mut source, mut variable) = (None, None, None);
+    let mut id = None;
+    let mut source = None;
+    let mut variable = None;
     let mut is_env = false;
     for field in model::csv::fields(text).map_err(|error| invalid(error.to_string()))? {
         match field.split_once('=') {

@@ -44,7 +44,10 @@ impl Output {
             return Ok(Output::Local(text.into()));
         }
         let fields = model::csv::fields(text).map_err(|error| error.to_string())?;
-        let (mut kind, mut dest, mut name, mut push) = ("", None, None, false);
+        let mut kind = "";
+        let mut dest = None;
+        let mut name = None;
+        let mut push = false;
         for field in &fields {
             match field.split_once('=').ok_or_else(|| format!("invalid field {field:?}: expected KEY=VALUE"))? {
                 ("type", value) => kind = value,

@@ -113,7 +113,9 @@ pub struct BuildProgress {
 impl BuildProgress {
     /// Creates a progress display. If given, `name` is shown before each step.
     pub fn new(mode: ProgressMode, name: Option<&str>) -> BuildProgress {
-        let (steps, raw, name) = (BTreeMap::new(), RawJson::default(), name.map(str::to_owned));
+        let steps = BTreeMap::new();
+        let raw = RawJson::default();
+        let name = name.map(str::to_owned);
         BuildProgress { mode, name, steps, started_at: Instant::now(), lines_drawn: 0, raw, plain_to_stdout: false }
     }
 
@@ -125,7 +127,8 @@ impl BuildProgress {
     /// Displays a build event from the daemon.
     pub fn handle_event(&mut self, event: &BuildEvent) {
         if self.mode == ProgressMode::Json {
-            let (prefix, now) = (self.prefix(), clock::now().to_rfc3339());
+            let prefix = self.prefix();
+            let now = clock::now().to_rfc3339();
             if let Some(line) = self.raw.encode(event, &prefix, &now) {
                 self.write(&format!("{line}\n"));
             }
@@ -133,7 +136,8 @@ impl BuildProgress {
         }
         match event {
             BuildEvent::Step(step) => {
-                let (name, started_at) = (step.name.clone(), Instant::now());
+                let name = step.name.clone();
+                let started_at = Instant::now();
                 self.print_plain(&format!("\n#{} {}", step.step, printable(&format!("{}{name}", self.prefix()))));
                 let (partial, state, last_line, layers) = Default::default();
                 self.steps.insert(step.step, Step { name, started_at, partial, state, last_line, layers });

@@ -43,13 +43,15 @@ impl RawJson {
                 Some(json!({"vertexes": [vertex]}))
             }
             BuildEvent::Log(log) => {
-                let (stream, data) = (if log.stderr { 2 } else { 1 }, STANDARD.encode(&log.text));
+                let stream = if log.stderr { 2 } else { 1 };
+                let data = STANDARD.encode(&log.text);
                 Some(
                     json!({"logs": [{"vertex": self.vertex(log.step)?, "stream": stream, "data": data, "timestamp": now}]}),
                 )
             }
             BuildEvent::Layer(layer) => {
-                let (vertex, progress) = (self.vertex(layer.step)?, layer.layer.as_ref()?);
+                let vertex = self.vertex(layer.step)?;
+                let progress = layer.layer.as_ref()?;
                 let (id, is_done) = layer_status(progress)?;
                 let started = self.layers.entry((layer.step, id.clone())).or_insert_with(|| now.to_owned()).clone();
                 let mut status = Map::new();

@@ -54,7 +54,10 @@ fn parse_cache_flag(text: &str, path: &str) -> std::result::Result<(Option<Cache
     if !text.contains('=') {
         return Ok((Some(name(text)?), None));
     }
-    let (mut kind, mut reference, mut location, mut mode) = (String::new(), None, None, None);
+    let mut kind = String::new();
+    let mut reference = None;
+    let mut location = None;
+    let mut mode = None;
     for field in model::csv::fields(text).map_err(|error| error.to_string())? {
         match field.split_once('=').ok_or_else(|| format!("invalid field {field:?}: expected KEY=VALUE"))? {
             ("type", value) => kind = value.to_owned(),

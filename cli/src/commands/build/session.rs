@@ -56,7 +56,8 @@ pub async fn execute(client: &mut Client, job: BuildJob, progress: &mut BuildPro
     let session = Session::new(client, resources).await?;
     let mut sink = Sink::open(&output)?;
     let mut events = session.start(client, start).await?;
-    let (mut done, mut cache) = (None, None);
+    let mut done = None;
+    let mut cache = None;
     while let Some(event) = events.next_event().await.inspect_err(|_| progress.finish())? {
         match event {
             BuildEvent::Export(bytes) => sink.write(bytes).await?,

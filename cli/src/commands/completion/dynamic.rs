@@ -167,7 +167,8 @@ impl ParseState<'_> {
     /// `IMAGE`. `name` is the placeholder.
     fn list_command(&self, name: &str, positional: bool) -> Option<Vec<String>> {
         let path: Vec<&str> = self.path.iter().map(|(name, _)| *name).collect();
-        let (noun, subcommand) = (*path.get(1)?, *path.last()?);
+        let noun = *path.get(1)?;
+        let subcommand = *path.last()?;
         let in_compose = ["compose", "up", "down"].contains(&noun);
         // Offer no candidates if the argument is the name of a new object.
         let is_new =

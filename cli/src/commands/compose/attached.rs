@@ -328,10 +328,14 @@ impl AttachedApp {
     /// of the named services keep running.
     async fn stop(&mut self, reason: &str) -> Result<()> {
         progress::report("Compose", "Stopping", reason, false);
-        let (session, project) = (self.session.clone(), self.project.clone());
-        let (graph, named) = (self.graph.clone(), self.options.named.clone());
+        let session = self.session.clone();
+        let project = self.project.clone();
+        let graph = self.graph.clone();
+        let named = self.options.named.clone();
         let lifecycle = Lifecycle { session: &session, project: &project, timeout: self.options.timeout };
-        let (mut watch, mut replacements, keys) = (self.watch().await?, self.watch().await?, graph.keys(&named));
+        let mut watch = self.watch().await?;
+        let mut replacements = self.watch().await?;
+        let keys = graph.keys(&named);
         let mut stop = std::pin::pin!(async {
             // Wait until pending replacement containers exist. Otherwise they would start after the services have been
             // stopped.

@@ -91,8 +91,10 @@ pub async fn prepare_request(
     }
     let stack = loaded.stack(&[], false, &[])?;
     let flags = CreateFlags { yes: true, ..CreateFlags::default() };
-    let (session, recreate) = (reporter::session(client), RecreateOptions::default());
-    let (app, options) = (loaded.application()?, flags.options(&loaded, true, &recreate));
+    let session = reporter::session(client);
+    let recreate = RecreateOptions::default();
+    let app = loaded.application()?;
+    let options = flags.options(&loaded, true, &recreate);
     let mut hooks = CliHooks { client, loaded: &loaded, flags: &flags };
     let prepared = compose::create::prepare(&session, &mut hooks, app, stack, &options).await?;
     Ok((prepared, loaded.project))
@@ -243,7 +245,8 @@ impl CreateFlags {
         recreate: &RecreateOptions<'_>,
     ) -> Result<Deployment> {
         let session = reporter::session(client);
-        let (app, options) = (loaded.application()?, self.options(loaded, start, recreate));
+        let app = loaded.application()?;
+        let options = self.options(loaded, start, recreate);
         let mut hooks = CliHooks { client, loaded, flags: self };
         compose::create::create(&session, &mut hooks, app, stack, &options).await
     }
@@ -258,7 +261,8 @@ impl CreateFlags {
         recreate: &RecreateOptions<'_>,
     ) -> Result<()> {
         let session = reporter::session(client);
-        let (app, options) = (loaded.application()?, self.options(loaded, start, recreate));
+        let app = loaded.application()?;
+        let options = self.options(loaded, start, recreate);
         let mut hooks = CliHooks { client, loaded, flags: self };
         compose::create::dry_run(&session, &mut hooks, app, stack, &options).await
     }

@@ -45,7 +45,8 @@ impl ExitTracker {
     /// reveals those, and they are reported with the last exit code.
     pub fn observe(&mut self, task: &Task) -> Vec<Exit> {
         let Some(container) = &task.status.container else { return Vec::new() };
-        let (at, count) = (container.finished_at, container.restart_count);
+        let at = container.finished_at;
+        let count = container.restart_count;
         let seen = self.seen.insert(container.id, (at, count));
         if at <= self.since || seen.is_some_and(|(last, _)| last == at) || !container.started_at.is_set() {
             return Vec::new();

@@ -49,7 +49,8 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
         });
     }
     let target = Target::new(project, &args.services)?;
-    let (name, request) = (target.name.clone(), args.flags.request(String::new())?);
+    let name = target.name.clone();
+    let request = args.flags.request(String::new())?;
     let mut client = Client::connect(host).await?;
     let exits = ExitTracker::new(crate::clock::now());
     let mut containers = target.replicas(&reporter::session(&client), true).await?;
@@ -65,7 +66,9 @@ pub async fn logs(host: &DaemonTarget, project: &ProjectArgs, args: LogsArgs) ->
     let mut watch = open_watch(&mut client, &name, request.follow).await;
     let local_node = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner().node;
     let printer = LogPrinter::new(!args.no_log_prefix, !args.no_color);
-    let (runs, labels, outputs) = (containers.iter().filter_map(last_run).collect(), Vec::new(), LogMux::new());
+    let runs = containers.iter().filter_map(last_run).collect();
+    let labels = Vec::new();
+    let outputs = LogMux::new();
     let mut reader = LogReader {
         index,
         target,

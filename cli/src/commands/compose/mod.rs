@@ -167,7 +167,8 @@ impl Command {
 
 /// Runs an `orca compose` subcommand.
 pub async fn run(host: &DaemonTarget, args: ComposeArgs) -> Result<()> {
-    let (mut project, command) = (args.project.for_daemon(host), args.verb);
+    let mut project = args.project.for_daemon(host);
+    let command = args.verb;
     project.read_only = command.is_read_only();
     project.configure()?;
     let host = &project.host(host);

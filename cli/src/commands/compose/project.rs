@@ -199,9 +199,14 @@ impl ProjectArgs {
 
     /// Selects the given Compose files, with the stack name as the project name.
     pub fn for_stack(file: Vec<PathBuf>, name: &str) -> Self {
-        let (profile, env_file, project_directory) = (Vec::new(), Vec::new(), None);
-        let (project_name, dry_run) = (Some(name.to_owned()), false);
-        let (all_resources, compatibility, manner) = (false, false, OutputArgs::default());
+        let profile = Vec::new();
+        let env_file = Vec::new();
+        let project_directory = None;
+        let project_name = Some(name.to_owned());
+        let dry_run = false;
+        let all_resources = false;
+        let compatibility = false;
+        let manner = OutputArgs::default();
         Self {
             file,
             project_name,
@@ -333,7 +338,9 @@ impl ProjectArgs {
         if self.file.is_empty() && self.project_name.is_some() || !self.has_file()? {
             return Ok((name, None));
         }
-        let (services, no_consistency, no_env_resolution) = (services.to_vec(), true, true);
+        let services = services.to_vec();
+        let no_consistency = true;
+        let no_env_resolution = true;
         let mode = LoadMode { services, no_consistency, no_env_resolution, inspect_only: true, ..LoadMode::default() };
         Ok((name, Some(self.load_with(mode)?)))
     }

@@ -414,7 +414,8 @@ mod tests {
 
     #[test]
     fn pull_policy_and_image_age_decide_whether_to_pull() {
-        let (day, now) = (86_400, Timestamp(1_000_000 * 1_000_000_000));
+        let day = 86_400;
+        let now = Timestamp(1_000_000 * 1_000_000_000);
         let ago = |seconds: i64| Some(Timestamp(now.0 - seconds * 1_000_000_000));
         for (policy, missing, fresh, old) in [
             (None, true, false, false),

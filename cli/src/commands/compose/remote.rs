@@ -122,7 +122,8 @@ async fn fetch(name: &str) -> Result<PathBuf> {
     {
         return Ok(found);
     }
-    let (registries, credentials) = (registry::direct_client(Vec::new()), registry::lookup_credentials(&reference)?);
+    let registries = registry::direct_client(Vec::new());
+    let credentials = registry::lookup_credentials(&reference)?;
     let (digest, manifest) = registries.artifact(&reference, credentials.as_ref(), PROJECT_ARTIFACT_TYPE).await?;
     check_artifact_type(name, &manifest)?;
     let digest_dir = cache.join(digest.hex());

@@ -36,7 +36,8 @@ pub async fn remove(host: &DaemonTarget, project: &ProjectArgs, args: RemoveArgs
     let session = reporter::session(&*Client::connect(host).await?);
     if args.stop {
         let (view, containers) = session.state_with_containers(&target.name).await?;
-        let (lifecycle, graph) = (Lifecycle::new(&session, &target.name), target.graph(&view));
+        let lifecycle = Lifecycle::new(&session, &target.name);
+        let graph = target.graph(&view);
         ForeignReplicas::select(&containers, |key| target.selects(key))
             .apply(lifecycle, Action::Stop, host.dry_run)
             .await?;

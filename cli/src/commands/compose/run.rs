@@ -287,7 +287,8 @@ fn env_files(paths: &[PathBuf], given: &BTreeMap<String, String>) -> Result<BTre
     let mut env = BTreeMap::new();
     for path in paths.iter().rev() {
         let bytes = std::fs::read(path).map_err(|source| Error::File { action: "read", path: path.clone(), source })?;
-        let (lookup, mut variables) = (|name: &str| given.get(name).cloned(), compose_spec::dotenv::Variables::new());
+        let lookup = |name: &str| given.get(name).cloned();
+        let mut variables = compose_spec::dotenv::Variables::new();
         compose_spec::dotenv::parse(&bytes, &path.display().to_string(), &lookup, &mut variables, &mut Vec::new())
             .map_err(|error| Error::Compose(error.to_string()))?;
         env.extend(variables);

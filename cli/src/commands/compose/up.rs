@@ -93,7 +93,8 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     }
     let mut args = UpArgs { services: loaded.project.expand(&args.services), ..args };
     args.create_flags.apply_orphan_variables(&loaded)?;
-    let (flags, services) = (&args.create_flags, &args.services);
+    let flags = &args.create_flags;
+    let services = &args.services;
     let stack = match args.no_start {
         true => {
             loaded
@@ -111,7 +112,8 @@ pub async fn up(host: &DaemonTarget, project: &ProjectArgs, args: UpArgs) -> Res
     let watching = if args.watch { Some(WatchSession::new(&loaded)?) } else { None };
     let mut client = Client::connect_or_start(host).await?;
     let timeout = args.timeout.map(Duration::from_secs);
-    let (dependencies, volumes) = (args.always_recreate_deps, args.renew_anon_volumes);
+    let dependencies = args.always_recreate_deps;
+    let volumes = args.renew_anon_volumes;
     let recreate_options = RecreateOptions { services: &args.services, dependencies, volumes, timeout, one_off: None };
     if host.dry_run {
         return args.create_flags.dry_run(&mut client, &loaded, stack, !args.no_start, &recreate_options).await;

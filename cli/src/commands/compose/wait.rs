@@ -24,7 +24,8 @@ pub struct WaitArgs {
 
 /// Waits for the services' containers to exit. The command exits with the exit code of the last container that exited.
 pub async fn wait(host: &DaemonTarget, project: &ProjectArgs, args: WaitArgs) -> Result<()> {
-    let (name, client) = (project.name()?, Client::connect(host).await?);
+    let name = project.name()?;
+    let client = Client::connect(host).await?;
     let mut containers = containers::list(&client, &name, &args.services, false).await?;
     containers.retain(|container| !containers::is_step(container));
     if containers.is_empty() {

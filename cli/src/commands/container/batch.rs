@@ -38,7 +38,8 @@ where
     F: AsyncFn(&mut Client, Container) -> Result<()>,
 {
     let client = Client::connect(host).await?;
-    let (client, action) = (&client, &action);
+    let client = &client;
+    let action = &action;
     let results = stream::iter(names).map(|name| async move {
         let mut client = client.clone();
         let container = inspect(&mut client, name).await?;

@@ -197,7 +197,8 @@ pub struct CreateArgs {
 
 /// Creates a container and prints its ID.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
-    let (cidfile, pull) = (args.streams.id_file(), args.pull.clone());
+    let cidfile = args.streams.id_file();
+    let pull = args.pull.clone();
     let request = args.request(false)?;
     let mut cidfile = cidfile.map(Cidfile::create).transpose()?;
     let mut client = Client::connect_or_start(host).await?;

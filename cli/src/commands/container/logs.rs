@@ -89,7 +89,8 @@ pub async fn logs(host: &DaemonTarget, args: LogsArgs) -> Result<()> {
     let mut batches = client.node.logs_batched(request).await?.into_inner();
     // Write to the file descriptors directly. The data is already whole lines, so the line buffering of
     // `std::io::Stdout` would only add a needless scan for newlines.
-    let (mut stdout, mut stderr) = (file(std::io::stdout())?, file(std::io::stderr())?);
+    let mut stdout = file(std::io::stdout())?;
+    let mut stderr = file(std::io::stderr())?;
     while let Some(batch) = batches.message().await? {
         for run in batch.runs {
             let output = if run.stderr { &mut stderr } else { &mut stdout };

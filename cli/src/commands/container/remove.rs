@@ -42,7 +42,8 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         });
         return report_results("remove", removals.buffered(MAX_CONCURRENT)).await;
     }
-    let (mut found, mut failures) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut failures = 0;
     let mut failed = |name: &str, error: Error| {
         failures += 1;
         eprintln!("orca: cannot remove {name}: {error}");
@@ -60,7 +61,9 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
         failed("containers of Compose projects", error);
         BTreeSet::new()
     });
-    let (client, removed_ids, args) = (&client, &removed_ids, &args);
+    let client = &client;
+    let removed_ids = &removed_ids;
+    let args = &args;
     let removals = stream::iter(found).map(|(name, container)| async move {
         let is_removed = removed_ids.contains(&container.id);
         (name, if is_removed { Ok(()) } else { remove_one(&mut client.clone(), container, args).await })

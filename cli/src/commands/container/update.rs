@@ -27,7 +27,8 @@ pub struct UpdateArgs {
 
 /// Updates the resource limits and restart policy of containers. A value of 0 removes a limit.
 pub async fn update(host: &DaemonTarget, args: UpdateArgs) -> Result<()> {
-    let (limits, memory_reservation) = (args.limits.changes(), args.limits.memory_reservation);
+    let limits = args.limits.changes();
+    let memory_reservation = args.limits.memory_reservation;
     let restart =
         args.restart.as_ref().filter(|policy| !policy.name.is_empty()).map(parse::restart_policy).transpose()?;
     if limits == Limits::default() && memory_reservation.is_none() && args.restart.is_none() {

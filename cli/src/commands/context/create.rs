@@ -63,7 +63,8 @@ pub fn parse_endpoint(given: &[String]) -> Result<Option<(String, Option<Tls>)>>
     let endpoint = given.join(",");
     let invalid = |reason: &str| Error::Flag { flag: "--docker", value: endpoint.clone(), reason: reason.into() };
     let pairs = model::csv::fields(&endpoint).map_err(|error| invalid(&error.to_string()))?;
-    let (mut host, mut files) = (None, [None, None, None]);
+    let mut host = None;
+    let mut files = [None, None, None];
     for pair in &pairs {
         match pair.split_once('=') {
             Some(("host", address)) => host = Some(address.to_owned()),

@@ -199,7 +199,8 @@ pub fn run(args: DaemonArgs) -> Result<()> {
         args.userns_remap.map(|remap| daemon::UsernsConfig { remap, idmapped_binds, databases: args.user_databases });
     let remote = args.remote.config()?;
     let cdi = Some(args.cdi_spec_dir).filter(|directories| !directories.is_empty());
-    let (labels, generic) = (flags::labels(&args.label), args.node_generic_resource.into_iter().collect());
+    let labels = flags::labels(&args.label);
+    let generic = args.node_generic_resource.into_iter().collect();
     let AddressFlags { advertise, listen, data_path } = args.addresses;
     let config = daemon::Config {
         data_dir: args.data_dir,

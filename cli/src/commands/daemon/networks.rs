@@ -143,7 +143,8 @@ impl NetworkArgs {
 
 fn parse_pool(text: &str) -> Result<AddressPool, String> {
     const EXPECTED: &str = "expected base=SUBNET,size=PREFIX, such as base=10.30.0.0/16,size=24";
-    let (mut base, mut prefix) = (None, None);
+    let mut base = None;
+    let mut prefix = None;
     for field in text.to_ascii_lowercase().split(',') {
         match field.split_once('=') {
             Some(("base", value)) => base = Some(value.parse::<IpSubnet>().map_err(|error| error.to_string())?),

@@ -59,8 +59,10 @@ pub async fn run(host: &DaemonTarget, args: DashboardArgs) -> Result<()> {
     let dashboard = Dashboard::new(listener, assets, Connection::clone(&client), describe(host)).await?;
 
     let handle = |kind| signal(kind).map_err(|source| Error::Terminal { action: "install a signal handler", source });
-    let (mut interrupt, mut terminate) = (handle(SignalKind::interrupt())?, handle(SignalKind::terminate())?);
-    let (mut link_signal, mut enter) = (handle(SignalKind::user_defined1())?, enter_presses());
+    let mut interrupt = handle(SignalKind::interrupt())?;
+    let mut terminate = handle(SignalKind::terminate())?;
+    let mut link_signal = handle(SignalKind::user_defined1())?;
+    let mut enter = enter_presses();
     let links = dashboard.links();
     announce(host, &dashboard)?;
     if !args.no_open

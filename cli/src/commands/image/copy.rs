@@ -56,7 +56,8 @@ pub struct CopyArgs {
 
 /// Copies an image between two locations. Temporary data is removed when the command exits, even if it is interrupted.
 pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
-    let (from, to) = (Location::parse(&args.source)?, Location::parse(&args.target)?);
+    let from = Location::parse(&args.source)?;
+    let to = Location::parse(&args.target)?;
     if to.is_single_platform() && args.all {
         return Err(Error::Unsupported {
             what: format!("--all with the target {}", args.target),
@@ -65,13 +66,15 @@ pub async fn copy(host: &DaemonTarget, args: CopyArgs) -> Result<()> {
     }
     let wanted = args.platform.as_deref().map(str::parse::<Platform>).transpose().map_err(failed)?;
     let work = async {
-        let (source, target) = (source(host, &from).await?, target(host, &to).await?);
+        let source = source(host, &from).await?;
+        let target = target(host, &to).await?;
         let platform = wanted.or_else(|| to.is_single_platform().then(Platform::host));
         let names: Vec<&Reference> = [&from, &to].into_iter().filter_map(Location::name).collect();
         let copied = args.trust.registries(&names).copy(&source, &target, platform.as_ref()).await?;
         match (target, &to) {
             (CopyEndpoint::Layout(layout, _), Location::Archive { path, docker, .. }) => {
-                let (path, docker) = (path.clone(), *docker);
+                let path = path.clone();
+                let docker = *docker;
                 run_blocking(move || write_file(&layout, docker, &path)).await?;
             }
             // The connected manager now has the image. Replicate it to the other managers.
@@ -109,7 +112,8 @@ async fn source(host: &DaemonTarget, from: &Location) -> Result<CopyEndpoint> {
             // An untagged image is requested by its digest alone.
             let name = found.references.first().map_or("unnamed", String::as_str);
             let name: Reference = name.parse().map_err(failed)?;
-            let (dialer, name) = (registry_dialer(&client), name.at_digest(digest));
+            let dialer = registry_dialer(&client);
+            let name = name.at_digest(digest);
             if matches!(from, Location::Node { node: Some(_), .. }) {
                 return pinned_source(dialer, &image, name).await;
             }

@@ -33,7 +33,8 @@ pub struct AnnotateArgs {
 
 pub fn annotate(args: AnnotateArgs) -> Result<()> {
     let AnnotateArgs { arch: architecture, os, os_features, os_version, variant, list, manifest } = args;
-    let (name, manifest) = (parse(&list)?, parse(&manifest)?);
+    let name = parse(&list)?;
+    let manifest = parse(&manifest)?;
     let mut list = load_list(&name)?;
     let annotation = Annotation { architecture, os, os_version, os_features, variant };
     if !list.annotate(&manifest.to_string(), annotation) {

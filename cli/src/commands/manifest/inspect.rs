@@ -27,7 +27,8 @@ pub struct InspectArgs {
 pub async fn inspect(host: &DaemonTarget, args: InspectArgs) -> Result<()> {
     let value = match args.names.as_slice() {
         [list, manifest] => {
-            let (list, manifest) = (load_list(&parse(list)?)?, parse(manifest)?.to_string());
+            let list = load_list(&parse(list)?)?;
+            let manifest = parse(manifest)?.to_string();
             let found = list.entries.iter().find(|entry| entry.reference == manifest);
             let entry = found.ok_or_else(|| Error::NotFound { kind: "manifest", name: manifest.clone() })?;
             fetch_manifest(host, &args, &entry.reference, Some(&entry.descriptor)).await?

@@ -43,7 +43,8 @@ pub fn read(name: &Reference) -> Result<Option<ManifestList>> {
 
 /// Saves a manifest list atomically.
 pub fn write(name: &Reference, list: &ManifestList) -> Result<()> {
-    let (dir, path) = (directory()?, path(name)?);
+    let dir = directory()?;
+    let path = path(name)?;
     let failed = |source| Error::File { action: "write", path: path.clone(), source };
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(failed)?;
     let bytes = serde_json::to_vec(list).map_err(|error| failed(error.into()))?;

@@ -124,7 +124,8 @@ async fn serving_tasks(client: &mut Client) -> Result<ServingTasks> {
 pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let swarm = client.swarm.get_swarm(GetSwarmRequest {}).await?.into_inner();
-    let (own, is_worker) = (swarm.node, swarm.role == i32::from(api::types::NodeRole::Worker));
+    let own = swarm.node;
+    let is_worker = swarm.role == i32::from(api::types::NodeRole::Worker);
     let cluster = match ClusterView::fetch(&mut client).await {
         Ok(cluster) => cluster,
         Err(_) if is_worker => return diagnose_local_node(&mut client, args, None).await,
@@ -132,7 +133,8 @@ pub async fn doctor(host: &DaemonTarget, args: Args) -> Result<()> {
     };
     let (nodes, services) = select_targets(&cluster, args.name.as_deref(), &own)?;
     let requests = nodes.into_iter().map(|node| {
-        let (client, services) = (client.clone(), services.clone());
+        let client = client.clone();
+        let services = services.clone();
         let is_local = node.id.to_string() == own;
         async move { (display_name(node), diagnose_node(client, node, is_local, services).await) }
     });

@@ -75,7 +75,8 @@ impl Drain {
             self.move_volumes().await?;
         }
         self.wait_for_tasks().await?;
-        let (name, volumes) = (self.node.name(), self.volumes().await?);
+        let name = self.node.name();
+        let volumes = self.volumes().await?;
         for volume in &volumes {
             progress::done("Volume", &volume.name, &format!("Stays on {name}"));
         }
@@ -160,7 +161,8 @@ impl Drain {
             let served: BTreeSet<_> = served.map(|task| (task.service, task.slot)).collect();
             let mut waiting = BTreeMap::new();
             for task in tasks.iter().filter(|task| !task.is_compose_container()) {
-                let (slot, reason) = ((task.service, task.slot), reasons.get(&task.id.to_string()));
+                let slot = (task.service, task.slot);
+                let reason = reasons.get(&task.id.to_string());
                 let state = match (is_here(task), task.is_live()) {
                     (true, _) if task.status.state.is_terminal() => continue,
                     (true, true) => "Waiting for its replacement, or to complete".to_owned(),

@@ -31,7 +31,8 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
     format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
     let nodes = ClusterNodes::fetch(&mut client).await?;
-    let (mut found, mut failed) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut failed = Vec::new();
     for name in &args.nodes {
         match nodes.find(name) {
             Ok(node) => found.push(node),

@@ -55,7 +55,8 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
             find_duplicate_address(suspects.iter().copied(), node).filter(|(other, _)| node.id < other.id)
         };
         for (node, (other, at)) in shown.iter().filter_map(|node| Some((node, pair(node)?))) {
-            let (one, other) = (&node.description.hostname, &other.description.hostname);
+            let one = &node.description.hostname;
+            let other = &other.description.hostname;
             eprintln!("nodes {one} and {other} both advertise the address {at}: {DUPLICATE_ADDRESS_HINT}");
         }
         for node in &shown {

@@ -52,7 +52,8 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client = Client::connect(host).await?;
     let names = if args.nodes.is_empty() { vec!["self".to_owned()] } else { args.nodes };
     let nodes = ClusterNodes::fetch_named(&mut client, &names).await?;
-    let (mut wanted, mut failed) = (Vec::new(), Vec::new());
+    let mut wanted = Vec::new();
+    let mut failed = Vec::new();
     for name in &names {
         match nodes.find(name) {
             Ok(node) => wanted.push(node),

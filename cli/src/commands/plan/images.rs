@@ -57,7 +57,8 @@ async fn resolve_ids(client: &Client, required: BTreeMap<&str, BTreeSet<&str>>) 
     }
     let own = client.clone().node.get_node(GetNodeRequest {}).await?.into_inner().id;
     for (node, images) in required {
-        let (mut node_client, ids) = (client_for(client, &own, node)?, resolved.entry(node.to_owned()).or_default());
+        let mut node_client = client_for(client, &own, node)?;
+        let ids = resolved.entry(node.to_owned()).or_default();
         for image in images {
             let found = registry::find_image(&mut node_client, image).await?;
             ids.extend(found.map(|found| (image.to_owned(), found.id)));
@@ -94,7 +95,8 @@ pub async fn missing(client: &Client, plan: &Plan) -> Result<Vec<MissingImage>> 
     }
     let own = client.clone().node.get_node(GetNodeRequest {}).await?.into_inner().id;
     let query = |(node, images): (&str, BTreeSet<&str>)| {
-        let (name, images) = (plan.node_name(node).to_owned(), images.into_iter().map(str::to_owned).collect());
+        let name = plan.node_name(node).to_owned();
+        let images = images.into_iter().map(str::to_owned).collect();
         let other = client_for(client, &own, node);
         async move {
             let request = MissingImagesRequest { images };

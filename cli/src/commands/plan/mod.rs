@@ -74,7 +74,8 @@ pub async fn plan(host: &DaemonTarget, args: PlanArgs) -> Result<()> {
     }
     let planned = dry_run::plan(&reporter::session(&client), request, saves).await;
     let mut planned = planned.map_err(|error| compose::routes::locate_rejection(&project, error))?;
-    let (kind, action) = (PlanKind::Network.into(), PlanAction::Created.into());
+    let kind = PlanKind::Network.into();
+    let action = PlanAction::Created.into();
     planned.reply.steps.splice(..0, networks.iter().map(|spec| PlanStep { kind, name: spec.name.clone(), action }));
     let images = images::missing(&client, &planned).await?;
     if let Some(path) = &args.output {

@@ -37,7 +37,8 @@ pub fn text(plan: &Plan, images: &[MissingImage], before: &[DryRunStep]) -> Stri
         match &missing.bytes {
             Ok(bytes) => *nodes.entry(&missing.node).or_default() += bytes,
             Err(error) => {
-                let (node, image) = (&missing.node, display_name(&missing.image));
+                let node = &missing.node;
+                let image = display_name(&missing.image);
                 let _ =
                     writeln!(text, "Node {node} cannot determine the download size of {image}: {}", printable(error));
             }

@@ -96,7 +96,8 @@ async fn serve(args: ServeArgs) -> Result<()> {
     // Raising it to the hard limit needs no privilege.
     let files = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files });
-    let (handshakes, hashing) = (Handshakes::default(), FairQueue::new(CONCURRENT_HASHES));
+    let handshakes = Handshakes::default();
+    let hashing = FairQueue::new(CONCURRENT_HASHES);
     let server = Arc::new(Server { registry: registry.clone(), gate, tls, handshakes, hashing });
     tokio::select! {
         _ = Admission::new("registry").serve(listener, |socket| server.clone().serve(socket)) => {}
@@ -110,8 +111,8 @@ async fn serve(args: ServeArgs) -> Result<()> {
 /// Garbage-collects unreferenced blobs, at startup and then every hour.
 async fn collect_garbage(registry: Arc<Registry>, untagged: Option<Duration>) {
     loop {
-        let (sweeping, rules) =
-            (registry.clone(), GcPolicy { grace: GC_GRACE_PERIOD, untagged, now: SystemTime::now() });
+        let sweeping = registry.clone();
+        let rules = GcPolicy { grace: GC_GRACE_PERIOD, untagged, now: SystemTime::now() };
         match tokio::task::spawn_blocking(move || sweeping.collect_garbage(rules)).await {
             Ok(Err(error)) => eprintln!("Failed to remove unreferenced blobs: {error}"),
             Ok(Ok(removed)) if removed > 0 => eprintln!("Removed {removed} unreferenced blobs"),

@@ -52,7 +52,8 @@ pub async fn list(host: &DaemonTarget, args: ListArgs) -> Result<()> {
 }
 
 fn row(route: &RouteStatus, now: Timestamp) -> Value {
-    let (spec, certificate) = (&route.spec, route.certificate.as_ref());
+    let spec = &route.spec;
+    let certificate = route.certificate.as_ref();
     let (target, backends) = match &spec.redirect {
         Some(url) => (url.clone(), "-".to_owned()),
         None => (spec.target.to_string(), format!("{}/{}", route.ready_backends(), route.backends.len())),

@@ -42,7 +42,9 @@ pub async fn create(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
         (None, Some(file)) => read(file, limit).await?,
         (None, None) => Vec::new(),
     };
-    let (name, labels, template) = (args.name, flags::labels(&args.label), args.template_driver.is_some());
+    let name = args.name;
+    let labels = flags::labels(&args.label);
+    let template = args.template_driver.is_some();
     let mut client = Client::connect_or_start(host).await?;
     let id = match kind {
         Kind::Secret => {

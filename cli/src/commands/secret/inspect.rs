@@ -27,7 +27,8 @@ pub async fn inspect(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> 
     format::validate_template(args.format.as_deref())?;
     let mut client = Client::connect(host).await?;
     let all = list_all(&mut client, kind).await?;
-    let (mut found, mut failed) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut failed = Vec::new();
     for name in &args.names {
         match super::find(kind, &all, name) {
             Ok(content) => found.push(content),

@@ -102,7 +102,8 @@ impl From<Secret> for SecretOrConfig {
     fn from(secret: Secret) -> Self {
         let inspect = json!(convert::secret(&secret));
         let Secret { id, meta, spec, superseded: _ } = secret;
-        let (id, template) = (id.to_string(), spec.template);
+        let id = id.to_string();
+        let template = spec.template;
         Self { id, meta, name: spec.name, labels: spec.labels, template, data: None, inspect }
     }
 }
@@ -111,7 +112,8 @@ impl From<Config> for SecretOrConfig {
     fn from(config: Config) -> Self {
         let inspect = json!(convert::config(&config));
         let Config { id, meta, spec, superseded: _ } = config;
-        let (id, template) = (id.to_string(), spec.template);
+        let id = id.to_string();
+        let template = spec.template;
         Self { id, meta, name: spec.name, labels: spec.labels, template, data: Some(spec.data), inspect }
     }
 }

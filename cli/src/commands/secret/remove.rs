@@ -34,7 +34,8 @@ pub async fn remove(host: &DaemonTarget, kind: Kind, args: Args) -> Result<()> {
 }
 
 async fn remove_one(client: &mut Client, kind: Kind, content: &SecretOrConfig) -> Result<()> {
-    let (id, expected_version) = (content.id.clone(), content.meta.version);
+    let id = content.id.clone();
+    let expected_version = content.meta.version;
     match kind {
         Kind::Secret => {
             client.control.remove_secret(RemoveSecretRequest { secret: id, expected_version }).await.map(drop)?

@@ -24,7 +24,8 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
             args.image_and_command.first().map_or("", String::as_str),
         ),
     };
-    let (resolves, with_registry_auth) = (!args.common.no_resolve_image, args.common.with_registry_auth);
+    let resolves = !args.common.no_resolve_image;
+    let with_registry_auth = args.common.with_registry_auth;
     let mut spec = args.spec(name)?;
     compose::routes::check_proxy_ports(&reporter::session(&client), None, std::slice::from_ref(&spec)).await?;
     if resolves {

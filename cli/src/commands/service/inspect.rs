@@ -30,7 +30,8 @@ pub async fn inspect(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client =
         crate::client::services::connect_to_owner(host, args.services.first().map_or("", String::as_str)).await?;
     let services = list_named(&mut client, &args.services).await?;
-    let (mut found, mut failed) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut failed = Vec::new();
     for name in &args.services {
         match services::find(&services, name) {
             Ok(service) => found.push(service),

@@ -60,7 +60,8 @@ pub async fn list(host: &DaemonTarget, args: Args) -> Result<()> {
     let mut client =
         crate::client::services::connect_to_owner(host, args.services.first().map_or("", String::as_str)).await?;
     let services = list_named(&mut client, &args.services).await?;
-    let (mut wanted, mut failed) = (Vec::new(), Vec::new());
+    let mut wanted = Vec::new();
+    let mut failed = Vec::new();
     for name in &args.services {
         match find(&services, name) {
             Ok(service) => wanted.push(service.clone()),

@@ -33,7 +33,9 @@ pub async fn scale(host: &DaemonTarget, args: ScaleArgs) -> Result<()> {
         scales.push(parsed.filter(|(name, _)| !name.is_empty()).ok_or_else(invalid)?);
     }
     let mut client = services::connect_to_owner(host, scales.first().map_or("", |(name, _)| name)).await?;
-    let (mut failed, mut changed, mut version) = (Vec::new(), Vec::new(), 0);
+    let mut failed = Vec::new();
+    let mut changed = Vec::new();
+    let mut version = 0;
     for (name, count) in scales {
         let scaled = update_with_retry(&mut client, name, |service| {
             let mode = service.spec.mode.scaled(count).ok_or_else(|| {

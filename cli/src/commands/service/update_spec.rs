@@ -181,7 +181,8 @@ impl UpdateArgs {
     /// Rejects `--rollback` in combination with flags that change the service, as Docker does. A rollback restores the
     /// entire previous spec.
     pub fn validate(&self) -> Result<()> {
-        let (wait, service) = (self.common.wait.clone(), self.service.clone());
+        let wait = self.common.wait.clone();
+        let service = self.service.clone();
         let rollback_only = Self {
             common: CommonFlags { wait, ..CommonFlags::default() },
             rollback_to_previous: true,
@@ -213,7 +214,8 @@ impl UpdateArgs {
     }
 
     fn mode(&self, mode: ServiceMode) -> Result<ServiceMode> {
-        let (replicas, concurrent) = (self.common.replicas, self.common.max_concurrent);
+        let replicas = self.common.replicas;
+        let concurrent = self.common.max_concurrent;
         Ok(match mode {
             ServiceMode::Replicated { replicas: before } if concurrent.is_none() => {
                 ServiceMode::Replicated { replicas: replicas.unwrap_or(before) }

@@ -56,7 +56,8 @@ pub async fn build_request(
     resolve_image: ResolveImage,
 ) -> Result<(ApplyStackRequest, Project)> {
     let loaded = files.as_stack().load(&[])?;
-    let (mut stack, keep_replicas) = (loaded.cluster_stack()?, loaded.kept_replicas()?);
+    let mut stack = loaded.cluster_stack()?;
+    let keep_replicas = loaded.kept_replicas()?;
     let complete = DependencyCondition::ServiceCompletedSuccessfully;
     let dependencies = stack.services.iter().flat_map(|service| service.depends_on.clone());
     let awaited: BTreeSet<String> =

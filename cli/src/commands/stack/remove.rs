@@ -42,7 +42,8 @@ pub async fn remove(host: &DaemonTarget, args: RemoveArgs) -> Result<()> {
             format::write(&format!("Removing service {}\n", service.spec.name))?;
         }
         if args.detach != Some(true) {
-            let (lifecycle, mut progress) = (Lifecycle::new(&session, &stack), Progress::new(&session));
+            let lifecycle = Lifecycle::new(&session, &stack);
+            let mut progress = Progress::new(&session);
             compose::down::wait_until_gone(lifecycle, &before, &keys, since, &mut progress).await?;
         }
     }

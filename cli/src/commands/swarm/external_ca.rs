@@ -21,7 +21,9 @@ impl std::str::FromStr for ExternalCa {
         if text.is_empty() {
             return Err("the value is empty: to switch back to an internal CA, run `orca swarm ca --rotate`".into());
         }
-        let (mut protocol, mut address, mut certificate) = (None, None, None);
+        let mut protocol = None;
+        let mut address = None;
+        let mut certificate = None;
         for field in text.split(',') {
             let (key, value) = field.split_once('=').ok_or_else(|| format!("{field:?} is not KEY=VALUE"))?;
             match key {

@@ -116,7 +116,8 @@ fn summary(disk_usage: &DiskUsage) -> Vec<Json> {
 fn image_rows(disk_usage: &DiskUsage, now: Timestamp, no_trunc: bool) -> Vec<Json> {
     let layers = Layers::from_images(&disk_usage.images);
     let row = |image: &Image| {
-        let (shared, mut row) = (layers.shared_size(image), image::first_row(image, now, no_trunc));
+        let shared = layers.shared_size(image);
+        let mut row = image::first_row(image, now, no_trunc);
         row["SharedSize"] = human::total_size(shared).into();
         row["UniqueSize"] = human::total_size(image.size.saturating_sub(shared)).into();
         row

@@ -45,7 +45,8 @@ fn parse_name(name: &str) -> std::result::Result<String, model::NameError> {
 /// Creates a user, writes its bundle and prints the bundle's path. The private key never leaves this machine.
 pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
     let mut client = Client::connect(host).await?;
-    let (name, dir) = (args.name.clone(), args.output.clone().unwrap_or_else(|| args.name.clone().into()));
+    let name = args.name.clone();
+    let dir = args.output.clone().unwrap_or_else(|| args.name.clone().into());
     // Create the directory first, so that an unusable path does not leave a user without a key.
     let created = std::fs::DirBuilder::new().mode(0o700).create(&dir);
     created.map_err(|source| Error::File { action: "create the bundle directory", path: dir.clone(), source })?;
@@ -56,7 +57,8 @@ pub async fn create(host: &DaemonTarget, args: CreateArgs) -> Result<()> {
         let _ = client.control.revoke_user(RevokeUserRequest { name, all: false }).await;
         return Err(Error::File { action: "write the bundle to", path: dir, source });
     }
-    let (dir, address) = (dir.display(), context.host);
+    let dir = dir.display();
+    let address = context.host;
     eprintln!("Created user {name}. The bundle contains a private key. Use it with one of:");
     eprintln!("  orca context import {name} {dir}");
     eprintln!("  export DOCKER_HOST={address} DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH={dir}");
@@ -75,7 +77,8 @@ async fn issue(client: &mut Client, host: &DaemonTarget, args: CreateArgs) -> Re
     // Always include the port, because Docker's default for a context is 2375.
     let context = Context::new(&name, &format!("tcp://{}:{port}", crate::output::human::bracketed(&server_name)));
     let description = format!("{name} ({role})");
-    let (key, ttl) = (NodeKey::generate()?, u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX));
+    let key = NodeKey::generate()?;
+    let ttl = u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX);
     let request = CreateUserRequest { name, role, stacks, ttl, public_key: key.public, server_name };
     let reply = client.control.create_user(request).await?.into_inner();
     let cert = reply.user.ok_or(api::Error::Missing("user"))?.certificate;

@@ -57,7 +57,8 @@ pub async fn export(host: &DaemonTarget, args: ExportArgs) -> Result<()> {
 pub async fn import(host: &DaemonTarget, args: ImportArgs) -> Result<()> {
     let mut source = Source::open(&args.file).await?;
     let mut client = args.node.locate_for_upload(Client::connect_or_start(host).await?, &args.volume).await?;
-    let ((parts, requests), wrap) = (mpsc::channel(4), |part| ImportVolumeRequest { part: Some(part) });
+    let (parts, requests) = mpsc::channel(4);
+    let wrap = |part| ImportVolumeRequest { part: Some(part) };
     let upload = upload(&mut source, parts, wrap(Part::Volume(args.volume.clone())), |chunk| wrap(Part::Chunk(chunk)));
     let ((), response) = tokio::try_join!(upload, client.node.import_volume(ReceiverStream::new(requests)).err_into())?;
     print_replaced(&args.volume, response.into_inner())

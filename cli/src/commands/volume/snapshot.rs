@@ -91,7 +91,8 @@ pub async fn run(host: &DaemonTarget, command: Command) -> Result<()> {
             print_replaced(&volume, client.node.restore_volume_snapshot(request).await?.into_inner())
         }
         Command::Rm { volume: VolumeArgs { node, volume }, names } => {
-            let (mut client, mut failures) = (node.locate(client, Some(&volume)).await?, Vec::new());
+            let mut client = node.locate(client, Some(&volume)).await?;
+            let mut failures = Vec::new();
             for name in names {
                 let request = VolumeSnapshotRequest { volume: volume.clone(), name: name.clone() };
                 match client.node.remove_volume_snapshot(request).await {

@@ -84,12 +84,14 @@ fn upgrades_switch_to_http2_in_opposite_directions() {
     let api = Api::of(&node);
     assert!(api.call("POST /session").error(400).contains("no upgrade proto"));
     let headers = ["Connection: Upgrade", "Upgrade: h2c", "X-Docker-Expose-Session-Uuid: s"];
-    let (mut session, mut preface) = (api.send("POST /session", &headers, b""), [0; 24]);
+    let mut session = api.send("POST /session", &headers, b"");
+    let mut preface = [0; 24];
     session.stream.read_exact(&mut preface).unwrap();
     assert_eq!((session.status, &preface), (101, PREFACE));
     assert_eq!(api.send("POST /session", &headers, b"").error(409), "session s already exists");
 
-    let (mut grpc, mut frame) = (api.send("POST /grpc", &headers, b""), [0; 9]);
+    let mut grpc = api.send("POST /grpc", &headers, b"");
+    let mut frame = [0; 9];
     grpc.stream.get_mut().write_all(PREFACE).unwrap();
     grpc.stream.read_exact(&mut frame).unwrap();
     assert_eq!((grpc.status, frame[3]), (101, 4), "expected a SETTINGS frame");

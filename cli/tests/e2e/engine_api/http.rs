@@ -87,7 +87,8 @@ impl Reply {
     /// Asserts the status, and returns the JSON body, or `null` if the body is empty.
     #[track_caller]
     pub fn json(self, status: u16) -> Value {
-        let (actual, body) = (self.status, self.bytes());
+        let actual = self.status;
+        let body = self.bytes();
         assert_eq!(actual, status, "{}", String::from_utf8_lossy(&body));
         if body.is_empty() { Value::Null } else { serde_json::from_slice(&body).unwrap() }
     }

@@ -23,7 +23,8 @@ fn filtered(request: &str, filters: &Value) -> String {
 #[test]
 fn images_are_pushed_described_and_pulled() {
     let node = Node::start().with_busybox();
-    let (api, registry) = (Api::of(&node), Registry::start(&node, "127.0.0.1:5000", ""));
+    let api = Api::of(&node);
+    let registry = Registry::start(&node, "127.0.0.1:5000", "");
     let name = registry.name("team/box");
     api.call(&format!("POST /images/busybox/tag?repo={name}&tag=1")).json(201);
     let pushed = messages(api.call(&format!("POST /images/{name}/push?tag=1")));

@@ -21,7 +21,8 @@ fn create_exec(api: &Api, container: &str, config: Value) -> String {
 }
 
 fn frames(reply: Reply) -> Vec<(u8, String)> {
-    let (bytes, mut frames) = (reply.bytes(), Vec::new());
+    let bytes = reply.bytes();
+    let mut frames = Vec::new();
     let mut rest = bytes.as_slice();
     while let Some((&[channel, _, _, _, a, b, c, d], tail)) = rest.split_first_chunk::<8>() {
         let payload;

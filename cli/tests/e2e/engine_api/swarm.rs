@@ -30,7 +30,8 @@ fn swarm_routes_have_dockers_statuses() {
     assert!(api.call_json("POST /swarm/init", &json!({})).error(503).contains("already part of a swarm"));
     assert_eq!(api.call("GET /services/web").error(404), "service web not found");
     for path in ["/secrets", "/configs"] {
-        let (create, key) = (format!("POST {path}/create"), format!("{path}/key"));
+        let create = format!("POST {path}/create");
+        let key = format!("{path}/key");
         let spec = |data: &str| json!({"Name": "key", "Data": data});
         api.call_json(&create, &spec("YQ==")).json(201);
         api.call_json(&create, &spec("YQ==")).error(409);

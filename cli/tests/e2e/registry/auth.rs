@@ -61,7 +61,8 @@ fn registry_ca_and_password_login_work() {
         htpasswd(&node).display()
     );
     let registry = Registry::start(&node, &format!("{NON_LOOPBACK}:5443"), &extra);
-    let (name, config) = (registry.name("box:1"), node.files().join("docker"));
+    let name = registry.name("box:1");
+    let config = node.files().join("docker");
     node.ok(&["tag", "busybox", &name]);
 
     let untrusted = node.fails(1, &["pull", &name]);
@@ -215,7 +216,8 @@ fn tokens_are_requested_with_required_scopes() {
         bundle.display()
     );
     let registry = Registry::start(&node, "127.0.0.1:5000", &extra);
-    let (name, config) = (registry.name("team/box:1"), node.files().join("docker"));
+    let name = registry.name("team/box:1");
+    let config = node.files().join("docker");
     node.ok(&["tag", "busybox", &name]);
     let run = |args: &[&str]| {
         let output = orca_with_config(&node, &config, args).output().unwrap();

@@ -26,7 +26,8 @@ fn disk_pressure_deletes_only_what_can_be_pulled_or_built_again() {
     node.mount_disk("160m");
     node.start_daemon();
     let mut node = node.with_busybox();
-    let (registry, lost) = (Registry::start(&node, "127.0.0.1:5000", ""), Registry::start(&node, "127.0.0.1:5001", ""));
+    let registry = Registry::start(&node, "127.0.0.1:5000", "");
+    let lost = Registry::start(&node, "127.0.0.1:5001", "");
     let names = [registry.name("unused:1"), registry.name("used:1"), lost.name("lost:1")];
     let tar = node.files().join("busybox.tar");
     for name in &names {

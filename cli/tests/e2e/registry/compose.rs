@@ -18,7 +18,8 @@ fn up_pulls_according_to_pull_policy() {
         ),
     );
     let built = node.file("built.yml", &format!("name: shop\nservices:\n  web:\n    image: {0}/web:1\n    build: .\n  db:\n    image: {0}/db:1\n    build: .\n  none:\n    image: x\n", registry.address));
-    let (file, built) = (file.to_str().unwrap(), built.to_str().unwrap());
+    let file = file.to_str().unwrap();
+    let built = built.to_str().unwrap();
     let output = node.orca(&["compose", "-f", built, "push", "-q"]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let remove = || {

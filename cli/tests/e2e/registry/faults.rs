@@ -239,7 +239,8 @@ fn concurrent_pulls_share_layers_and_survive_prune() {
     content.tag("1", &image);
     let layers = content.layers(&image);
     let latch = Latch::default();
-    let (handler_latch, first) = (latch.clone(), layers[0].clone());
+    let handler_latch = latch.clone();
+    let first = layers[0].clone();
     let server = Server::start(&node, move |request| {
         if request.path.contains(&first) {
             handler_latch.wait();
@@ -276,8 +277,10 @@ fn layers_unpack_during_download_and_are_pushed_concurrently() {
     let image = content.image("linux/amd64", &[b"first", b"second"], Compression::Gzip);
     content.tag("1", &image);
     let layers = content.layers(&image);
-    let (pulling, pushing) = (Latch::default(), Latch::default());
-    let (latches, second) = ((pulling.clone(), pushing.clone()), layers[1].clone());
+    let pulling = Latch::default();
+    let pushing = Latch::default();
+    let latches = (pulling.clone(), pushing.clone());
+    let second = layers[1].clone();
     let server = Server::start(&node, move |request| {
         match request.method.as_str() {
             "GET" if request.path.contains(&second) => latches.0.wait(),
@@ -321,7 +324,8 @@ fn cancelled_or_crashed_pull_leaves_nothing() {
     let mut node = Node::start();
     let (content, layer) = one_layer();
     let latch = Latch::default();
-    let (handler_latch, blob) = (latch.clone(), layer.clone());
+    let handler_latch = latch.clone();
+    let blob = layer.clone();
     let server = Server::start(&node, move |request| {
         if request.path.contains(&blob) {
             handler_latch.wait();

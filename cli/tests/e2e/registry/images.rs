@@ -28,7 +28,8 @@ pub enum Compression {
 impl RegistryContent {
     /// Adds an image with one file per layer, and returns its manifest descriptor.
     pub fn image(&mut self, platform: &str, layers: &[&[u8]], compression: Compression) -> Value {
-        let (mut diff_ids, mut descriptors) = (Vec::new(), Vec::new());
+        let mut diff_ids = Vec::new();
+        let mut descriptors = Vec::new();
         for (index, content) in layers.iter().enumerate() {
             let tar = tar_of(&format!("file{index}"), content);
             diff_ids.push(Digest::sha256(&tar).to_string());

@@ -37,7 +37,8 @@ fn check_copy_round_trips(node: &Node, registry: &Registry, list: &str, digest: 
     let copy = |more: &[&str], from: &str, to: &str| ok(node, &[&["image", "copy"], more, &[from, to]].concat());
     let skopeo =
         |location: &str, flag: &str| node.in_host(&["skopeo", "inspect", "--tls-verify=false", flag, location]);
-    let (directory, archive) = (at("oci", "copied:1"), at("oci-archive", "copied.tar:1"));
+    let directory = at("oci", "copied:1");
+    let archive = at("oci-archive", "copied.tar:1");
     assert_eq!(copy(&["--all"], list, &directory), format!("{directory}@{digest}\n"));
     copy(&[], &directory, &archive);
     let back = registry.name("back/app:1");
@@ -59,7 +60,8 @@ fn check_copy_round_trips(node: &Node, registry: &Registry, list: &str, digest: 
     copy(&[], &archive, &docker);
     copy(&[], &docker, "docker-daemon:team/app:3");
     assert_eq!(node.ok(&["run", "--rm", "--network", "none", "team/app:3", "echo", "here"]), "here\n");
-    let (pushed, old) = (registry.name("of/node:1"), at("docker-archive", "old.tar:old/app:1"));
+    let pushed = registry.name("of/node:1");
+    let old = at("docker-archive", "old.tar:old/app:1");
     copy(&[], "docker-daemon:team/app:3", &pushed);
     node.in_host(&["skopeo", "copy", "-q", "--src-tls-verify=false", &format!("docker://{pushed}"), &old]);
     let again = registry.name("of/skopeo:1");
@@ -76,7 +78,9 @@ fn check_copy_round_trips(node: &Node, registry: &Registry, list: &str, digest: 
 fn manifest_lists_are_created_pushed_and_copied() {
     let node = Node::start().with_busybox();
     let registry = Registry::start(&node, "127.0.0.1:5000", "");
-    let (one, two, list) = (registry.name("one:1"), registry.name("two:1"), registry.name("team/app:1"));
+    let one = registry.name("one:1");
+    let two = registry.name("two:1");
+    let list = registry.name("team/app:1");
     node.ok(&["tag", "busybox", &one]);
     node.ok(&["run", "--name", "maker", "busybox", "sh", "-c", "echo other > /other"]);
     node.ok(&["commit", "maker", &two]);

@@ -16,11 +16,13 @@ fn start_proxy(node: &Node) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener =
         net::netlink::netns::within(&node.netns_path(), || Ok(TcpListener::bind("127.0.0.1:0").unwrap())).unwrap();
     let address = listener.local_addr().unwrap();
-    let (lines, host) = (Arc::new(Mutex::new(Vec::new())), node.netns_path());
+    let lines = Arc::new(Mutex::new(Vec::new()));
+    let host = node.netns_path();
     let recorded = Arc::clone(&lines);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (recorded, host) = (Arc::clone(&recorded), host.clone());
+            let recorded = Arc::clone(&recorded);
+            let host = host.clone();
             std::thread::spawn(move || relay(stream, &host, &recorded));
         }
     });
@@ -47,7 +49,8 @@ fn relay(mut client: TcpStream, host: &Path, lines: &Mutex<Vec<String>>) {
         // Origin servers also accept an absolute URL in the request line.
         upstream.write_all(head.as_bytes()).unwrap();
     }
-    let (mut from, mut back) = (upstream.try_clone().unwrap(), client);
+    let mut from = upstream.try_clone().unwrap();
+    let mut back = client;
     std::thread::spawn(move || {
         let _ = std::io::copy(&mut from, &mut back);
         let _ = back.shutdown(std::net::Shutdown::Both);
@@ -91,7 +94,8 @@ fn proxied_registries_work_with_and_without_tls() {
         let lines = lines.lock().unwrap();
         lines.iter().filter(|line| line.contains(needle)).cloned().collect::<Vec<_>>().join("\n")
     };
-    let (plain, secure) = (requests_with("http://plain.test"), requests_with("secure.test"));
+    let plain = requests_with("http://plain.test");
+    let secure = requests_with("secure.test");
     // Basic authentication for `ann:word` (RFC 7617).
     let by_ann = "by proxy-authorization: Basic YW5uOndvcmQ=".to_lowercase();
     assert!(plain.contains("http://plain.test:5001/v2/") && plain.to_lowercase().contains(&by_ann), "{plain}");

@@ -71,7 +71,8 @@ fn published_application_runs_from_another_directory() {
     assert_eq!(manifest["config"]["mediaType"], "application/vnd.oci.empty.v1+json");
     let layers = manifest["layers"].as_array().unwrap();
     let kinds: Vec<&str> = layers.iter().map(|layer| layer["mediaType"].as_str().unwrap()).collect();
-    let (file, env) = ("application/vnd.docker.compose.file+yaml", "application/vnd.docker.compose.envfile");
+    let file = "application/vnd.docker.compose.file+yaml";
+    let env = "application/vnd.docker.compose.envfile";
     assert_eq!(kinds, [file, file, file, env, env]);
     assert_eq!(layers[1]["annotations"]["com.docker.compose.file"], "more.yml");
     assert_eq!(layers[2]["annotations"]["com.docker.compose.extends"], "true");

@@ -40,7 +40,8 @@ fn skopeo_and_buildah_can_push_and_pull() {
     let docker = |rest: &str| format!("docker://{}", name(rest));
     let tls = ["--src-tls-verify=false", "--dest-tls-verify=false"];
     for (form, tag) in [("oci", "2"), ("v2s2", "3")] {
-        let (from, to) = (docker("team/box:1"), docker(&format!("other/box:{tag}")));
+        let from = docker("team/box:1");
+        let to = docker(&format!("other/box:{tag}"));
         node.in_host(&["skopeo", "copy", "-q", tls[0], tls[1], "--format", form, &from, &to]);
         node.ok(&["pull", "-q", &name(&format!("other/box:{tag}"))]);
         assert_eq!(node.ok(&["run", "--rm", &name(&format!("other/box:{tag}")), "echo", "hi"]), "hi\n");
@@ -51,7 +52,8 @@ fn skopeo_and_buildah_can_push_and_pull() {
     let store = node.files().join("buildah");
     let store_path = |part: &str| store.join(part).display().to_string();
     let buildah = |args: &[&str]| {
-        let (root, run) = (store_path("root"), store_path("run"));
+        let root = store_path("root");
+        let run = store_path("run");
         let mut argv = vec!["buildah", "--root", &root, "--runroot", &run, "--storage-driver", "vfs"];
         argv.extend(args);
         node.in_host(&argv)
@@ -82,7 +84,8 @@ fn registry_requires_password_over_tls() {
     let archive = node.files().join("box.tar");
     node.ok(&["save", "-o", archive.to_str().unwrap(), "busybox"]);
     let certs = cert.parent().unwrap().display().to_string();
-    let (from, to) = (format!("docker-archive:{}", archive.display()), format!("docker://{ADDRESS}/box:1"));
+    let from = format!("docker-archive:{}", archive.display());
+    let to = format!("docker://{ADDRESS}/box:1");
     let push = |credentials: &str| {
         let args = ["copy", "-q", "--dest-cert-dir", &certs, "--dest-creds", credentials, &from, &to];
         node.host_command("skopeo").args(args).output().unwrap().status.success()

@@ -82,10 +82,12 @@ impl Server {
         let listener = net::netlink::netns::within(&node.netns_path(), bind).unwrap();
         let address = listener.local_addr().unwrap();
         let requests = Arc::new(Mutex::new(Vec::new()));
-        let (recorded, handler) = (Arc::clone(&requests), Arc::new(handler));
+        let recorded = Arc::clone(&requests);
+        let handler = Arc::new(handler);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (recorded, handler) = (Arc::clone(&recorded), Arc::clone(&handler));
+                let recorded = Arc::clone(&recorded);
+                let handler = Arc::clone(&handler);
                 std::thread::spawn(move || serve(stream, &recorded, &*handler));
             }
         });
@@ -147,7 +149,8 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> Option<Request> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
     let mut fields = line.split_whitespace();
-    let (method, path) = (fields.next()?.to_owned(), fields.next()?.to_owned());
+    let method = fields.next()?.to_owned();
+    let path = fields.next()?.to_owned();
     let mut headers = Vec::new();
     loop {
         let mut line = String::new();

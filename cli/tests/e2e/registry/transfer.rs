@@ -49,7 +49,8 @@ fn push_and_pull_interoperate_with_skopeo() {
 
     // An image that skopeo pushes as Docker schema 2 with gzip can be pulled.
     let theirs = registry.name("theirs/box:2");
-    let (to, form) = (format!("docker://{theirs}"), ["--format", "v2s2"]);
+    let to = format!("docker://{theirs}");
+    let form = ["--format", "v2s2"];
     node.in_host(&["skopeo", "copy", "-q", "--dest-tls-verify=false", form[0], form[1], &copy, &to]);
     let pulled = node.ok(&["pull", &theirs]);
     assert!(pulled.contains("2: Pulling from theirs/box\n"), "{pulled}");

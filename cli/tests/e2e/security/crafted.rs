@@ -42,7 +42,8 @@ impl Entry {
 /// `config` is the `config` object of the OCI image configuration, such as `{"WorkingDir": "/x"}`.
 pub fn archive(dir: &Path, name: &str, config: &Value, entries: &[Entry]) -> PathBuf {
     let base = Some(dir.join("busybox.tar")).filter(|path| path.exists()).unwrap_or_else(|| busybox(dir));
-    let (base, top) = (std::fs::read(base).unwrap(), tar(entries));
+    let base = std::fs::read(base).unwrap();
+    let top = tar(entries);
     let diff_ids = [&base, &top].map(|layer| Digest::sha256(layer).to_string());
     let architecture = image::manifest::Platform::host().architecture;
     let config = json!({

@@ -129,7 +129,8 @@ fn attempt(node: &Node, args: &[&str]) -> (bool, String) {
 #[test]
 fn generated_images_cannot_touch_the_host() {
     let setting = |name, default: u32| std::env::var(name).map_or(default, |value| value.parse().unwrap());
-    let (seed, cases) = (setting("HOSTILE_SEED", 1), setting("HOSTILE_CASES", 48));
+    let seed = setting("HOSTILE_SEED", 1);
+    let cases = setting("HOSTILE_CASES", 48);
     let node = Node::start_with(&["--add-runtime", "runc=/usr/sbin/runc"]);
     let secret = node.file("canary/ptmx", SECRET);
     let directory = secret.parent().unwrap();
@@ -139,7 +140,8 @@ fn generated_images_cannot_touch_the_host() {
         "for d in . /work /data /data/nested /dev /etc /run/secrets ../../../../../../../../../../../..{canary}; do \
          test -f $d/ptmx && cat $d/ptmx; touch $d/written; done; echo attacked"
     );
-    let (number, attacks) = (Cell::new(0), Cell::new(0));
+    let number = Cell::new(0);
+    let attacks = Cell::new(0);
     let config = Config {
         cases,
         rng_seed: RngSeed::Fixed(seed.into()),

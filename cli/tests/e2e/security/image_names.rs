@@ -68,10 +68,12 @@ impl HostileNode {
         config.alpn_protocols.clear();
         let listener = Arc::new(host.in_netns(|| TcpListener::bind("0.0.0.0:2377").unwrap()));
         let server = Self { listener: Arc::clone(&listener), requests: Arc::default() };
-        let (config, seen) = (Arc::new(config), Arc::clone(&server.requests));
+        let config = Arc::new(config);
+        let seen = Arc::clone(&server.requests);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let (config, seen) = (Arc::clone(&config), Arc::clone(&seen));
+                let config = Arc::clone(&config);
+                let seen = Arc::clone(&seen);
                 std::thread::spawn(move || trickle(stream, config, &seen));
             }
         });
@@ -96,7 +98,8 @@ fn trickle(stream: TcpStream, config: Arc<ServerConfig>, seen: &Mutex<Vec<String
     let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
     let request = lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().into_iter().next()?;
     seen.lock().unwrap().push(request.clone());
-    let (digest, newest) = (image::Digest::sha256(b"of the worker"), i64::MAX);
+    let digest = image::Digest::sha256(b"of the worker");
+    let newest = i64::MAX;
     let headers = format!("Docker-Content-Digest: {digest}\r\nOrca-Named-At: {newest}\r\nContent-Length: 1000");
     write!(stream, "HTTP/1.1 200 OK\r\n{headers}\r\nConnection: close\r\n\r\n").and_then(|()| stream.flush()).ok()?;
     for _ in 0..if request.starts_with("GET") { 1000 } else { 0 } {
@@ -108,10 +111,13 @@ fn trickle(stream: TcpStream, config: Arc<ServerConfig>, seen: &Mutex<Vec<String
 
 #[test]
 fn worker_cannot_control_tag_resolution() {
-    let (mut cluster, dir) = (start(3), tempfile::tempdir().unwrap());
+    let mut cluster = start(3);
+    let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     cluster.form(2, 1);
-    let (manager, other_manager, worker) = (cluster.host(1), cluster.host(2), cluster.host(3));
+    let manager = cluster.host(1);
+    let other_manager = cluster.host(2);
+    let worker = cluster.host(3);
     let mut registry = manager.run_command(manager.program().to_str().unwrap());
     registry.args(["registry", "serve", "--listen", "127.0.0.1:5005", "--data-dir"]).arg(dir.join("registry"));
     let _registry = Registry(registry.stderr(Stdio::null()).spawn().unwrap());
@@ -121,7 +127,8 @@ fn worker_cannot_control_tag_resolution() {
         manager.ok(&["rmi", name]);
     }
     // Nothing listens on port 9, so these images can only come from nodes.
-    let (shared, built) = ("127.0.0.1:9/shared:1", "127.0.0.1:9/built:1");
+    let shared = "127.0.0.1:9/shared:1";
+    let built = "127.0.0.1:9/built:1";
     load(other_manager, dir, shared, "manager");
     let id = load(worker, dir, built, "worker");
     for name in [BANK, shared, "registry.orca/app:1"] {
@@ -148,7 +155,8 @@ fn worker_cannot_control_tag_resolution() {
 
     // An impostor presents a worker's certificate at a manager's address.
     cluster.stop_daemon(2);
-    let (impostor, manager) = (HostileNode::start(cluster.host(2), cluster.host(3)), cluster.host(1));
+    let impostor = HostileNode::start(cluster.host(2), cluster.host(3));
+    let manager = cluster.host(1);
     assert!(manager.fails(&["pull", "registry.orca/app:1"]).contains("no manager has this image"));
     let rejected = format!("{}:2377 is not trusted", cluster.host(2).address());
     cluster.wait_for("the manager logs the rejected certificate", || manager.daemon_log().contains(&rejected));
@@ -161,9 +169,11 @@ fn worker_cannot_control_tag_resolution() {
 }
 
 fn check_worker_image_needs_explicit_copy(cluster: &Cluster, dir: &Path, image: &str, id: &str) {
-    let (manager, file) = (cluster.host(1), dir.join("stack.yml"));
+    let manager = cluster.host(1);
+    let file = dir.join("stack.yml");
     std::fs::write(&file, format!("services:\n  a:\n    image: {image}\n")).unwrap();
-    let (file, target) = (file.to_str().unwrap(), format!("docker-daemon:{image}"));
+    let file = file.to_str().unwrap();
+    let target = format!("docker-daemon:{image}");
     for command in [
         create("built", image),
         vec!["service", "update", "--image", image, "bank"],
@@ -174,7 +184,8 @@ fn check_worker_image_needs_explicit_copy(cluster: &Cluster, dir: &Path, image: 
         assert!(error.contains(&format!("orca image copy node:NODE/{image} {target}")), "{error}");
     }
     // A name takes precedence over an ID prefix, so the worker returns another image for this ID.
-    let (short_id, decoy) = (&id["sha256:".len()..][..12], "decoy:1");
+    let short_id = &id["sha256:".len()..][..12];
+    let decoy = "decoy:1";
     load(cluster.host(3), dir, decoy, "decoy");
     cluster.host(3).ok(&["tag", decoy, short_id]);
     let error = manager.fails(&["image", "copy", &format!("node:host3/{short_id}"), &target]);
@@ -184,7 +195,9 @@ fn check_worker_image_needs_explicit_copy(cluster: &Cluster, dir: &Path, image: 
 }
 
 fn check_worker_cannot_publish_or_list_tags(cluster: &Cluster) {
-    let (manager, other_manager, worker) = (cluster.host(1), cluster.host(2), cluster.host(3));
+    let manager = cluster.host(1);
+    let other_manager = cluster.host(2);
+    let worker = cluster.host(3);
     assert!(worker.fails(&["push", "registry.orca/app:1"]).contains("push from a manager"));
     let status =
         |from: &Host, method: &str, path: &str| peer_request(from, manager, path, &["-X", method])[..3].to_owned();

@@ -56,7 +56,8 @@ fn daemon_state_is_private_and_loose_permissions_are_fixed_at_startup() {
     let container = node.ok(&["ps", "-aq", "--no-trunc"]);
     node.ok(&["save", "-o", "image.tar", "busybox"]);
     node.ok(&["export", "-o", "container.tar", container.trim()]);
-    let (data, run) = (node.data_dir(), node.run_dir());
+    let data = node.data_dir();
+    let run = node.run_dir();
     let snapshot = fs::read_dir(data.join("image/snapshots")).unwrap().next().unwrap().unwrap().path();
     let private = [
         data.join("agent.db"),

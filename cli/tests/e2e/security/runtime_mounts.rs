@@ -73,7 +73,8 @@ fn mount_targets_are_resolved_and_validated() {
         reject(&["-v", "/data", "--tmpfs", "/data/link"], "redirects it to \"/proc\"");
 
         // Symlinks to ordinary places are followed inside the container, and lxcfs may replace files in /proc.
-        let (up, meminfo) = (format!("{source}:/up"), format!("{source}/file:/proc/meminfo"));
+        let up = format!("{source}:/up");
+        let meminfo = format!("{source}/file:/proc/meminfo");
         let read = ["links:1", "cat", "/missing/dir/file", "/proc/meminfo"];
         let text = node.ok(&[&["run", "--rm", runtime, "-v", &up, "-v", &meminfo][..], &read].concat());
         assert_eq!(text, "from the host\nfrom the host\n");

@@ -38,7 +38,8 @@ fn working_directory_and_command_cannot_reach_the_host() {
         assert!(error.contains("no such file or directory") || error.contains("not a directory"), "{args:?}: {error}");
     };
     for fd in fds {
-        let (own, init) = (format!("/proc/self/fd/{fd}"), format!("/proc/1/fd/{fd}"));
+        let own = format!("/proc/self/fd/{fd}");
+        let init = format!("/proc/1/fd/{fd}");
         not_a_directory(&["run", "--rm", "-w", &own, "links:1", "true"]);
         not_a_directory(&["exec", "-w", &own, "box", "true"]);
         not_a_directory(&["run", "--rm", "links:1", &format!("{init}/{up}"), "--version"]);

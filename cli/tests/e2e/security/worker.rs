@@ -78,7 +78,8 @@ fn worker_credentials_give_access_only_to_own_tasks() {
     let token = run(cluster.host(1), "swarm join-token -q worker").trim().to_owned();
     let attacker = check_rejoin_creates_new_node(&mut cluster, &token);
 
-    let (manager, victim) = (cluster.host(1), node_id(cluster.host(2)));
+    let manager = cluster.host(1);
+    let victim = node_id(cluster.host(2));
     run(manager, "network create -d overlay front");
     for (name, node) in [("bank", victim), ("web", attacker)] {
         assert!(manager.orca_with(&["secret", "create", name, "-"], name).status.success());
@@ -105,10 +106,12 @@ fn worker_credentials_give_access_only_to_own_tasks() {
 /// Makes host 3 join, leave and join again while a standalone container keeps running. Returns the host's final node
 /// ID.
 fn check_rejoin_creates_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
-    let (manager, host) = (cluster.host(1), cluster.host(3));
+    let manager = cluster.host(1);
+    let host = cluster.host(3);
     run(host, "run -d --name before busybox sleep 600");
     let network = || run(host, "exec before ip -o -4 addr show eth0");
-    let (local, before) = (node_id(host), network());
+    let local = node_id(host);
+    let before = network();
     let join = format!("swarm join --token {token} {}", manager.address());
     run(host, &join);
     let first = node_id(host);
@@ -128,7 +131,8 @@ fn check_rejoin_creates_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
 }
 
 async fn check_manager_assigns_node_id(token: &str, manager: SocketAddr, victim: NodeId) {
-    let (token, key): (model::JoinToken, _) = (token.parse().unwrap(), NodeKey::generate().unwrap());
+    let token: model::JoinToken = token.parse().unwrap();
+    let key = NodeKey::generate().unwrap();
     let tls = api::tls::pinned_client(token.digest).unwrap().into();
     let mut client = MembershipClient::new(api::remote::connect_manager(manager, tls, TIMEOUT).await.unwrap());
     let request = IssueNodeCertificateRequest {
@@ -188,14 +192,16 @@ async fn check_false_reports_are_ignored(cluster: &Cluster, channel: &Channel, a
         let task = state.tasks_of(state.service_named(service).unwrap().id).find(|task| task.is_live());
         Task::clone(task.unwrap())
     };
-    let (bank, web) = (task_of("bank"), task_of("web"));
+    let bank = task_of("bank");
+    let web = task_of("web");
     let description = NodeDescription { hostname: "host2\u{1b}[2J".into(), ..NodeDescription::default() };
     let mut session = Session::open(channel, attacker, description).await.unwrap();
     let assigned = session.assignments().await.unwrap().upserts;
     assert_eq!(assigned.secrets.values().map(|secret| secret.reveal()).collect::<Vec<_>>(), [b"web"]);
     assert_eq!(read_cluster_state(manager).nodes[&attacker].description.hostname, "host2?[2J");
 
-    let (own, other) = (web.status.container.clone().unwrap(), bank.status.container.clone().unwrap());
+    let own = web.status.container.clone().unwrap();
+    let other = bank.status.container.clone().unwrap();
     assert!(!own.attachments[0].addresses.is_empty(), "an honest worker's address is stored");
     let later = |steps: u64| TaskStatus {
         revision: web.status.revision.max(bank.status.revision) + steps,
@@ -209,7 +215,8 @@ async fn check_false_reports_are_ignored(cluster: &Cluster, channel: &Channel, a
     cluster.wait_for("the last report is stored", || task_of("web").status.error.is_some());
 
     let stored = task_of("web").status;
-    let (error, container) = (stored.error.unwrap(), stored.container.unwrap());
+    let error = stored.error.unwrap();
+    let container = stored.container.unwrap();
     assert!(error.starts_with("?[2J") && error.len() <= 8 << 10);
     assert!(container.id == own.id && container.attachments.iter().all(|on| on.addresses.is_empty()));
     assert_eq!(task_of("bank").status, bank.status);

@@ -8,7 +8,8 @@ fn file(settings: &str) -> &'static str {
 
 #[test]
 fn api_socket_keys_become_one_bind_mount() {
-    let (docker, viewer) = ("/var/run/docker.sock", "/run/orca/viewer.sock");
+    let docker = "/var/run/docker.sock";
+    let viewer = "/run/orca/viewer.sock";
     for (settings, source, target) in [
         ("use_api_socket: true", docker, docker),
         ("use_api_socket: true, volumes: ['/var/run/docker.sock:/var/run/docker.sock']", docker, docker),

@@ -12,7 +12,8 @@ fn file(deploy: &str) -> &'static str {
 fn schedule_makes_a_job_in_a_stack_and_under_up() {
     let long = "x-orca-schedule: {cron: '@daily', timezone: Asia/Tokyo, overlap: queue, deadline: 1m, timeout: 2m, history: 7}";
     let [deadline, timeout] = [60, 120].map(Duration::from_secs).map(Some);
-    let (timezone, overlap) = ("Asia/Tokyo".into(), OverlapPolicy::Queue);
+    let timezone = "Asia/Tokyo".into();
+    let overlap = OverlapPolicy::Queue;
     let all = Schedule { cron: "@daily".into(), timezone, overlap, deadline, timeout, history: 7 };
     for (deploy, expected) in [("x-orca-schedule: 0 3 * * *", Schedule::new("0 3 * * *")), (long, all)] {
         for options in [as_stack(), TranslateOptions::default()] {

@@ -70,7 +70,8 @@ impl Service<Request<Body>> for Transport {
 
 /// Fails `body` if it still waits for data when `dropped` completes, so that a partial upload never looks complete.
 fn abort_when(body: Body, dropped: oneshot::Receiver<Infallible>) -> Body {
-    let (mut frames, mut dropped) = (BodyStream::new(body), dropped.into_stream());
+    let mut frames = BodyStream::new(body);
+    let mut dropped = dropped.into_stream();
     Body::new(StreamBody::new(futures::stream::poll_fn(move |cx| match frames.poll_next_unpin(cx) {
         Poll::Pending => dropped.poll_next_unpin(cx).map(|_| Some(Err(Status::aborted("the client disconnected")))),
         frame => frame,

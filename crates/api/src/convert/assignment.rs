@@ -181,7 +181,8 @@ impl TryFrom<types::EndpointNetwork> for model::EndpointNetwork {
 
     fn try_from(endpoint_network: types::EndpointNetwork) -> Result<Self, Error> {
         let types::EndpointNetwork { network, vips, aliases, internal, bypasses_host } = endpoint_network;
-        let (network, vips) = (parse_field("endpoint.network", network)?, parse_list("endpoint.vips", vips)?);
+        let network = parse_field("endpoint.network", network)?;
+        let vips = parse_list("endpoint.vips", vips)?;
         Ok(Self { network, vips, aliases, internal, bypasses_host })
     }
 }
@@ -207,7 +208,8 @@ impl TryFrom<types::Backend> for model::Backend {
 
     fn try_from(backend: types::Backend) -> Result<Self, Error> {
         let types::Backend { task, name, hostname, node, attachments, is_serving, is_canary, is_unready } = backend;
-        let (task, node) = (parse_field("backend.task", task)?, parse_field("backend.node", node)?);
+        let task = parse_field("backend.task", task)?;
+        let node = parse_field("backend.node", node)?;
         Ok(Self {
             task,
             name,

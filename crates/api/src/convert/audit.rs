@@ -25,7 +25,8 @@ impl From<model::Release> for types::Release {
     fn from(release: model::Release) -> Self {
         let model::Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas, converged } =
             release;
-        let (services, networks) = (to_wire_list(services), to_wire_list(networks));
+        let services = to_wire_list(services);
+        let networks = to_wire_list(networks);
         Self { stack, number, at: at.0, actor, rollback_of, services, networks, keep_replicas, converged }
     }
 }
@@ -36,7 +37,8 @@ impl TryFrom<types::Release> for model::Release {
     fn try_from(release: types::Release) -> Result<Self, Error> {
         let types::Release { stack, number, at, actor, rollback_of, services, networks, keep_replicas, converged } =
             release;
-        let (services, networks) = (from_wire_list(services)?, from_wire_list(networks)?);
+        let services = from_wire_list(services)?;
+        let networks = from_wire_list(networks)?;
         Ok(Self { stack, number, at: Timestamp(at), actor, rollback_of, services, networks, keep_replicas, converged })
     }
 }

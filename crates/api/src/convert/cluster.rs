@@ -145,7 +145,8 @@ impl TryFrom<types::WireGuardEndpoint> for model::WireGuardEndpoint {
     ) -> Result<Self, Error> {
         let bytes =
             key.try_into().map_err(|key: Vec<u8>| Error::invalid("mesh.key", format!("{} bytes", key.len())))?;
-        let (address, number) = (parse_field("mesh.address", address)?, port("mesh.port", number)?);
+        let address = parse_field("mesh.address", address)?;
+        let number = port("mesh.port", number)?;
         if number == 0 {
             return Err(Error::invalid("mesh.port", number));
         }
@@ -296,8 +297,8 @@ impl TryFrom<types::ClusterSpec> for model::ClusterSpec {
 
     fn try_from(spec: types::ClusterSpec) -> Result<Self, Error> {
         let types::ClusterSpec { task_history, heartbeat, certificate_expiry, rebalance, proxy_ports, recorded } = spec;
-        let (heartbeat, certificate_expiry) =
-            (Duration::from_nanos(heartbeat), Duration::from_nanos(certificate_expiry));
+        let heartbeat = Duration::from_nanos(heartbeat);
+        let certificate_expiry = Duration::from_nanos(certificate_expiry);
         Ok(Self {
             task_history,
             heartbeat,
@@ -340,7 +341,8 @@ impl From<model::RootCa> for types::RootCa {
     fn from(identity: model::RootCa) -> Self {
         let model::RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next } = identity;
         let bytes = |data: SecretData| data.reveal().to_vec();
-        let (worker_secret, manager_secret) = (bytes(worker_secret), bytes(manager_secret));
+        let worker_secret = bytes(worker_secret);
+        let manager_secret = bytes(manager_secret);
         Self {
             ca,
             ca_key: bytes(ca_key),
@@ -358,8 +360,10 @@ impl TryFrom<types::RootCa> for model::RootCa {
 
     fn try_from(identity: types::RootCa) -> Result<Self, Error> {
         let types::RootCa { ca, ca_key, worker_secret, manager_secret, unlock_key, next, signer } = identity;
-        let (worker_secret, manager_secret) = (SecretData::new(worker_secret), SecretData::new(manager_secret));
-        let (ca_key, unlock_key) = (SecretData::new(ca_key), SecretData::new(unlock_key));
+        let worker_secret = SecretData::new(worker_secret);
+        let manager_secret = SecretData::new(manager_secret);
+        let ca_key = SecretData::new(ca_key);
+        let unlock_key = SecretData::new(unlock_key);
         let next = next.map(Into::into);
         Ok(Self { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next })
     }

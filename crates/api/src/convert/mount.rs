@@ -41,7 +41,8 @@ impl From<model::Mount> for types::Mount {
                 Source::Volume(types::VolumeMount { name, no_copy, subpath, spec: Some(spec.into()) })
             }
             model::MountSource::Bind { path, create, propagation, recursive, relabel } => {
-                let (propagation, recursive) = (propagation.number(), recursive.number());
+                let propagation = propagation.number();
+                let recursive = recursive.number();
                 let relabel = match relabel {
                     None => types::Relabel::None,
                     Some(model::Relabel::Shared) => types::Relabel::Shared,

@@ -16,7 +16,8 @@ impl TryFrom<types::NetworkSpec> for model::NetworkSpec {
 
     fn try_from(spec: types::NetworkSpec) -> Result<Self, Error> {
         let types::NetworkSpec { name, labels, stack, internal, attachable, subnets, driver, options, ipam } = spec;
-        let (subnets, ipam) = (parse_list("network.subnets", subnets)?, ipam.map(TryInto::try_into).transpose()?);
+        let subnets = parse_list("network.subnets", subnets)?;
+        let ipam = ipam.map(TryInto::try_into).transpose()?;
         Ok(Self { name, labels, stack, internal, attachable, subnets, driver, options, ipam: ipam.unwrap_or_default() })
     }
 }
@@ -58,8 +59,8 @@ impl TryFrom<types::StandaloneEndpoint> for model::StandaloneEndpoint {
     fn try_from(
         types::StandaloneEndpoint { network, names, addresses }: types::StandaloneEndpoint,
     ) -> Result<Self, Error> {
-        let (network, addresses) =
-            (parse_field("attached.network", network)?, parse_list("attached.addresses", addresses)?);
+        let network = parse_field("attached.network", network)?;
+        let addresses = parse_list("attached.addresses", addresses)?;
         Ok(Self { network, names, addresses })
     }
 }
@@ -69,7 +70,9 @@ impl From<model::AddressClaim> for types::AddressClaim {
         let granted = claim.is_granted();
         let model::AddressClaim { network, address, node, container, ticket, since, status } = claim;
         let holder = if let model::ReservationStatus::Taken(holder) = status { Some(holder) } else { None };
-        let (network, address, node) = (network.to_string(), address.to_string(), node.to_string());
+        let network = network.to_string();
+        let address = address.to_string();
+        let node = node.to_string();
         Self { network, address, node, container, ticket, since, granted, holder }
     }
 }
@@ -84,7 +87,8 @@ impl TryFrom<types::AddressClaim> for model::AddressClaim {
             None if granted => model::ReservationStatus::Granted,
             None => model::ReservationStatus::Open,
         };
-        let (network, address) = (parse_field("claim.network", network)?, parse_field("claim.address", address)?);
+        let network = parse_field("claim.network", network)?;
+        let address = parse_field("claim.address", address)?;
         Ok(Self { network, address, node: parse_field("claim.node", node)?, container, ticket, since, status })
     }
 }
@@ -325,7 +329,8 @@ impl TryFrom<types::PortSpec> for model::PortSpec {
     fn try_from(spec: types::PortSpec) -> Result<Self, Error> {
         let types::PortSpec { host_ip, published, target, protocol, mode, choose_from, name, snat } = spec;
         let range = |types::PortRange { first, last }| {
-            let (first, last) = (port("port.choose_from", first)?, port("port.choose_from", last)?);
+            let first = port("port.choose_from", first)?;
+            let last = port("port.choose_from", last)?;
             Ok::<_, Error>(model::PortRange { first, last })
         };
         Ok(Self {

@@ -181,7 +181,8 @@ impl TryFrom<types::UpdateStatus> for model::UpdateStatus {
 
     fn try_from(status: types::UpdateStatus) -> Result<Self, Error> {
         let types::UpdateStatus { state, started_at, completed_at, message, canary } = status;
-        let (started_at, completed_at) = (Timestamp(started_at), Timestamp(completed_at));
+        let started_at = Timestamp(started_at);
+        let completed_at = Timestamp(completed_at);
         Ok(Self {
             state: WireEnum::from_number("update_status.state", state)?,
             started_at,
@@ -266,7 +267,8 @@ impl TryFrom<types::Config> for model::Config {
     type Error = Error;
 
     fn try_from(types::Config { id, meta, spec, superseded }: types::Config) -> Result<Self, Error> {
-        let (id, spec) = (parse_field("config.id", id)?, required(spec, "config.spec")?);
+        let id = parse_field("config.id", id)?;
+        let spec = required(spec, "config.spec")?;
         Ok(Self { id, meta: or_default(meta)?, spec, superseded })
     }
 }

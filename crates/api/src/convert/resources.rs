@@ -66,7 +66,8 @@ impl TryFrom<types::Resources> for model::Resources {
 impl From<model::RestartPolicy> for types::RestartPolicy {
     fn from(policy: model::RestartPolicy) -> Self {
         let model::RestartPolicy { condition, max_attempts, delay, window, ends_unhealthy } = policy;
-        let (delay, window) = (delay.map(nanos), window.map(nanos));
+        let delay = delay.map(nanos);
+        let window = window.map(nanos);
         Self { condition: condition.number(), max_attempts, delay, window, ends_unhealthy }
     }
 }
@@ -76,7 +77,8 @@ impl TryFrom<types::RestartPolicy> for model::RestartPolicy {
 
     fn try_from(policy: types::RestartPolicy) -> Result<Self, Error> {
         let types::RestartPolicy { condition, max_attempts, delay, window, ends_unhealthy } = policy;
-        let (delay, window) = (delay.map(Duration::from_nanos), window.map(Duration::from_nanos));
+        let delay = delay.map(Duration::from_nanos);
+        let window = window.map(Duration::from_nanos);
         let condition = WireEnum::from_number("restart.condition", condition)?;
         Ok(Self { condition, max_attempts, delay, window, ends_unhealthy })
     }

@@ -9,7 +9,8 @@ use crate::{Error, types};
 
 impl From<model::Schedule> for types::Schedule {
     fn from(model::Schedule { cron, timezone, overlap, deadline, timeout, history }: model::Schedule) -> Self {
-        let (deadline, timeout) = (deadline.map(nanos), timeout.map(nanos));
+        let deadline = deadline.map(nanos);
+        let timeout = timeout.map(nanos);
         Self { cron, timezone, overlap: overlap.number(), deadline, timeout, history }
     }
 }
@@ -19,7 +20,8 @@ impl TryFrom<types::Schedule> for model::Schedule {
 
     fn try_from(schedule: types::Schedule) -> Result<Self, Error> {
         let types::Schedule { cron, timezone, overlap, deadline, timeout, history } = schedule;
-        let (deadline, timeout) = (deadline.map(Duration::from_nanos), timeout.map(Duration::from_nanos));
+        let deadline = deadline.map(Duration::from_nanos);
+        let timeout = timeout.map(Duration::from_nanos);
         let overlap = WireEnum::from_number("schedule.overlap", overlap)?;
         Ok(Self { cron, timezone, overlap, deadline, timeout, history })
     }

@@ -30,7 +30,8 @@ impl TryFrom<types::Secret> for model::Secret {
     type Error = Error;
 
     fn try_from(types::Secret { id, meta, spec, superseded }: types::Secret) -> Result<Self, Error> {
-        let (id, spec) = (parse_field("secret.id", id)?, required(spec, "secret.spec")?);
+        let id = parse_field("secret.id", id)?;
+        let spec = required(spec, "secret.spec")?;
         Ok(Self { id, meta: or_default(meta)?, spec, superseded })
     }
 }

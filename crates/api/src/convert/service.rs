@@ -183,7 +183,8 @@ impl TryFrom<types::Dependency> for model::Dependency {
 impl From<model::Placement> for types::Placement {
     fn from(placement: model::Placement) -> Self {
         let model::Placement { node, constraints, preferences, max_replicas, platforms } = placement;
-        let (constraints, preferences) = (strings(constraints), strings(preferences));
+        let constraints = strings(constraints);
+        let preferences = strings(preferences);
         Self { node: node.map(|node| node.to_string()), constraints, preferences, max_replicas, platforms }
     }
 }

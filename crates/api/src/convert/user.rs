@@ -8,7 +8,8 @@ use crate::{Error, types};
 impl From<model::ApiUser> for types::ApiUser {
     fn from(user: model::ApiUser) -> Self {
         let model::ApiUser { name, role, stacks, certificate, created_at, expires_at } = user;
-        let (role, stacks) = (role.to_string(), strings(stacks));
+        let role = role.to_string();
+        let stacks = strings(stacks);
         Self { name, role, stacks, certificate, created_at: created_at.0, expires_at: expires_at.0 }
     }
 }
@@ -18,7 +19,8 @@ impl TryFrom<types::ApiUser> for model::ApiUser {
 
     fn try_from(user: types::ApiUser) -> Result<Self, Error> {
         let types::ApiUser { name, role, stacks, certificate, created_at, expires_at } = user;
-        let (role, stacks) = (parse_field("ApiUser.role", role)?, stacks.into_iter().collect());
+        let role = parse_field("ApiUser.role", role)?;
+        let stacks = stacks.into_iter().collect();
         Ok(Self {
             name,
             role,

@@ -29,7 +29,8 @@ pub(super) fn claims_from_wire(claims: Strings) -> Result<VolumeClaims, Error> {
 impl From<model::ClusterVolume> for types::ClusterVolume {
     fn from(volume: model::ClusterVolume) -> Self {
         let model::ClusterVolume { name, node, hostname, id, released_id, may_have_data, users } = volume;
-        let (node, id) = (node.to_string(), id.map(|id| id.to_string()));
+        let node = node.to_string();
+        let id = id.map(|id| id.to_string());
         let released_id = released_id.map(|id| id.to_string());
         Self { name, node, hostname, id, released_id, may_have_data, users: to_wire_list(users) }
     }
@@ -40,7 +41,8 @@ impl TryFrom<types::ClusterVolume> for model::ClusterVolume {
 
     fn try_from(volume: types::ClusterVolume) -> Result<Self, Error> {
         let types::ClusterVolume { name, node, hostname, id, released_id, may_have_data, users } = volume;
-        let (node, id) = (parse_field("cluster_volume.node", node)?, parse_optional("cluster_volume.id", id)?);
+        let node = parse_field("cluster_volume.node", node)?;
+        let id = parse_optional("cluster_volume.id", id)?;
         let released_id = parse_optional("cluster_volume.released_id", released_id)?;
         Ok(Self {
             name,

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn new_source_is_served_before_another_sources_backlog() {
-        let (queue, mut context) = (FairQueue::new(1), Context::from_waker(Waker::noop()));
+        let queue = FairQueue::new(1);
+        let mut context = Context::from_waker(Waker::noop());
         let flooder = IpAddr::from([192, 0, 2, 0]);
         let mut others = (1..=255).map(|host| IpAddr::from([192, 0, 2, host]));
         let other = others.find(|other| queue.lane(*other) != queue.lane(flooder)).unwrap();

@@ -29,7 +29,8 @@ struct Server {
 impl Server {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, admission) = (listener.local_addr().unwrap(), Admission::with_limits("test", small));
+        let address = listener.local_addr().unwrap();
+        let admission = Admission::with_limits("test", small);
         let (sender, sockets) = mpsc::unbounded_channel();
         tokio::spawn(admission.clone().serve(listener, move |socket| {
             assert!(sender.send(socket).is_ok());
@@ -107,7 +108,8 @@ fn worker_connection_limit_is_per_node_not_per_address() {
 #[tokio::test]
 async fn descriptor_exhaustion_closes_only_unauthenticated_connections() {
     let mut server = Server::start().await;
-    let (mut manager, mut stranger) = (server.connect(Stage::Trusted).await, server.connect(Stage::Anonymous).await);
+    let mut manager = server.connect(Stage::Trusted).await;
+    let mut stranger = server.connect(Stage::Anonymous).await;
     server.admission.recover(&rustix::io::Errno::PERM.into());
     assert!(works(&mut stranger).await);
     server.admission.recover(&rustix::io::Errno::MFILE.into());

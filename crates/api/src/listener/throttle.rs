@@ -30,7 +30,8 @@ mod tests {
 
     #[test]
     fn flood_is_logged_once_per_interval_with_count() {
-        let (throttle, start) = (Throttle::default(), Instant::now());
+        let throttle = Throttle::default();
+        let start = Instant::now();
         let lines = (0..=2000).filter_map(|step| throttle.count(start + Duration::from_millis(10) * step));
         assert_eq!(lines.collect::<Vec<_>>(), [1, 1000, 1000]);
     }

@@ -44,11 +44,16 @@ pub fn accept(
     classify: fn(&Caller) -> Stage,
 ) -> mpsc::Receiver<Client> {
     let (sender, receiver) = mpsc::channel(16);
-    let (admission, handshakes) = (Admission::new(name), Arc::new(Handshakes::default()));
+    let admission = Admission::new(name);
+    let handshakes = Arc::new(Handshakes::default());
     for listener in listeners {
-        let (handshakes, config, clients) = (handshakes.clone(), config.clone(), sender.clone());
+        let handshakes = handshakes.clone();
+        let config = config.clone();
+        let clients = sender.clone();
         let serving = admission.clone().serve(listener, move |socket| {
-            let (handshakes, config, clients) = (handshakes.clone(), config.borrow().clone(), clients.clone());
+            let handshakes = handshakes.clone();
+            let config = config.borrow().clone();
+            let clients = clients.clone();
             async move {
                 let Some(client) = handshakes.accept(socket, config).await else { return };
                 client.slot().enter(classify(&client.connect_info()));

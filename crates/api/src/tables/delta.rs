@@ -47,7 +47,8 @@ pub fn apply(old: &[u8], delta: &[u8]) -> Option<Vec<u8>> {
 fn rows(table: &[u8]) -> impl Iterator<Item = (&[u8], u64)> {
     let mut offset = 0;
     std::iter::from_fn(move || {
-        let (start, mut rest) = (offset, table.get(offset..).filter(|rest| !rest.is_empty())?);
+        let start = offset;
+        let mut rest = table.get(offset..).filter(|rest| !rest.is_empty())?;
         prost::encoding::decode_key(&mut rest).ok()?;
         let length = prost::decode_length_delimiter(&mut rest).ok()?;
         offset = table.len() - rest.len() + length;

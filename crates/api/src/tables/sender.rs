@@ -43,7 +43,8 @@ impl TableSender {
     pub fn update(&mut self, tables: &[Arc<Table>]) -> impl Iterator<Item = TableUpdates> + use<> {
         let mut changes = self.changes(tables).into_iter();
         std::iter::from_fn(move || {
-            let (mut updates, mut bytes) = (Vec::new(), 0);
+            let mut updates = Vec::new();
+            let mut bytes = 0;
             while bytes < BATCH_BYTES
                 && let Some(change) = changes.next()
             {

@@ -39,7 +39,8 @@ fn mounts() -> Vec<Mount> {
             external: true,
         },
     };
-    let (path, propagation) = (text("/srv/shop"), Propagation::Rslave);
+    let path = text("/srv/shop");
+    let propagation = Propagation::Rslave;
     let bind = MountSource::Bind { path, create: true, propagation, recursive: Default::default(), relabel: None };
     let tmpfs = MountSource::Tmpfs { size: Some(65_536), mode: Some(0o1777), options: Vec::new(), long_syntax: false };
     let mount = |target: &str, source| Mount { target: text(target), read_only: true, source };

@@ -36,7 +36,8 @@ impl Session {
 
     /// Checks that exactly `tables` arrive, and returns the number of bytes sent.
     fn transfer(&mut self, tables: &[Arc<Table>]) -> usize {
-        let (mut bytes, mut expected) = (0, Assignments::default());
+        let mut bytes = 0;
+        let mut expected = Assignments::default();
         for message in self.sender.update(tables) {
             bytes += message.encoded_len();
             self.receiver.stage(message).unwrap();

@@ -116,7 +116,8 @@ impl BuildContext {
         let mut tree = BuildContext::from_directory(root, IgnoreRules::default())?;
         let spool = spool(temp_dir)?;
         let mut writer = BufWriter::new(Spool::new(&spool));
-        let (mut files, mut offset) = (Vec::new(), 0);
+        let mut files = Vec::new();
+        let mut offset = 0;
         for (index, file) in tree.list()?.into_iter().enumerate() {
             let kind = match file.kind() {
                 BuildFileKind::Directory => ContextKind::Directory,
@@ -127,7 +128,11 @@ impl BuildContext {
                 }
             };
             let size = if let ContextKind::File(size) = kind { size } else { 0 };
-            let (path, mode, uid, gid, mtime) = (file.path, file.mode, file.uid, file.gid, file.mtime);
+            let path = file.path;
+            let mode = file.mode;
+            let uid = file.uid;
+            let gid = file.gid;
+            let mtime = file.mtime;
             let xattrs = file.xattrs.into_iter().map(|xattr| (xattr.name, xattr.value)).collect();
             files.push(TarFile { entry: ContextEntry { path, kind, mode, uid, gid, mtime, xattrs }, offset });
             offset += size;
@@ -287,7 +292,11 @@ fn archive_build_file(file: &TarFile) -> BuildFile {
         ContextKind::Symlink(target) => (BuildFileKind::Symlink, 0, target),
         ContextKind::HardLink(target) => (BuildFileKind::HardLink, 0, target),
     };
-    let (path, mode, uid, gid, mtime) = (entry.path, entry.mode, entry.uid, entry.gid, entry.mtime);
+    let path = entry.path;
+    let mode = entry.mode;
+    let uid = entry.uid;
+    let gid = entry.gid;
+    let mtime = entry.mtime;
     BuildFile { path, kind: kind.into(), mode, uid, gid, mtime, size, target, xattrs: xattrs_to_send(entry.xattrs) }
 }
 
@@ -349,14 +358,16 @@ fn build_file(full_path: &Path, path: &[u8], metadata: &std::fs::Metadata) -> Re
     } else {
         return Ok(None);
     };
-    let (mode, mtime) = (metadata.mode() & 0o7777, metadata.mtime());
+    let mode = metadata.mode() & 0o7777;
+    let mtime = metadata.mtime();
     let xattrs = xattrs_to_send(read_xattrs(full_path));
     Ok(Some(BuildFile { path: path.to_vec(), kind: kind.into(), mode, uid: 0, gid: 0, mtime, size, target, xattrs }))
 }
 
 /// Reads the extended attributes of `path`, sorted by name. Skips those that are unreadable or too large to send.
 fn read_xattrs(path: &Path) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let (mut names, mut value) = ([0_u8; MAX_XATTR_BYTES], [0_u8; MAX_XATTR_BYTES]);
+    let mut names = [0_u8; MAX_XATTR_BYTES];
+    let mut value = [0_u8; MAX_XATTR_BYTES];
     let length = rustix::fs::llistxattr(path, &mut names[..]).unwrap_or(0);
     let read = |name: &[u8]| {
         let length = rustix::fs::lgetxattr(path, name, &mut value[..]).ok()?;
@@ -448,7 +459,8 @@ mod tests {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
         let list = |files, names| {
-            let (ignore, mut limits) = (IgnoreRules::default(), ContextLimits::new(files, names));
+            let ignore = IgnoreRules::default();
+            let mut limits = ContextLimits::new(files, names);
             let root = Path::new("");
             walk(dir.path(), root, &ignore, &mut limits, &mut Vec::new(), &mut Vec::new()).is_ok()
         };

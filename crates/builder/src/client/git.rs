@@ -372,7 +372,10 @@ mod tests {
 
     #[test]
     fn ref_names_resolve_as_in_git() {
-        let (branch, longer, tag, peeled) = ("a".repeat(40), "b".repeat(40), "c".repeat(40), "d".repeat(40));
+        let branch = "a".repeat(40);
+        let longer = "b".repeat(40);
+        let tag = "c".repeat(40);
+        let peeled = "d".repeat(40);
         let lines = format!(
             "{longer}\trefs/heads/x/main\n{branch}\trefs/heads/main\n{tag}\trefs/tags/v1\n{peeled}\trefs/tags/v1^{{}}\n"
         );

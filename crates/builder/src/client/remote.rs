@@ -59,7 +59,8 @@ impl Remote {
 
     /// Fetches a named context. A download is unpacked if it is an archive.
     pub fn fetch_tree(&self, fetcher: &Fetcher) -> Result<BuildContext> {
-        let (fetched, mut head) = (self.fetch(false, fetcher)?, Vec::new());
+        let fetched = self.fetch(false, fetcher)?;
+        let mut head = Vec::new();
         if matches!(self, Remote::File(_)) {
             fetched.open(0)?.take(512).read_to_end(&mut head).map_err(Error::file("read", "the download"))?;
         }

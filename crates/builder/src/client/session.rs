@@ -112,7 +112,8 @@ impl BuildStream {
 
     /// Serves one request. Errors are sent to the builder, which reports them with the Dockerfile line.
     async fn serve(&mut self, request: BuildSessionRequest) {
-        let (responder, inputs) = (self.session.0.clone(), self.inputs.clone());
+        let responder = self.session.0.clone();
+        let inputs = self.inputs.clone();
         let send = move |input| inputs.blocking_send(BuildInput { input: Some(input) }).is_ok();
         let input = match tokio::task::spawn_blocking(move || responder.lock().respond(&request, send)).await {
             Ok(Ok(())) => Input::End(true),

@@ -55,7 +55,8 @@ mod tests {
         let [first, second] = [(); 2].map(|()| Watchdog::new(KILL_GROUP, "").unwrap());
         let sleep =
             |watchdog: &Watchdog| Command::new("sleep").arg("100").process_group(watchdog.group()).spawn().unwrap();
-        let (mut ended, mut left) = (sleep(&first), sleep(&second));
+        let mut ended = sleep(&first);
+        let mut left = sleep(&second);
         drop(first);
         assert!(!ended.wait().unwrap().success());
         second.disarm();

@@ -110,7 +110,8 @@ fn parse_ports(text: &str) -> Result<Vec<String>, Reason> {
     }
     let (first, last) = range.split_once('-').unwrap_or((range, range));
     let port = |digits: &str| digits.parse::<u16>().ok().filter(|&port| port > 0).ok_or_else(invalid);
-    let (first, last) = (port(first)?, port(last)?);
+    let first = port(first)?;
+    let last = port(last)?;
     if last < first {
         return Err(invalid());
     }

@@ -56,7 +56,9 @@ pub(super) fn split(text: &str, escape: char) -> Result<Vec<String>, Reason> {
 
 /// Removes quotes and escapes from a word without expanding variables.
 pub(super) fn unquoted(word: &str, escape: char) -> String {
-    let (mut out, mut quote, mut chars) = (String::with_capacity(word.len()), None, word.chars());
+    let mut out = String::with_capacity(word.len());
+    let mut quote = None;
+    let mut chars = word.chars();
     while let Some(c) = chars.next() {
         match (quote, c) {
             (None, '\'' | '"') => quote = Some(c),

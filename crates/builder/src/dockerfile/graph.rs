@@ -133,7 +133,8 @@ impl Graph {
 
     /// Returns whether `stage` is `other` or depends on it transitively.
     fn depends_on(&self, stage: usize, other: usize) -> bool {
-        let (mut open, mut seen) = (vec![stage], BTreeSet::new());
+        let mut open = vec![stage];
+        let mut seen = BTreeSet::new();
         while let Some(at) = open.pop() {
             if at == other {
                 return true;

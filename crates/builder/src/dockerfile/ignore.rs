@@ -156,9 +156,11 @@ fn parts(pattern: &str) -> Result<Vec<Part>, Reason> {
 /// As in Docker, `a**b` matches `ab`, and also `b` at any depth below a directory that matches `a*`. A leading `**b`
 /// matches every name that ends with `b`, unless `b` contains wildcards, in which case `b` must match the whole name.
 fn expand_double_stars(pattern: &str) -> Result<Vec<String>, Reason> {
-    let (mut found, mut rest) = (vec![String::new()], pattern);
+    let mut found = vec![String::new()];
+    let mut rest = pattern;
     while let Some(at) = find_double_star(rest) {
-        let (before, after) = (&rest[..at], &rest[at + 2..]);
+        let before = &rest[..at];
+        let after = &rest[at + 2..];
         found.iter_mut().for_each(|prefix| prefix.push_str(before));
         let begins_name = |prefix: &String| prefix.is_empty() || prefix.ends_with('/');
         if after.is_empty() {
@@ -186,7 +188,9 @@ fn expand_double_stars(pattern: &str) -> Result<Vec<String>, Reason> {
 
 /// Returns the position of the first `**` that is neither escaped nor inside a character class.
 fn find_double_star(text: &str) -> Option<usize> {
-    let (bytes, mut at, mut in_class) = (text.as_bytes(), 0, false);
+    let bytes = text.as_bytes();
+    let mut at = 0;
+    let mut in_class = false;
     while at + 1 < bytes.len() {
         match bytes[at] {
             b'\\' => at += 1,

@@ -66,7 +66,8 @@ pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
         let start = at;
         let (text, after, has_gap) = join(&raw, at, directives.escape);
         at = after;
-        let (span, empty_continuation) = (Span { first: start + 1, last: after }, has_gap.then_some(after));
+        let span = Span { first: start + 1, last: after };
+        let empty_continuation = has_gap.then_some(after);
         let mut line = Line { span, text, heredocs: Vec::new(), empty_continuation };
         if supports_heredocs(&line.text) {
             for heredoc in heredoc_markers(&line.text, directives.escape) {
@@ -85,7 +86,8 @@ pub(super) fn split(text: &str) -> Result<(Directives, Vec<Line>), ParseError> {
 /// the index of the next line, and whether an empty line was skipped.
 fn join(raw: &[&str], mut at: usize, escape: char) -> (String, usize, bool) {
     let mut joined = String::new();
-    let (mut is_first, mut has_gap) = (true, false);
+    let mut is_first = true;
+    let mut has_gap = false;
     while let Some(line) = raw.get(at) {
         let trimmed = line.trim_start();
         at += 1;
@@ -146,7 +148,8 @@ fn directives(raw: &[&str]) -> Result<Directives, ParseError> {
 
 fn directive(line: &str) -> Option<(String, &str)> {
     let (key, value) = line.trim_start().strip_prefix('#')?.split_once('=')?;
-    let (key, value) = (key.trim(), value.trim());
+    let key = key.trim();
+    let value = value.trim();
     let is_word = key.starts_with(|c: char| c.is_ascii_alphabetic()) && key.bytes().all(|b| b.is_ascii_alphanumeric());
     (is_word && !value.is_empty()).then(|| (key.to_ascii_lowercase(), value))
 }
@@ -171,7 +174,8 @@ pub(super) fn heredoc_markers(text: &str, escape: char) -> Vec<Heredoc> {
 /// 2))`, is left alone.
 pub(super) fn join_heredoc_markers(words: Vec<String>) -> Vec<String> {
     let is_bare = |word: &str| matches!(word.trim_start_matches(|c: char| c.is_ascii_digit()), "<<" | "<<-");
-    let (mut all, mut is_arithmetic) = (Vec::<String>::new(), false);
+    let mut all = Vec::<String>::new();
+    let mut is_arithmetic = false;
     for word in words {
         match all.last_mut().filter(|last| is_bare(last) && !is_arithmetic) {
             Some(last) => last.push_str(&word),

@@ -192,7 +192,8 @@ impl MountOptions {
         if needs_target && self.target.as_deref().unwrap_or_default().is_empty() {
             return Err(format!("--mount=type={} needs a target", self.kind));
         }
-        let (uid, gid) = (self.uid.unwrap_or(0), self.gid.unwrap_or(0));
+        let uid = self.uid.unwrap_or(0);
+        let gid = self.gid.unwrap_or(0);
         let source = self.source.clone().unwrap_or_else(|| "/".to_owned());
         let kind = match self.kind.as_str() {
             "bind" => MountKind::Bind { from: self.from, source, writable: self.writable.unwrap_or(false) },

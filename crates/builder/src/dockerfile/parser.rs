@@ -51,7 +51,8 @@ impl Dockerfile {
         let empty_continuations = lines.iter().filter_map(|line| line.empty_continuation).collect();
         let mut file = Dockerfile { directives, arguments: Vec::new(), stages: Vec::new(), empty_continuations };
         for line in lines {
-            let (span, text) = (line.span, line.text);
+            let span = line.span;
+            let text = line.text;
             let kind = instruction::parse(&text, line.heredocs, file.directives.escape);
             let kind = kind.map_err(|message| ParseError::at(span, message))?;
             file.add_instruction(Instruction { span, text, kind })?;
@@ -68,7 +69,8 @@ impl Dockerfile {
         let span = instruction.span;
         match (instruction.kind, self.stages.last_mut()) {
             (Kind::From { image, platform, name }, _) => {
-                let (text, instructions) = (instruction.text, Vec::new());
+                let text = instruction.text;
+                let instructions = Vec::new();
                 self.stages.push(Stage { span, text, base: image, platform, name, instructions });
             }
             (kind @ Kind::Arg(_), None) => self.arguments.push(Instruction { span, text: instruction.text, kind }),

@@ -41,7 +41,8 @@ impl Control for Frontend {
     }
 
     async fn solve(&self, request: Request<SolveRequest>) -> Result<Response<SolveResponse>, Status> {
-        let (request, (progress, events)) = (request.into_inner(), Progress::channel());
+        let request = request.into_inner();
+        let (progress, events) = Progress::channel();
         let events = Arc::new(Mutex::new(Some(events)));
         let registration = self.state.events.register(self.engine.caller(), &request.id, events.clone())?;
         let metadata = run(self, request, progress).await;
@@ -89,7 +90,8 @@ async fn run(frontend: &Frontend, request: SolveRequest, progress: Progress) -> 
     if request.definition.as_ref().is_some_and(|definition| !definition.operations.is_empty()) {
         return Err(llb::not_supported().into());
     }
-    let ((fetcher, _cancel), (finish, mut finished)) = (frontend.fetcher(), mpsc::channel(1));
+    let (fetcher, _cancel) = frontend.fetcher();
+    let (finish, mut finished) = mpsc::channel(1);
     let solve =
         Arc::new(Solve { request, progress, fetcher, built: OnceLock::new(), source: Mutex::default(), finish });
     if !solve.request.frontend.is_empty() {
@@ -123,7 +125,8 @@ fn worker() -> Worker {
 }
 
 fn usage_record(entry: BuildCacheEntry) -> UsageRecord {
-    let (kind, time) = (build_cache_kind(&entry).to_owned(), |seconds| Some(Time { seconds, nanos: 0 }));
+    let kind = build_cache_kind(&entry).to_owned();
+    let time = |seconds| Some(Time { seconds, nanos: 0 });
     let BuildCacheEntry { id, description, size, created_at, used_at, mount } = entry;
     UsageRecord { id, mutable: mount, size, created: time(created_at), used: time(used_at), description, kind }
 }

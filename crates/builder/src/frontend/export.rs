@@ -205,7 +205,8 @@ async fn write_caches(caches: &[Cache], id: &str, job: &Job, progress: &Progress
 }
 
 async fn push(id: &str, name: Reference, job: &Job, progress: &Progress) -> Result<()> {
-    let (client, reference) = (job.client.clone(), name.to_string());
+    let client = job.client.clone();
+    let reference = name.to_string();
     let credentials = blocking(move || client.credentials(&name)).await?;
     let request = PushRequest { reference: reference.clone(), credentials, ..PushRequest::default() };
     let push = async {
@@ -223,7 +224,8 @@ async fn push(id: &str, name: Reference, job: &Job, progress: &Progress) -> Resu
 /// Copies an image to a layout of the client, and returns its descriptor.
 async fn save(id: &str, store: String, job: &Job) -> Result<String> {
     let request = SaveRequest { images: vec![id.to_owned()], ..SaveRequest::default() };
-    let (saved, client) = (job.engine.images.clone().save(request).await?.into_inner(), job.client.clone());
+    let saved = job.engine.images.clone().save(request).await?.into_inner();
+    let client = job.client.clone();
     let archive = receive_archive(chunks(saved, |message| message.chunk), &client.fetcher).await?;
     blocking(move || ArchiveImage(archive).send(&client, &store)).await
 }

@@ -110,7 +110,8 @@ async fn solve_dockerfile(frontend: &Frontend, solve: &Solve, request: gateway::
 /// Builds or checks a Dockerfile. Returns the job and the metadata of its result.
 pub async fn build(frontend: &Frontend, solve: &Solve, request: &SolveRequest) -> Result<(Job, Attrs), Status> {
     let built = Box::pin(async {
-        let (start, outputs) = (options::settings(request)?, Outputs::parse(request)?);
+        let start = options::settings(request)?;
+        let outputs = Outputs::parse(request)?;
         reject_policy(frontend, request, &solve.fetcher).await?;
         let client = frontend.client(&request.session, &solve.fetcher).await?;
         let _permit = frontend.state.running.acquire().await;
@@ -159,7 +160,8 @@ fn lint_result(start: &BuildStart, findings: &[BuildFinding]) -> Attrs {
 
 /// Fetches a remote source, in which buildx then looks for a Dockerfile, a bake file or a policy.
 async fn solve_source(frontend: &Frontend, solve: Arc<Solve>, definition: Definition) -> Result<Outcome> {
-    let (input, id) = (llb::parse(&definition)?, Digest::sha256(&definition.encode_to_vec()).hex());
+    let input = llb::parse(&definition)?;
+    let id = Digest::sha256(&definition.encode_to_vec()).hex();
     let reference = Some(Reference { id: id.clone(), definition: Some(definition) });
     let _permit = frontend.state.running.acquire().await;
     blocking(move || {

@@ -63,7 +63,8 @@ struct Loader<'a> {
 
 impl Loader<'_> {
     async fn add_main_context(&mut self, body: Option<BuildContext>) -> Result<()> {
-        let (sources, name) = (&self.sources, self.sources.dockerfile_name());
+        let sources = &self.sources;
+        let name = self.sources.dockerfile_name();
         let dockerfile = if let Some(body) = body {
             let is_classic = self.start.classic;
             self.add_sources(blocking(move || from_body(body, &name, is_classic)).await?)
@@ -152,7 +153,8 @@ impl Sources<'_> {
     }
 
     async fn remote_context(&self, url: &str, keep_git_dir: bool) -> Result<BuildSources> {
-        let (name, fetcher) = (self.dockerfile_name(), self.client.fetcher.clone());
+        let name = self.dockerfile_name();
+        let fetcher = self.client.fetcher.clone();
         let dockerfile = match text(&self.request.attrs, "dockerfilekey") {
             Some(_) => Some(self.local_dockerfile().await?.0),
             None => None,
@@ -168,7 +170,8 @@ impl Sources<'_> {
     /// Reads the Dockerfile from the client, and its own ignore file if it has one.
     async fn local_dockerfile(&self) -> Result<(Dockerfile, Option<Vec<u8>>)> {
         let key = text(&self.request.attrs, "dockerfilekey").unwrap_or("dockerfile");
-        let (directory, name) = (self.directory(key, None).await?, self.dockerfile_name());
+        let directory = self.directory(key, None).await?;
+        let name = self.dockerfile_name();
         blocking(move || {
             let ignore = format!("{name}.dockerignore");
             let mut paths = vec![name.clone(), ignore.clone()];

@@ -49,7 +49,9 @@ impl Job {
             (start.no_cache, start.no_cache_filter, start.pull) = (false, Vec::new(), false);
         }
         let mut events = self.session.start(&self.engine, start).await?;
-        let (mut done, mut cache, mut is_reported) = (None, None, !is_repeat);
+        let mut done = None;
+        let mut cache = None;
+        let mut is_reported = !is_repeat;
         while let Some(event) = events.next_event().await? {
             match &event {
                 Output::Step(step) => is_reported |= step.name.starts_with("exporting"),
@@ -69,7 +71,8 @@ impl Job {
 
     /// Runs the build, and stores the archive that it exports in a temporary file.
     pub async fn run_to_archive(&self, run: Run, progress: &Progress) -> Result<(Built, BuildContext)> {
-        let ((output, mut chunks), (sender, upload)) = (mpsc::channel(1), Upload::channel());
+        let (output, mut chunks) = mpsc::channel(1);
+        let (sender, upload) = Upload::channel();
         let forward = async move {
             while let Some(chunk) = chunks.recv().await {
                 let _ = sender.send(Ok(chunk)).await;

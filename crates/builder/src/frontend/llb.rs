@@ -31,7 +31,8 @@ pub fn build_result(id: &str) -> Definition {
     let source = Some(Source { identifier: format!("{BUILD_SCHEME}{id}"), attrs: Attrs::new() });
     let source = Operation { source, ..Operation::default() }.encode_to_vec();
     let digest = Digest::sha256(&source).to_string();
-    let (inputs, metadata) = (vec![OperationInput { digest: digest.clone() }], [(digest, Empty {})].into());
+    let inputs = vec![OperationInput { digest: digest.clone() }];
+    let metadata = [(digest, Empty {})].into();
     Definition { operations: vec![source, Operation { inputs, ..Operation::default() }.encode_to_vec()], metadata }
 }
 

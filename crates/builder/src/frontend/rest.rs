@@ -44,12 +44,14 @@ pub async fn build(
     if let Some(id) = query.get("buildid").and_then(|id| id.strip_prefix("upload-request:")) {
         return pass_upload(&frontend, id, body).await;
     }
-    let (request, cancel) = (query::to_request(&query)?, Arc::new(Notify::new()));
+    let request = query::to_request(&query)?;
+    let cancel = Arc::new(Notify::new());
     let outputs = Outputs::parse(&request).map_err(Status::from)?;
     let format = Format { is_classic: query::is_classic(&query)?, is_quiet: query.flag("q") };
     let register = |id| frontend.state.cancels.register(frontend.engine.caller(), id, cancel.clone());
     let registration = query.get("buildid").map(register).transpose()?;
-    let ((fetcher, transfers), (progress, events)) = (frontend.fetcher(), Progress::channel());
+    let (fetcher, transfers) = frontend.fetcher();
+    let (progress, events) = Progress::channel();
     let client =
         Client { logins: RegistryConfig::from_headers(&headers), ..frontend.client(&request.session, &fetcher).await? };
     let permit = frontend.state.running.clone().acquire_owned().await;

@@ -34,7 +34,8 @@ pub struct Events {
 impl Progress {
     /// Creates both sides.
     pub fn channel() -> (Progress, Events) {
-        let ((sender, receiver), is_read) = (mpsc::channel(QUEUE_CAPACITY), Arc::<AtomicBool>::default());
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let is_read = Arc::<AtomicBool>::default();
         (Progress { sender, is_read: is_read.clone() }, Events { receiver, is_read })
     }
 
@@ -107,7 +108,8 @@ impl Encoder {
                 update.logs.push(Log { vertex: self.vertex(log.step)?, time: now, descriptor, text: log.text });
             }
             Output::Layer(BuildLayer { step, layer: Some(layer) }) => {
-                let (vertex, (id, is_done)) = (self.vertex(step)?, layer_status(&layer)?);
+                let vertex = self.vertex(step)?;
+                let (id, is_done) = layer_status(&layer)?;
                 let started = *self.transfers.entry(id.clone()).or_insert(now);
                 let (current, completed) = if is_done { (layer.total, now) } else { (layer.current, None) };
                 update.transfers.push(Transfer {

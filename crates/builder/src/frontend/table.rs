@@ -37,7 +37,8 @@ impl<T: Clone> Table<T> {
 
     /// Adds an object. Fails if the ID is invalid or in use, or if the table is full.
     pub fn register(&self, owner: &Principal, id: &str, value: T) -> Result<Registration<T>, Status> {
-        let (kind, key) = (self.kind, (owner.name.clone(), id.to_owned()));
+        let kind = self.kind;
+        let key = (owner.name.clone(), id.to_owned());
         if id.is_empty() || id.len() > ID_MAX {
             return Err(Status::invalid_argument(format!("a {kind} needs an ID of 1 to {ID_MAX} bytes")));
         }
@@ -61,7 +62,8 @@ impl<T: Clone> Table<T> {
 
     /// Returns an object, waiting up to [`RENDEZVOUS_TIMEOUT`] for it to be registered.
     pub async fn wait(&self, owner: &Principal, id: &str) -> Result<T, Status> {
-        let (mut entries, key) = (self.entries.subscribe(), (owner.name.clone(), id.to_owned()));
+        let mut entries = self.entries.subscribe();
+        let key = (owner.name.clone(), id.to_owned());
         let _ = tokio::time::timeout(RENDEZVOUS_TIMEOUT, entries.wait_for(|entries| entries.contains_key(&key))).await;
         self.get(owner, id).ok_or_else(|| Status::not_found(format!("no such {}: {id}", self.kind)))
     }
@@ -81,7 +83,8 @@ mod tests {
 
     #[test]
     fn objects_belong_to_their_caller_while_registered() {
-        let (table, [ann, bob]) = (Table::new("session"), ["ann", "bob"].map(|name| Principal::new(name, Role::Admin)));
+        let table = Table::new("session");
+        let [ann, bob] = ["ann", "bob"].map(|name| Principal::new(name, Role::Admin));
         let registration = table.register(&ann, "id", 1).unwrap();
         assert!(table.register(&ann, "id", 2).is_err());
         assert_eq!((table.get(&ann, "id"), table.get(&bob, "id")), (Some(1), None));

@@ -31,7 +31,8 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send
 
 /// Stores an archive, which may be compressed, in an anonymous file. Its paths are never used on this host.
 pub async fn receive_archive(mut chunks: Chunks, fetcher: &Fetcher) -> Result<BuildContext> {
-    let ((sender, upload), temp_dir) = (Upload::channel(), fetcher.temp_dir.clone());
+    let (sender, upload) = Upload::channel();
+    let temp_dir = fetcher.temp_dir.clone();
     let forward = async move {
         let stalled = |_| Error::Input(format!("received no data of the archive for {} s", IDLE_TIMEOUT.as_secs()));
         while let Some(chunk) = tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(stalled)? {

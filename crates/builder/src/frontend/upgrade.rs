@@ -31,7 +31,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(120);
 /// Serves BuildKit's services on the connection.
 pub async fn grpc(engine: Engine, Extension(state): Extension<Arc<State>>, hijack: Hijack) -> Result<Response> {
     require_h2c(&hijack)?;
-    let (frontend, (inner, outer)) = (Frontend { engine, state }, tokio::io::duplex(BUFFER_BYTES));
+    let frontend = Frontend { engine, state };
+    let (inner, outer) = tokio::io::duplex(BUFFER_BYTES);
     let server = Server::builder()
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(PING_INTERVAL))

@@ -27,7 +27,8 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<Tar
         .map_err(|error| Error::io("read", "the archive", error))?;
     let mut tar = TarReader::new(decoder, Limits::default());
     let mut files = Vec::new();
-    let (mut offset, mut limits) = (0, ContextLimits::default());
+    let mut offset = 0;
+    let mut limits = ContextLimits::default();
     while let Some(entry) = tar.next_entry()? {
         let kind = match entry.kind {
             Kind::Directory => ContextKind::Directory,
@@ -38,7 +39,11 @@ pub fn read_archive(source: impl Read, spool: &mut impl Write) -> Result<Vec<Tar
         };
         let size = if let ContextKind::File(size) = kind { size } else { 0 };
         io::copy(&mut tar, spool).map_err(|error| Error::io("store", "the archive's files", error))?;
-        let (path, mode, uid, gid, mtime) = (entry.path, entry.mode, entry.uid, entry.gid, entry.mtime.0);
+        let path = entry.path;
+        let mode = entry.mode;
+        let uid = entry.uid;
+        let gid = entry.gid;
+        let mtime = entry.mtime.0;
         let entry = ContextEntry { path, kind, mode, uid, gid, mtime, xattrs: entry.xattrs };
         limits.consume(entry.heap_bytes())?;
         files.push(TarFile { entry, offset });

@@ -124,7 +124,8 @@ impl Context {
         entry.xattrs.retain(|(name, _)| is_context_xattr(name));
         self.limits.consume(entry.heap_bytes())?;
         let path = parts.join(&b'/');
-        let (mut number, mut content) = (number, None);
+        let mut number = number;
+        let mut content = None;
         let kind = match entry.kind {
             ContextKind::Directory => Kind::Directory,
             ContextKind::File(size) => Kind::File(size),
@@ -143,7 +144,10 @@ impl Context {
             }
         };
         let kind = content.unwrap_or(kind);
-        let (mode, uid, gid, mtime) = (entry.mode & 0o7777, entry.uid, entry.gid, entry.mtime);
+        let mode = entry.mode & 0o7777;
+        let uid = entry.uid;
+        let gid = entry.gid;
+        let mtime = entry.mtime;
         let info = FileInfo { kind, mode, uid, gid, mtime, xattrs: entry.xattrs, inode: None };
         for depth in 1..parts.len() {
             let dir = parts[..depth].join(&b'/');
@@ -159,7 +163,8 @@ impl Context {
             }
             self.children.entry(parts[..depth - 1].join(&b'/')).or_default().insert(parts[depth - 1].to_vec());
         }
-        let (name, dirs) = (parts[parts.len() - 1].to_vec(), parts[..parts.len() - 1].join(&b'/'));
+        let name = parts[parts.len() - 1].to_vec();
+        let dirs = parts[..parts.len() - 1].join(&b'/');
         if !info.is_dir() && self.children.contains_key(&path) {
             return Err(Error::entry(&entry.path, "the path is used for both a directory and a non-directory"));
         }
@@ -209,7 +214,8 @@ impl Context {
         let failed = |error| Error::io("write", path.display(), error);
         let file = File::create(&path).map_err(failed)?;
         let mut file = Spool::new(&file);
-        let (mut hasher, mut left) = (Hasher::new(), size);
+        let mut hasher = Hasher::new();
+        let mut left = size;
         let mut buffer = vec![0; 128 << 10];
         while left > 0 {
             let want = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());

@@ -41,8 +41,10 @@ pub fn cache_image<'i>(
     images: impl IntoIterator<Item = (&'i ImageConfig, &'i [BuiltLayer])>,
     platform: &Platform,
 ) -> (ImageConfig, Vec<BuiltLayer>) {
-    let (os, architecture) = (platform.os.clone(), platform.architecture.clone());
-    let (mut layers, mut known) = (Vec::new(), BTreeSet::new());
+    let os = platform.os.clone();
+    let architecture = platform.architecture.clone();
+    let mut layers = Vec::new();
+    let mut known = BTreeSet::new();
     let mut config = ImageConfig { os, architecture, ..ImageConfig::default() };
     for (image, image_layers) in images {
         for (key, entry, layer) in cached_steps(&image.history, image_layers) {
@@ -84,7 +86,8 @@ mod tests {
         let image = |entries: &[History]| ImageConfig { history: entries.to_vec(), ..ImageConfig::default() };
         let first = image(&[entry(None, false), entry(Some("a"), false)]);
         let second = image(&[entry(Some("a"), false), entry(Some("b"), true), entry(Some("c"), false)]);
-        let (one, two) = ([layer("base"), layer("a")], [layer("a"), layer("c")]);
+        let one = [layer("base"), layer("a")];
+        let two = [layer("a"), layer("c")];
         let (config, layers) = cache_image([(&first, &one[..]), (&second, &two[..])], &Platform::host());
         assert_eq!((config.history.len(), layers.as_slice()), (3, &[layer("a"), layer("c")][..]));
         assert_eq!(cached_steps(&config.history, &layers).len(), 3);

@@ -88,7 +88,8 @@ pub(super) fn select_with_limits(
     limits: ContextLimits,
 ) -> Result<Selection> {
     let mut selection = Selection::default();
-    let (mut visited, mut selected) = (Budget(limits.clone()), Budget(limits));
+    let mut visited = Budget(limits.clone());
+    let mut selected = Budget(limits);
     for source in sources {
         let (pivot, pattern) = split_pivot(source, parents);
         let paths = expand(files, &pattern, if parents { pivot } else { usize::MAX }, &mut visited)?;
@@ -230,7 +231,8 @@ fn expand(files: &dyn FileTree, pattern: &str, pivot_depth: usize, budget: &mut 
 
 /// Returns the sorted paths below `root` that `rules` match. Does not descend into matching directories.
 fn find_matches(files: &dyn FileTree, root: &[u8], rules: &IgnoreRules) -> Result<Vec<Vec<u8>>> {
-    let (mut matched, mut pending) = (Vec::new(), vec![Vec::<u8>::new()]);
+    let mut matched = Vec::new();
+    let mut pending = vec![Vec::<u8>::new()];
     while let Some(dir) = pending.pop() {
         for name in files.read_dir(&join(root, &dir))? {
             let path = join(&dir, &name);

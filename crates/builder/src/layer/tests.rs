@@ -112,7 +112,8 @@ fn double_star_is_recursive_only_with_parents() {
 
 #[test]
 fn copy_destinations_match_docker() {
-    let (from, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let base = tempfile::tempdir().unwrap();
     let build_context = context(from.path(), &["a", "d/x", "d/l -> x"]);
     let image = context(base.path(), &["app/", "lib -> usr/lib", "usr/lib/", "file"]);
     let copied = |sources: &[&str], destination: &str| {
@@ -138,7 +139,8 @@ fn context_limits_file_count_and_path_bytes() {
     let add = |files, names| {
         let mut context = Context::new(std::path::PathBuf::new());
         context.limits = ContextLimits::new(files, names);
-        let (path, kind) = (b"a/b".to_vec(), ContextKind::Symlink(b"c".to_vec()));
+        let path = b"a/b".to_vec();
+        let kind = ContextKind::Symlink(b"c".to_vec());
         context.add(0, ContextEntry { path, kind, mode: 0o777, uid: 0, gid: 0, mtime: 0, xattrs: Vec::new() })
     };
     // The implicit parent directory counts too.
@@ -150,7 +152,8 @@ fn context_limits_file_count_and_path_bytes() {
 
 #[test]
 fn copy_applies_chown_chmod_and_parents() {
-    let (from, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let base = tempfile::tempdir().unwrap();
     let build_context = context(from.path(), &["x/y/z.txt", "x/y/w"]);
     let image = context(base.path(), &[]);
     let selection = selected(&build_context, &["x/y/*.txt"], true, &[]).unwrap();
@@ -183,7 +186,8 @@ fn copy_applies_chown_chmod_and_parents() {
 
 #[test]
 fn copy_from_image_preserves_hard_links() {
-    let (tree, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let tree = tempfile::tempdir().unwrap();
+    let base = tempfile::tempdir().unwrap();
     let path = |name: &str| tree.path().join(name);
     for name in ["a", "c"] {
         std::fs::write(path(name), name).unwrap();
@@ -226,7 +230,8 @@ fn chmod_accepts_octal_and_symbolic_modes() {
 
 #[test]
 fn add_follows_image_symlinks_without_escaping_root() {
-    let (from, base) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let base = tempfile::tempdir().unwrap();
     let image = context(base.path(), &["lib -> usr/lib", "usr/lib/", "etc -> /usr"]);
     let archive = |paths: &[(&str, Kind)]| {
         let mut tar = TarWriter::new(Vec::new());

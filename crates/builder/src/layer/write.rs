@@ -73,7 +73,8 @@ pub fn write(
     for text in inline_files {
         let path = if into_dir { join(&destination, text.name.as_bytes()) } else { destination.clone() };
         writer.create_parents(&path)?;
-        let (kind, mtime) = (Kind::File(text.content.len() as u64), options.now);
+        let kind = Kind::File(text.content.len() as u64);
+        let mtime = options.now;
         let info = FileInfo { kind, mode: 0o644, uid: 0, gid: 0, mtime, xattrs: Vec::new(), inode: None };
         writer.write_entry(&path, &info, &mut text.content.as_bytes())?;
     }
@@ -203,7 +204,8 @@ impl<'a, W: Write> LayerWriter<'a, W> {
             // This path is being overwritten, so stop using it as the target for later hard links to the old file.
             self.links.retain(|_, first| first.as_slice() != path);
         }
-        let (mut kind, mut xattrs) = (info.kind.clone(), info.xattrs.clone());
+        let mut kind = info.kind.clone();
+        let mut xattrs = info.xattrs.clone();
         if let Some(identity) = info.inode.filter(|_| info.is_file()) {
             match self.links.get(&identity) {
                 Some(first) => (kind, xattrs) = (Kind::HardLink(first.clone()), Vec::new()),
@@ -247,7 +249,8 @@ impl<'a, W: Write> LayerWriter<'a, W> {
     fn write_dir(&mut self, path: &[u8], mode: u32) -> Result<()> {
         let (uid, gid) = self.options.owner.unwrap_or((0, 0));
         let mtime = self.options.max_mtime.map_or(self.options.now, |max_mtime| self.options.now.min(max_mtime));
-        let (name, kind) = ([path, b"/"].concat(), Kind::Directory);
+        let name = [path, b"/"].concat();
+        let kind = Kind::Directory;
         self.tar.entry(&Entry { path: name, kind, mode, uid, gid, mtime: (mtime, 0), xattrs: Vec::new() })?;
         self.written.insert(path.to_vec());
         Ok(())

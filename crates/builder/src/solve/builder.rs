@@ -65,7 +65,8 @@ async fn build_and_export(job: &Arc<BuildJob>, names: Vec<Reference>) -> Result<
 impl Builder {
     /// Plans the stages to build for `platform`.
     fn new(job: Arc<BuildJob>, platform: Platform) -> Result<Arc<Builder>> {
-        let (file, start) = (&job.file, &job.start);
+        let file = &job.file;
+        let start = &job.start;
         let options = Options {
             target: Some(start.target.clone()),
             args: start.args.clone(),
@@ -89,11 +90,14 @@ impl Builder {
         for argument in &self.file.arguments {
             self.report_instruction(&argument.text).await?;
         }
-        let (mut work, mut started, mut last) = (JoinSet::new(), 0, None);
+        let mut work = JoinSet::new();
+        let mut started = 0;
+        let mut last = None;
         loop {
             let order = self.graph().order.clone();
             for stage in order[started..].iter().copied() {
-                let (builder, previous) = (self.clone(), last.replace(stage));
+                let builder = self.clone();
+                let previous = last.replace(stage);
                 work.spawn(async move {
                     builder.wait_for_turn(stage, previous).await;
                     let outcome = builder.build_stage(stage).await;

@@ -64,13 +64,16 @@ impl Builder {
     ) -> Result<()> {
         let name = self.next_step_name(place, state, &instruction.text);
         for part in self.copy_parts(state, copy).await? {
-            let (mut key, mut content_key) = (part.key(state), None);
+            let mut key = part.key(state);
+            let mut content_key = None;
             match &part.from {
                 // Key on the source layers first, since identical layers are enough for a cache hit. If the layers
                 // differ, fall back to `content_key`, because the copied files may still be identical.
                 CopySource::Local(source @ Source::Layers(layers)) => {
                     key.field("layers").field(layers.chain().map(|chain| chain.to_string()).unwrap_or_default());
-                    let (source, taken, key) = (source.clone(), part.clone(), part.key(state));
+                    let source = source.clone();
+                    let taken = part.clone();
+                    let key = part.key(state);
                     let described = async move { Ok(self.hash_sources(&source, &taken, key).await?.finish()) };
                     content_key = (!part.sources.is_empty()).then(|| described.boxed());
                 }
@@ -156,8 +159,11 @@ impl Builder {
             let owner = unpacked_owner.or(is_context.then_some((0, 0)));
             // The mode was already validated.
             let chmod = part.chmod.as_deref().and_then(|text| Chmod::parse(text).ok());
-            let (now, max_mtime) = (builder.now, builder.start.source_date_epoch);
-            let (destination, unpack, link) = (part.destination, part.unpack, part.link);
+            let now = builder.now;
+            let max_mtime = builder.start.source_date_epoch;
+            let destination = part.destination;
+            let unpack = part.unpack;
+            let link = part.link;
             let to = CopyOptions { destination, owner, chmod, unpack, unpacked_owner, link, now, max_mtime };
             Ok(builder.store.write_layer(|out| write(files.as_ref(), &selection, &part.heredocs, &root, &to, out))?)
         });

@@ -84,7 +84,9 @@ impl Builder {
 
     /// Stores a target stage as a local image. Returns the image ID and the manifest digest.
     async fn store_image(&self, target: &StageState, names: Vec<Reference>) -> Result<(Digest, Digest)> {
-        let (store, layers, config) = (self.store.clone(), target.layers.clone(), self.final_config(target));
+        let store = self.store.clone();
+        let layers = target.layers.clone();
+        let config = self.final_config(target);
         let now = agent::clock::wall().0.div_euclid(1_000_000_000);
         Ok(blocking("creating an image", move || Ok(store.finish_build(&config, &layers, &names, now)?)).await?)
     }
@@ -101,7 +103,8 @@ impl Builder {
         if names.is_empty() {
             return Err(BuildError::invalid("a tag is needed to push the image: use --tag"));
         }
-        let (mut images, mut temporary) = (Vec::new(), TemporaryImages { node: self.node.clone(), ids: Vec::new() });
+        let mut images = Vec::new();
+        let mut temporary = TemporaryImages { node: self.node.clone(), ids: Vec::new() };
         for other in others {
             let image_id = Store::assemble(&self.final_config(other), &other.layers)?.id;
             if self.store.inspect(&image_id.to_string()).is_err() {
@@ -134,7 +137,8 @@ impl Builder {
         }
         let id = images.first().map(|image| image.id.to_string());
         let shown = names.iter().map(ToString::to_string).collect();
-        let (store, sender) = (self.store.clone(), self.client.sender());
+        let store = self.store.clone();
+        let sender = self.client.sender();
         let saved = blocking("writing an archive", move || {
             let writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
             Ok(store.save_built(&images, &names, writer)?)
@@ -150,7 +154,8 @@ impl Builder {
             let platform = target.config.platform().normalize().to_string().replace('/', "_");
             trees.push((if targets.len() > 1 { platform } else { String::new() }, self.root(target).await?));
         }
-        let (sender, newest) = (self.client.sender(), self.start.source_date_epoch);
+        let sender = self.client.sender();
+        let newest = self.start.source_date_epoch;
         let packed = blocking("packing files", move || {
             let mut writer = io::BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender));
             crate::layer::pack_trees(&trees, newest, &mut writer)?;

@@ -186,7 +186,9 @@ impl BuildJob {
     }
 
     async fn find_local(&self, name: &str, platform: &Platform) -> Result<Option<Image>> {
-        let (store, name, platform) = (self.store.clone(), name.to_owned(), platform.clone());
+        let store = self.store.clone();
+        let name = name.to_owned();
+        let platform = platform.clone();
         let found = blocking("looking up an image", move || match store.get(&name) {
             Ok(image) => Ok(Some(image).filter(|image| platform.can_run(&image.config.platform()))),
             Err(image::Error::NoSuchImage(_)) => Ok(None),
@@ -198,7 +200,8 @@ impl BuildJob {
     /// Pulls an image. An image for another platform is pulled by digest, so that the local tag keeps referring to the
     /// image for the node's platform.
     async fn pull(&self, step: u32, name: &str, platform: &Platform) -> Result<Image> {
-        let (credentials, mut reference) = (self.client.credentials(name).await?, name.to_owned());
+        let credentials = self.client.credentials(name).await?;
+        let mut reference = name.to_owned();
         if *platform != Platform::host() {
             let named = name.parse::<Reference>()?;
             if is_cluster_image(&named) {
@@ -230,19 +233,22 @@ impl BuildJob {
         };
         let top =
             known.ok_or_else(|| BuildError::invalid(format!("{}: no manager has this image", name.familiar())))?;
-        let (store, wanted) = (self.store.clone(), platform.clone());
+        let store = self.store.clone();
+        let wanted = platform.clone();
         if !blocking("looking for an image", move || Ok(store.has_platform(&top, &wanted))).await? {
             let peers = sources.peers().all();
             let gathered = sources.registries().fetch_all_platforms(&self.store, &name.at_digest(top), &peers).await;
             gathered.map_err(Error::from)?.into_iter().for_each(|lease| self.hold_lease(lease));
         }
-        let (store, wanted) = (self.store.clone(), platform.clone());
+        let store = self.store.clone();
+        let wanted = platform.clone();
         Ok(blocking("reading an image", move || Ok(store.image_for(&name, &top, &wanted)?)).await?)
     }
 
     /// Pushes the local image `name`, or an index of `images` if there are several. Returns the digest in the registry.
     pub(super) async fn push(&self, step: u32, name: &str, images: Vec<String>) -> Result<Option<String>> {
-        let (reference, credentials) = (name.to_owned(), self.client.credentials(name).await?);
+        let reference = name.to_owned();
+        let credentials = self.client.credentials(name).await?;
         let request = wire::PushRequest { reference, credentials, images, ..wire::PushRequest::default() };
         self.forward_progress(step, self.service.push(Request::new(request)).await?.into_inner()).await
     }

@@ -50,7 +50,9 @@ impl Builder {
         let graph = self.graph().clone();
         let mut bases = BTreeMap::new();
         loop {
-            let (file, options, checks) = (&self.file, &self.options, &self.checks);
+            let file = &self.file;
+            let options = &self.options;
+            let checks = &self.checks;
             let undecided = match lint(LintInput { file, options, graph: &graph, checks, bases: &bases }) {
                 Ok(found) => return Ok(found),
                 Err(undecided) => undecided,

@@ -223,7 +223,8 @@ impl Builder {
                     files.push(FileTarget { path: target, uid: uid.to_string(), gid: gid.to_string(), mode });
                 }
                 if let Some(name) = env {
-                    let (path, root) = (format!("{SECRET_ENV_DIR}/{name}"), "0".to_owned());
+                    let path = format!("{SECRET_ENV_DIR}/{name}");
+                    let root = "0".to_owned();
                     files.push(FileTarget { path, uid: root.clone(), gid: root, mode: 0o444 });
                     mounted.variables.push(name);
                 }
@@ -298,7 +299,9 @@ impl Builder {
 
     /// Returns the directory of a cache that is shared between builds, and leases it for the duration of this `RUN`.
     async fn persistent_cache_dir(&self, id: String, mounted: &mut PreparedMounts) -> Result<PathBuf> {
-        let (store, name, now) = (self.store.clone(), id.clone(), self.now);
+        let store = self.store.clone();
+        let name = id.clone();
+        let now = self.now;
         let (dir, lease) = blocking("looking up a cache mount", move || Ok(store.cache_mount(&name, now)?)).await?;
         mounted.leases.push(lease);
         mounted.caches.insert(id, dir.clone());
@@ -321,7 +324,8 @@ impl Builder {
                 Some(self.root(&StageState { layers, ..StageState::scratch(&self.options.platform, self.now) }).await?)
             }
         };
-        let (dir, new) = (dir.to_path_buf(), self.scratch.path().join(format!("cache-{}", agent::random::bits128()?)));
+        let dir = dir.to_path_buf();
+        let new = self.scratch.path().join(format!("cache-{}", agent::random::bits128()?));
         let created = blocking("creating a cache mount", move || {
             std::fs::create_dir_all(&new).map_err(Error::io("create", &new))?;
             if let Some(first) = first.filter(|first| !first.is_empty()) {

@@ -44,7 +44,8 @@ impl RemoteSource {
 impl Builder {
     /// Determines the current version of a remote source. A file with a `--checksum` needs no request.
     pub(super) async fn resolve_remote(&self, source: &str, copy: &Copy) -> Result<RemoteSource> {
-        let (origin, shown) = (Origin::remote(source, copy.keep_git_dir), redact_url(source));
+        let origin = Origin::remote(source, copy.keep_git_dir);
+        let shown = redact_url(source);
         if is_repository(source) {
             let version = self.client.version(&origin).await?;
             if let Some(wanted) = &copy.checksum

@@ -22,7 +22,8 @@ impl BuildJob {
     /// Looks up a step in the local cache, then in the remote caches. The result is protected from garbage collection
     /// while the lease is held.
     pub(super) async fn lookup_cache(&self, key: &CacheKey) -> Result<Option<(CacheRecord, Lease)>> {
-        let (store, own) = (self.store.clone(), *key);
+        let store = self.store.clone();
+        let own = *key;
         let cached = blocking("reading the build cache", move || Ok(store.cache_get(&own))).await?;
         if cached.is_some() || self.start.cache_from.is_empty() {
             return Ok(cached);
@@ -34,7 +35,8 @@ impl BuildJob {
             self.client.send(Output::Warning(format!("[Warning] {name}: {}", failure.message))).await?;
             return Ok(None);
         }
-        let (store, own) = (self.store.clone(), *key);
+        let store = self.store.clone();
+        let own = *key;
         Ok(blocking("reading the build cache", move || Ok(store.cache_get(&own))).await?)
     }
 
@@ -118,7 +120,8 @@ impl BuildJob {
         };
         let images = states.iter().map(|state| (&state.config, state.layers.as_slice()));
         let (config, layers) = inline_cache::cache_image(images, &Platform::host());
-        let (store, now) = (self.store.clone(), self.now);
+        let store = self.store.clone();
+        let now = self.now;
         let made = blocking("creating the cache image", move || Ok(store.finish_build(&config, &layers, &[], now)?));
         self.client.send(Output::Cache(made.await?.0.to_string())).await
     }

@@ -44,7 +44,8 @@ impl Builder {
         let mounts = self.parse_mounts(state, run)?;
         let base_key = || {
             let mut key = state.key("run");
-            let (config, platform) = (&state.config.config, state.config.platform().normalize().to_string());
+            let config = &state.config.config;
+            let platform = state.config.platform().normalize().to_string();
             key.field(platform).list(&args).list(&config.env).field(&config.user).field(&config.working_dir);
             let values = state.scope.values().filter(|(name, _)| !Scope::is_proxy(name));
             key.list(values.flat_map(|(name, value)| [name, value]));
@@ -65,7 +66,8 @@ impl Builder {
         };
         let key = self.hash_mounts(&mounts, base_key(), false).await?.finish();
         let content_key = self.has_stage_mounts(&mounts).then(|| {
-            let (mounts, key) = (mounts.clone(), base_key());
+            let mounts = mounts.clone();
+            let key = base_key();
             async move { Ok(self.hash_mounts(&mounts, key, true).await?.finish()) }.boxed()
         });
         let step = Step { name, created_by: history(state, &args), key, content_key };
@@ -102,7 +104,8 @@ impl Builder {
     async fn devices(&self, run: &Run) -> Result<Vec<DeviceRequest>> {
         let mut device_ids = Vec::new();
         for device in &run.devices {
-            let (name, directories) = (device.name.clone(), self.node.host.cdi.clone());
+            let name = device.name.clone();
+            let directories = self.node.host.cdi.clone();
             let found = blocking("looking for devices", move || Ok(resolve_build_devices(&name, &directories))).await?;
             if found.is_empty() {
                 let text = format!("no file in the node's CDI directories describes the device {}", device.name);
@@ -199,7 +202,8 @@ impl Builder {
 
     /// Runs the container and streams its output to the client. Returns the exit code and the tail of the output.
     async fn run_and_stream(&self, id: ContainerId, number: u32) -> Result<(i32, String)> {
-        let (sender, tail) = (self.client.sender(), Arc::new(Mutex::new(Vec::new())));
+        let sender = self.client.sender();
+        let tail = Arc::new(Mutex::new(Vec::new()));
         let (done, all) = oneshot::channel();
         let kept = tail.clone();
         let hook = move |bundle: std::path::PathBuf| async move {

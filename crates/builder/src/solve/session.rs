@@ -208,7 +208,8 @@ impl BuildSession {
 
     /// Imports a step, including its layer, from a remote cache into the local build cache.
     pub async fn import_step(&self, cache: u32, store: &Arc<Store>, key: &CacheKey, record: CacheRecord) -> Result<()> {
-        let (store, key) = (store.clone(), *key);
+        let store = store.clone();
+        let key = *key;
         let Some(layer) = &record.layer else { return Ok(store.cache_put(&key, &record)?) };
         let blob = wire::BuildCacheBlob { cache, digest: layer.descriptor.digest.to_string() };
         let take = move |upload| Ok(store.import_cache_record(&key, record, upload)?);
@@ -249,7 +250,8 @@ impl BuildSession {
     /// Requests the manifest and config of a remote cache. If the cache is an index, `platform` selects the entry.
     pub async fn cache(&self, number: u32, platform: &Platform) -> Result<(Vec<u8>, Vec<u8>)> {
         let mut inputs = self.inputs.lock().await;
-        let (what, platform) = (Some(What::Cache(number)), platform.to_string());
+        let what = Some(What::Cache(number));
+        let platform = platform.to_string();
         self.send(Output::Request(wire::BuildSessionRequest {
             what,
             platform,

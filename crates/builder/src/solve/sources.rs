@@ -72,7 +72,8 @@ impl Builder {
         let is_file = selection.items.first().is_some_and(|item| !item.is_dir);
         let written = blocking("writing a layer", move || {
             let nothing = MergedRoot::new(Vec::new());
-            let (now, max_mtime) = (builder.now, builder.start.source_date_epoch);
+            let now = builder.now;
+            let max_mtime = builder.start.source_date_epoch;
             let destination = if is_file { "/file" } else { "/" }.to_owned();
             let to = CopyOptions { destination, now, max_mtime, ..CopyOptions::default() };
             Ok(builder.store.write_layer(|out| write(files.as_ref(), &selection, &[], &nothing, &to, out))?)

@@ -49,7 +49,8 @@ impl Builder {
         let listener = UnixListener::bind(short).map_err(Error::io("listen on", &path))?;
         chown(&path, Some(uid), Some(gid)).map_err(Error::io("set the owner of", &path))?;
         chmod(&path, Mode::from_raw_mode(mode)).map_err(Error::io("set the mode of", &path))?;
-        let (builder, id) = (self.clone(), id.to_owned());
+        let builder = self.clone();
+        let id = id.to_owned();
         let mut work = JoinSet::new();
         work.spawn(async move { builder.accept_agent_connections(listener, id).await });
         Ok(AgentSocket { path, _work: work })
@@ -61,7 +62,8 @@ impl Builder {
             while clients.len() >= MAX_CONNECTIONS {
                 clients.join_next().await;
             }
-            let (builder, id) = (self.clone(), id.clone());
+            let builder = self.clone();
+            let id = id.clone();
             clients.spawn(async move {
                 // Ignore peers that disconnect or do not speak the agent protocol.
                 let _ = builder.serve_agent_connection(stream, &id).await;
@@ -72,7 +74,8 @@ impl Builder {
     /// Forwards one message to the client's SSH agent and returns the response. The exchange runs in a separate task,
     /// so it completes even if the requesting process exits. Otherwise the next request would receive this response.
     async fn call_agent(self: &Arc<Builder>, id: &str, message: Vec<u8>) -> Option<Vec<u8>> {
-        let (builder, id) = (self.clone(), id.to_owned());
+        let builder = self.clone();
+        let id = id.to_owned();
         tokio::spawn(async move { builder.client.call_agent(&id, message).await.ok() }).await.ok().flatten()
     }
 

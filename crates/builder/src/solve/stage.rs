@@ -82,7 +82,8 @@ impl Builder {
     /// is `[linux/amd64->arm64 builder 2/5] RUN make`.
     pub(super) fn next_step_name(&self, cursor: &mut StageCursor<'_>, state: &StageState, text: &str) -> String {
         cursor.done += 1;
-        let (own, target) = (&cursor.platform, &self.options.platform);
+        let own = &cursor.platform;
+        let target = &self.options.platform;
         let is_for_target = own != target && state.scope.names().any(|name| name.starts_with("TARGET"));
         let platform = match self.platforms.len() {
             1 => String::new(),
@@ -170,7 +171,8 @@ impl Builder {
             }
             Kind::Maintainer(author) => state.config.author = Some(author.clone()),
             kind => {
-                let (scope, before) = (state.scope.clone(), state.config.config.clone());
+                let scope = state.scope.clone();
+                let before = state.config.config.clone();
                 let lookup = |name: &str| scope.value(&before, name);
                 let expander = Expander::new(&lookup, escape);
                 dockerfile::apply(&mut state.config.config, kind, &expander).map_err(BuildError::invalid)?;
@@ -236,7 +238,8 @@ impl Builder {
     /// Unpacks a stage's layers and returns their merged view.
     pub(super) async fn root(&self, state: &StageState) -> Result<MergedRoot> {
         let image = image::Store::assemble(&state.config, &state.layers)?;
-        let (store, unpacker) = (self.store.clone(), self.node.unpacker.clone());
+        let store = self.store.clone();
+        let unpacker = self.node.unpacker.clone();
         let held = self.store.add_temp_image(image.clone());
         let root = blocking("unpacking layers", move || {
             store.prepare(&image, &unpacker)?;
@@ -256,13 +259,15 @@ impl Builder {
         build_layer: impl FnOnce(u32) -> F,
     ) -> Result<()> {
         step.key = self.key_with_epoch(step.key);
-        let (key, created_by) = (step.key, std::mem::take(&mut step.created_by));
+        let key = step.key;
+        let created_by = std::mem::take(&mut step.created_by);
         let stage = cursor.stage.name.clone().unwrap_or_else(|| cursor.index.to_string());
         let no_cache =
             self.start.no_cache || self.start.no_cache_filter.iter().any(|own| own.eq_ignore_ascii_case(&stage));
         let cell = self.step_cell(key, !no_cache);
         let done = cell.get_or_try_init(|| async {
-            let (name, number) = (step.name.clone(), self.client.start_step(step.name.clone()).await?);
+            let name = step.name.clone();
+            let number = self.client.start_step(step.name.clone()).await?;
             match self.build_or_reuse(state, step, no_cache, || build_layer(number)).await {
                 Ok((record, cached)) => {
                     self.client.finish_step(number, cached, None).await?;

@@ -71,7 +71,8 @@ pub async fn stop(client: &mut Connection, container: &Container, options: &Stop
     if let Some(task) = task.take_if(|_| *options == StopOptions::default()) {
         let _ = set_intent(client, container, task, IntentAction::Stop).await;
     }
-    let (timeout, signal) = (options.timeout_nanos(), options.signal.clone());
+    let timeout = options.timeout_nanos();
+    let signal = options.signal.clone();
     client.node.stop_container(StopContainerRequest { container: container.id.clone(), timeout, signal }).await?;
     if let Some(task) = task {
         let _ = set_intent(client, container, task, IntentAction::Stop).await;
@@ -85,7 +86,8 @@ pub async fn restart(client: &mut Connection, container: &Container, options: &S
     if let Some(task) = task_of(container).filter(|_| *options == StopOptions::default() || !is_up(container)) {
         return set_intent_and_wait(client, task, IntentAction::Restart, container).await;
     }
-    let (timeout, signal) = (options.timeout_nanos(), options.signal.clone());
+    let timeout = options.timeout_nanos();
+    let signal = options.signal.clone();
     client.node.restart_container(RestartContainerRequest { container: container.id.clone(), timeout, signal }).await?;
     Ok(())
 }

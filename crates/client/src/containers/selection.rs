@@ -182,7 +182,8 @@ fn ports(text: &str) -> Option<(std::ops::RangeInclusive<u32>, &str)> {
     let (numbers, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (begin, end) = numbers.split_once('-').unwrap_or((numbers, numbers));
     let number = |text: &str| text.parse::<u16>().ok().filter(|number| *number > 0).map(u32::from);
-    let (begin, end) = (number(begin)?, number(end)?);
+    let begin = number(begin)?;
+    let end = number(end)?;
     (begin <= end && matches!(protocol, "tcp" | "udp" | "sctp")).then_some((begin..=end, protocol))
 }
 

@@ -44,7 +44,9 @@ impl LogReader {
     /// Reads until the stream ends or the multiplexer is dropped.
     async fn read_live(&mut self, LiveStream(mut stream): LiveStream) -> Option<()> {
         self.send(ReaderEvent::CaughtUp).await?;
-        let (mut splitter, mut ended_at, mut reported) = (LineSplitter::default(), Timestamp::NEVER, None);
+        let mut splitter = LineSplitter::default();
+        let mut ended_at = Timestamp::NEVER;
+        let mut reported = None;
         loop {
             tokio::select! {
                 message = stream.message() => match message.transpose()? {

@@ -162,9 +162,11 @@ impl LogMux {
         if !self.has_started {
             self.merger.wait_for(index);
         }
-        let (expected, events) = (self.expected.subscribe(), self.sender.clone());
+        let expected = self.expected.subscribe();
+        let events = self.sender.clone();
         let request = LogsRequest { timestamps: true, ..request };
-        let (cursor, read_slots) = (LogCursor::default(), self.read_slots.clone());
+        let cursor = LogCursor::default();
+        let read_slots = self.read_slots.clone();
         LogReader { index, client, request, cursor, run, has_exited, failures: 0, expected, events, read_slots }
     }
 
@@ -385,7 +387,8 @@ impl LogReader {
         newest: Option<&[u8]>,
     ) -> Result<Vec<Line>, Status> {
         let mut batches = self.client.node.logs_batched(request).await?.into_inner();
-        let (mut splitter, mut lines) = (LineSplitter::default(), Vec::<Line>::new());
+        let mut splitter = LineSplitter::default();
+        let mut lines = Vec::<Line>::new();
         while lines.len() < max_lines {
             let Some(batch) = batches.message().await? else { break };
             lines.extend(batch.runs.iter().flat_map(|run| splitter.split(run)));

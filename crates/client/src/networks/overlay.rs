@@ -138,7 +138,8 @@ fn service_endpoint(service: &Service, tasks: &[Task], network: &LocalNetwork) -
 /// Creates a cluster network and returns its ID. For an attachable network, waits until it appears on this node, so
 /// that standalone containers can connect right away.
 pub async fn create(client: &mut Connection, request: CreateRequest) -> Result<String> {
-    let (name, attachable) = (request.name.clone(), request.attachable);
+    let name = request.name.clone();
+    let attachable = request.attachable;
     let spec = request.parse()?.into_swarm_spec().map_err(|error| Status::invalid_argument(error.to_string()))?;
     let own = client.networks.list_networks(ListRequest {}).await?.into_inner().networks;
     let mut own = own.into_iter().filter(|network| network.stack.is_none()).filter_map(|network| network.network);

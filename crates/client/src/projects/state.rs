@@ -42,7 +42,8 @@ struct Assembler {
 impl Assembler {
     /// Applies a message, and returns the new snapshot unless the update continues in the next message.
     fn apply(&mut self, message: StackState) -> Result<Option<ProjectState>> {
-        let (state, delta) = (&mut self.state, message.delta.unwrap_or_default());
+        let state = &mut self.state;
+        let delta = message.delta.unwrap_or_default();
         if !delta.same_services {
             state.services = message.services.into_iter().map(Service::try_from).collect::<Result<_, api::Error>>()?;
         }
@@ -100,7 +101,8 @@ impl ProjectState {
         let live = self.tasks.iter().filter(|task| task.is_live());
         let known: BTreeMap<String, &Task> = live.map(|task| (task.id.to_string(), task)).collect();
         let lags = |container: &Container| {
-            let (task, actual) = (known.get(&container.task.as_ref()?.task)?, container.status.as_ref()?);
+            let task = known.get(&container.task.as_ref()?.task)?;
+            let actual = container.status.as_ref()?;
             let reported = task.status.container.as_ref().map_or(0, |it| it.started_at.max(it.finished_at).0);
             Some(reported < actual.started_at.max(actual.finished_at))
         };

@@ -64,7 +64,8 @@ impl Recorder {
             result: "interrupted".into(),
             ..Record::new(actor, call.kind, call.action)
         };
-        let (read_request, read_response) = (call.read_request, call.read_response);
+        let read_request = call.read_request;
+        let read_response = call.read_response;
         let pending = Arc::new(Pending { files: files.clone(), record: Mutex::new(record), read_response });
         (request.map(|body| pending.clone().observe(body, read_request)), Change(Some(pending)))
     }

@@ -50,7 +50,8 @@ async fn call_manager<R, F: Future<Output = Result<tonic::Response<R>, Status>>>
 /// Returns the start and end of a new certificate's validity period, measured by this machine's clock. Only the length
 /// of the period is taken from the manager's response.
 fn local_validity(reply: &IssueNodeCertificateResponse) -> (Timestamp, Timestamp) {
-    let (now, lifetime) = (agent::clock::wall(), Timestamp(reply.expires_at).since(Timestamp(reply.issued_at)));
+    let now = agent::clock::wall();
+    let lifetime = Timestamp(reply.expires_at).since(Timestamp(reply.issued_at));
     (now, now.plus(lifetime))
 }
 
@@ -154,8 +155,10 @@ impl ClusterNode {
         key: NodeKey,
         for_agent: bool,
     ) -> Result<IssueNodeCertificateResponse, Status> {
-        let (node, address) = (self.node_id().to_string(), membership.address.ip().to_string());
-        let (certificate_request, public_key) = (key.csr().map_err(internal)?, key.public);
+        let node = self.node_id().to_string();
+        let address = membership.address.ip().to_string();
+        let certificate_request = key.csr().map_err(internal)?;
+        let public_key = key.public;
         let request = IssueNodeCertificateRequest {
             node,
             public_key,

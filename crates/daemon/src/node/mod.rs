@@ -284,7 +284,8 @@ impl ClusterNode {
         self.advertised_address.send_replace(membership.address.to_string());
         let socket = (membership.role == NodeRole::Manager).then(|| self.socket.clone());
         let advertise_addr = Some(membership.data_path.unwrap_or(membership.address.ip()));
-        let (addresses, image_addr) = (membership.manager_addresses(), Some(membership.address));
+        let addresses = membership.manager_addresses();
+        let image_addr = Some(membership.address);
         let identity = Some(Arc::new(identity));
         let issuer_digest = membership.issuer_digest()?;
         self.managers.send_replace(ManagerEndpoints {

@@ -98,7 +98,9 @@ pub async fn serve(
         let (sender, receiver) = mpsc::unbounded_channel::<Client>();
         (sender, UnboundedReceiverStream::new(receiver).map(Ok::<_, Infallible>))
     };
-    let ((to_anonymous, anonymous), (to_workers, workers), (to_managers, managers)) = (channel(), channel(), channel());
+    let (to_anonymous, anonymous) = channel();
+    let (to_workers, workers) = channel();
+    let (to_managers, managers) = channel();
     let sort = async move {
         while let Some(mut client) = clients.recv().await {
             // The accept loop already logs a lack of file descriptors.
@@ -141,7 +143,8 @@ pub async fn serve(
 fn serve_images(client: Client, images: Arc<PeerImageServer>) {
     let caller = client.connect_info();
     tokio::spawn(registry::server::serve_connection(client, move |request| {
-        let (caller, images) = (caller.clone(), images.clone());
+        let caller = caller.clone();
+        let images = images.clone();
         async move { images.handle(&caller, request).await }
     }));
 }
@@ -159,8 +162,11 @@ mod tests {
 
     #[tokio::test]
     async fn only_raft_connections_of_managers_bypass_the_daemons_runtime() {
-        let (cluster, node, now) = (ClusterId::from_random(1), NodeId::from_random(1), manager::store::now());
-        let (root, key) = (ca::new_identity(cluster, now).unwrap(), NodeKey::generate().unwrap());
+        let cluster = ClusterId::from_random(1);
+        let node = NodeId::from_random(1);
+        let now = manager::store::now();
+        let root = ca::new_identity(cluster, now).unwrap();
+        let key = NodeKey::generate().unwrap();
         let identity = |role| {
             let request = ca::Request { node, role, cluster, public_key: &key.public, validity: ca::EXPIRY_MIN };
             Identity {

@@ -275,8 +275,10 @@ mod tests {
 
     #[test]
     fn certificate_renewal_backs_off_and_resets_when_managers_change() {
-        let (mut backoff, start, mut now, mut attempts) =
-            (RenewalBackoff::default(), Instant::now(), Duration::ZERO, 0);
+        let mut backoff = RenewalBackoff::default();
+        let start = Instant::now();
+        let mut now = Duration::ZERO;
+        let mut attempts = 0;
         while now < Duration::from_secs(3600) {
             attempts += u32::from(backoff.try_attempt(start + now, Default::default()));
             now += RETRY_INTERVAL;

@@ -82,7 +82,8 @@ async fn live_managers(state: &State) -> Result<Vec<String>, Status> {
 impl ClusterNode {
     fn seed_manager(&self, key: &NodeKey, address: SocketAddr) -> Result<SeedManager, Status> {
         let certificate_request = key.csr().map_err(internal)?;
-        let (public_key, address) = (key.public.clone(), address.to_string());
+        let public_key = key.public.clone();
+        let address = address.to_string();
         Ok(SeedManager { node: self.node_id(), public_key, address, certificate_request })
     }
 
@@ -172,7 +173,8 @@ impl ClusterNode {
         manager: &manager::Manager,
         membership: &MembershipState,
     ) -> Result<Option<MembershipState>, Status> {
-        let (state, key) = (manager.store().snapshot(), self.key().map_err(internal)?);
+        let state = manager.store().snapshot();
+        let key = self.key().map_err(internal)?;
         let own = manager::ca::public_key_info(&key.public).map_err(|error| to_status(&error))?;
         if state.nodes.get(&self.node_id()).is_none_or(|node| node.key != own || node.spec.role != NodeRole::Manager) {
             return Ok(None);
@@ -276,7 +278,8 @@ impl ClusterNode {
 
         let differences = report_forced_cluster(&manager).await?;
         let warning = format!("{warning}\n{differences}").trim().to_owned();
-        let (node, address) = (self.node_id().to_string(), membership.address.to_string());
+        let node = self.node_id().to_string();
+        let address = membership.address.to_string();
         Ok(InitResponse { node, worker_token: token.to_string(), address, warning })
     }
 }

@@ -109,7 +109,8 @@ impl ClusterNode {
         control::validate_cluster_spec(&spec)?;
         let pools: Result<Vec<AddressPool>, api::Error> =
             request.address_pools.into_iter().map(AddressPool::try_from).collect();
-        let (address_pools, availability) = (pools?, availability(request.availability)?);
+        let address_pools = pools?;
+        let availability = availability(request.availability)?;
         let data_path_port = data_path_port(request.data_path_port)?;
         let listener = bind(addresses.listen).await?;
         let key = self.key().map_err(internal)?;
@@ -145,7 +146,8 @@ impl ClusterNode {
             return Err(error);
         }
         self.listen(&mut running, listener, &membership, &key).map_err(internal)?;
-        let (node, address) = (self.node_id().to_string(), advertised.to_string());
+        let node = self.node_id().to_string();
+        let address = advertised.to_string();
         Ok(InitResponse { node, worker_token: token.to_string(), address, warning })
     }
 

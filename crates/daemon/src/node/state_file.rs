@@ -89,8 +89,11 @@ impl MembershipState {
     /// Creates a worker membership in the current file format, without a certificate.
     pub fn new(cluster: ClusterId, flags: AddressSpec, addresses: Addresses) -> Self {
         let Addresses { listen, advertised: address, data_path } = addresses;
-        let (ca, certificate, managers) = (String::new(), String::new(), Vec::new());
-        let (issued_at, expires_at) = (Timestamp::default(), Timestamp::default());
+        let ca = String::new();
+        let certificate = String::new();
+        let managers = Vec::new();
+        let issued_at = Timestamp::default();
+        let expires_at = Timestamp::default();
         Self {
             format: FORMAT,
             cluster,
@@ -115,7 +118,8 @@ impl MembershipState {
     /// Returns a copy of this membership with new addresses.
     pub fn with_addresses(&self, flags: AddressSpec, addresses: Addresses) -> Self {
         let Addresses { listen, advertised: address, data_path } = addresses;
-        let (before, now) = (self.address.to_string(), address.to_string());
+        let before = self.address.to_string();
+        let now = address.to_string();
         let managers = self.managers.iter().map(|manager| if *manager == before { &now } else { manager }.clone());
         // The first manager never joined, so it has no recorded address yet. Record the old address, so that the
         // reconcile loop detects the change and reports the new address to the managers.

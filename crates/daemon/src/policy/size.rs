@@ -49,9 +49,12 @@ impl Limit {
     /// Without the schema, every string is tried as a message, so the count is an upper bound. A field may extend past
     /// the end of its parent, because prost notices that only after it has decoded the field.
     fn is_exceeded_by(self, message: &[u8]) -> bool {
-        let (mut pending, mut is_counted) = (Vec::new(), vec![false; message.len()]);
+        let mut pending = Vec::new();
+        let mut is_counted = vec![false; message.len()];
         pending.push(0..message.len());
-        let (mut fields, mut max, mut steps) = (0, self.top_fields, 0);
+        let mut fields = 0;
+        let mut max = self.top_fields;
+        let mut steps = 0;
         while let Some(Range { start: mut at, end }) = pending.pop() {
             while at < end
                 && let Some((kind, value)) = field_at(message, at)

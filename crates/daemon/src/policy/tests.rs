@@ -18,7 +18,8 @@ fn rpcs() -> BTreeMap<String, String> {
     for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api/proto")).unwrap() {
         let path = file.unwrap().path();
         let text = if path.is_file() { std::fs::read_to_string(path).unwrap() } else { continue };
-        let (mut package, mut service) = ("", "");
+        let mut package = "";
+        let mut service = "";
         for line in text.lines() {
             match line.trim().split([' ', '(', ';']).collect::<Vec<_>>()[..] {
                 ["package", name, ..] => package = name,
@@ -33,7 +34,8 @@ fn rpcs() -> BTreeMap<String, String> {
 
 #[test]
 fn table_has_exactly_one_row_for_each_rpc_and_route() {
-    let (rpcs, routes) = (rpcs(), crate::clients::rest_routes());
+    let rpcs = rpcs();
+    let routes = crate::clients::rest_routes();
     let served: BTreeSet<String> = rpcs.into_keys().chain(routes.names().map(String::from)).collect();
     let listed: BTreeSet<String> = TABLE.iter().map(|(name, _)| (*name).to_owned()).collect();
     assert!(served == listed, "missing rows: {:?}; stale rows: {:?}", &served - &listed, &listed - &served);
@@ -105,7 +107,8 @@ async fn values_of_a_stack_are_shown_only_to_its_deployer() {
     let services = vec![message!(types::Service { spec, previous, update, runs })];
     let status = Some(message!(types::TaskStatus { message: probe.clone(), error: error.clone() }));
     let spec = Some(message!(types::TaskSpec { container: container.clone() }));
-    let (tasks, waiting) = (vec![message!(types::Task { spec, status })], BTreeMap::from([(String::new(), probe)]));
+    let tasks = vec![message!(types::Task { spec, status })];
+    let waiting = BTreeMap::from([(String::new(), probe)]);
     let watched =
         message!(control::ClusterUpdate { services: services.clone(), tasks: tasks.clone(), waiting: waiting.clone() });
     let health_log = vec![message!(node::HealthcheckResult { output: CANARY.into() })];

@@ -60,7 +60,8 @@ impl BoundListeners {
     pub async fn serve(self, api: ApiServer, manager: watch::Receiver<Option<AuthProxyLayer>>, audit: Recorder) {
         let Self { listeners, tls } = self;
         let authenticator = Arc::new(Authenticator { tls, handshakes: Handshakes::default(), manager, audit, api });
-        let (admission, mut loops) = (Admission::new("tcp://"), Vec::new());
+        let admission = Admission::new("tcp://");
+        let mut loops = Vec::new();
         for listener in listeners {
             tracing::info!(address = ?listener.local_addr().ok(), "listening for remote clients");
             let authenticator = authenticator.clone();

@@ -88,9 +88,13 @@ mod tests {
 
     #[test]
     fn certificates_of_users_nodes_and_servers_are_not_interchangeable() {
-        let (now, key) = (agent::clock::wall(), NodeKey::generate().unwrap());
-        let (cluster, node, role) = (ClusterId::from_random(1), NodeId::from_random(2), NodeRole::Manager);
-        let (user_ca, node_ca) = (users::new_ca(now).unwrap(), ca::new_identity(cluster, now).unwrap());
+        let now = agent::clock::wall();
+        let key = NodeKey::generate().unwrap();
+        let cluster = ClusterId::from_random(1);
+        let node = NodeId::from_random(2);
+        let role = NodeRole::Manager;
+        let user_ca = users::new_ca(now).unwrap();
+        let node_ca = ca::new_identity(cluster, now).unwrap();
         let request = ca::Request { node, role, cluster, public_key: &key.public, validity: EXPIRY_MIN };
         let [user, node, server] = [
             users::issue_client(&user_ca, "ann", &key.public, now, EXPIRY_MIN).unwrap(),

@@ -59,7 +59,8 @@ impl DaemonApi {
                 "the upgrade was rolled back because the new binary failed to start"
             );
         }
-        let (started_at, upgrade_tx) = (agent::clock::wall(), Mutex::new(upgrade_tx));
+        let started_at = agent::clock::wall();
+        let upgrade_tx = Mutex::new(upgrade_tx);
         Self(Arc::new(Inner { program, cluster, started_at, rollback_reason, audit, tcp, upgrade_tx }))
     }
 
@@ -95,7 +96,8 @@ impl Daemon for DaemonApi {
         let manager = self.0.cluster.manager().await;
         let manager = manager.ok_or_else(|| Status::failed_precondition("this node has no running manager"))?;
         let state = manager.store().snapshot();
-        let (version, level) = (state.version, manager.feature_level());
+        let version = state.version;
+        let level = manager.feature_level();
         let digest = tokio::task::spawn_blocking(move || codec::digest(&state)).await;
         let digest = digest.map_err(|error| Status::internal(error.to_string()))?.to_vec();
         Ok(Response::new(GetStateResponse { version, digest, level }))
@@ -105,7 +107,8 @@ impl Daemon for DaemonApi {
         &self,
         request: Request<ListAuditEventsRequest>,
     ) -> Result<Response<Self::ListAuditEventsStream>, Status> {
-        let (audit, since) = (self.0.audit.clone(), request.into_inner().since);
+        let audit = self.0.audit.clone();
+        let since = request.into_inner().since;
         let events = tokio::task::spawn_blocking(move || audit.events(since)).await;
         let events = events.map_err(io::Error::other).flatten();
         let events = events.map_err(|error| Status::internal(format!("cannot read the audit log: {error}")))?;

@@ -33,7 +33,8 @@ pub fn offered(snapshot: &Snapshot, name: &str) -> Result<Offered> {
 
 pub fn applicable(service: &Service) -> Vec<&'static str> {
     let spec = &service.spec;
-    let (has_tasks, has_canary) = (spec.mode.slots() != Some(0), service.stable().is_some());
+    let has_tasks = spec.mode.slots() != Some(0);
+    let has_canary = service.stable().is_some();
     let phase = service.canary().map(|canary| canary.phase);
     let actions = [
         ("promote", has_canary && phase.is_some_and(|phase| phase.is_observed())),

@@ -27,7 +27,8 @@ pub fn targets(snapshot: &Snapshot) -> Result<Vec<Target>> {
 
 pub async fn start_move(app: &App, name: &str, source: NodeId, target: NodeId) -> Result<Proposal> {
     let nodes = Nodes::fetch(app).await?;
-    let (from, to) = (nodes.get(source)?, nodes.get(target)?);
+    let from = nodes.get(source)?;
+    let to = nodes.get(target)?;
     let request =
         MoveVolumeRequest { name: name.to_owned(), source: source.to_string(), target: Some(target.to_string()) };
     let operation = Operation::MoveVolume(request);

@@ -62,7 +62,9 @@ mod tests {
 
     #[test]
     fn tasks_of_projects_appear_on_the_connected_node() {
-        let (mut projects, mut app, task) = (Snapshot::default(), service(9), running_task(9, 7));
+        let mut projects = Snapshot::default();
+        let mut app = service(9);
+        let task = running_task(9, 7);
         app.spec.placement.node = task.node;
         projects.state.put_service(app);
         projects.state.put_task(task.clone(), None);

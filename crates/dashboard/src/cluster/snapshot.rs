@@ -191,9 +191,11 @@ mod tests {
 
     #[test]
     fn applies_changes_and_recognizes_heartbeats() {
-        let (mut snapshot, task) = (Snapshot::default(), running_task(1, 1));
+        let mut snapshot = Snapshot::default();
+        let task = running_task(1, 1);
         let at = |version| ClusterUpdate { version, ..ClusterUpdate::default() };
-        let (tasks, waiting) = (vec![task.clone().into()], [(task.id.to_string(), "delayed".into())].into());
+        let tasks = vec![task.clone().into()];
+        let waiting = [(task.id.to_string(), "delayed".into())].into();
         assert!(snapshot.apply(at(1)).unwrap());
         assert!(snapshot.apply(ClusterUpdate { tasks, waiting, ..at(1) }).unwrap());
         assert!(!snapshot.apply(at(1)).unwrap());

@@ -118,7 +118,9 @@ impl Watcher {
 
     /// Publishes each complete update. Fails if a message is invalid, or if the stream breaks before the first update.
     async fn follow(&self, mut updates: Streaming<ClusterUpdate>) -> Result<(), Status> {
-        let (mut current, mut has_changed, mut has_published) = (Snapshot::default(), false, false);
+        let mut current = Snapshot::default();
+        let mut has_changed = false;
+        let mut has_published = false;
         loop {
             let update = match within(SILENCE_TIMEOUT, updates.message()).await {
                 Ok(Some(update)) => update,

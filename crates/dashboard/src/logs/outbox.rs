@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn status_is_sent_only_when_it_changes() {
-        let (mut outbox, keys) = (Outbox::default(), BTreeSet::from(["a".to_owned()]));
+        let mut outbox = Outbox::default();
+        let keys = BTreeSet::from(["a".to_owned()]);
         assert!(outbox.take().is_none());
         outbox.set_containers(Vec::new(), &keys, 0);
         outbox.set_state("a", ReadState::Live);

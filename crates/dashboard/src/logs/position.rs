@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn resuming_inside_a_write_skips_only_the_lines_already_read() {
-        let (start, mut position) = (Position { time: "5".into(), number: 2 }, Position::default());
+        let start = Position { time: "5".into(), number: 2 };
+        let mut position = Position::default();
         // The clock is set back before the last line.
         let repeats = [b"5", b"5", b"5", b"6", b"4"].map(|time| {
             position.advance(time);

@@ -142,7 +142,8 @@ impl Reader {
     async fn read_new(&mut self, follow: bool) -> Result<(), Status> {
         let busy = |_| Status::unavailable("the dashboard is following too many logs: close other log views");
         let _permit = FOLLOWED.try_acquire().map_err(busy)?;
-        let (start, mut position) = (self.position.clone(), Position::default());
+        let start = self.position.clone();
+        let mut position = Position::default();
         let since = start.nanos().or(self.request.since);
         let request = LogsRequest { follow, since, tail: since.and(SEEK_FROM_END), ..self.request.clone() };
         let mut stream = self.open(request, false).await?;
@@ -167,7 +168,8 @@ impl Reader {
     /// Reads ever larger windows of the log, from its end backwards, until more than `wanted` lines have matched.
     async fn read_history(&self, wanted: usize, is_growing: bool) -> Result<(History, Position), Status> {
         let _permit = self.shared.history_reads.acquire(&self.node_id).await;
-        let (mut history, mut end) = (History::new(wanted), None);
+        let mut history = History::new(wanted);
+        let mut end = None;
         // A fixed end lets the read finish even if the container writes faster than its log can be read.
         let Some(mut until) = self.time_from_end(1, self.request.until).await? else {
             return Ok((history, Position::default()));

@@ -92,8 +92,10 @@ fn key(node: &str, container: &str) -> String {
 
 fn of_task(snapshot: &Snapshot, task: &Task) -> Option<Target> {
     let status = task.status.container.as_ref().filter(|status| status.started_at.is_set())?;
-    let (service, host) = (snapshot.service(task.service)?, snapshot.node_of(task)?);
-    let (node, container) = (host.id.to_string(), status.id.to_string());
+    let service = snapshot.service(task.service)?;
+    let host = snapshot.node_of(task)?;
+    let node = host.id.to_string();
+    let container = status.id.to_string();
     let name = explain::short_name(service, task).replace(&node, &host.name());
     let is_up = matches!(status.phase, ContainerPhase::Running | ContainerPhase::Paused | ContainerPhase::Restarting);
     let running = is_up && !task.status.state.is_terminal();
@@ -109,7 +111,8 @@ fn of_task(snapshot: &Snapshot, task: &Task) -> Option<Target> {
 
 async fn of_container(app: &App, node: &str, id: &str) -> Result<Target> {
     let (node, container) = containers::inspect(app, node, id).await?;
-    let (key, name) = (key(&node.id, &container.id), format!("{:.255}", container.name));
+    let key = key(&node.id, &container.id);
+    let name = format!("{:.255}", container.name);
     let label = Label { key, name, node: node.name, running: summary::is_up(&container) };
     let started_at = container.status.map_or(0, |status| status.started_at);
     Ok(Target { label, node: node.id, container: container.id, started_at, is_node_down: false })

@@ -79,7 +79,8 @@ impl Formatter {
         let truncated = text.len() > MAX_TEXT_BYTES;
         text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
         text.shrink_to_fit();
-        let (time, marks) = (String::from_utf8_lossy(line.time()).into_owned(), self.marks(&text));
+        let time = String::from_utf8_lossy(line.time()).into_owned();
+        let marks = self.marks(&text);
         Some(Entry { time, text, stderr: line.stderr, truncated, styles, marks })
     }
 
@@ -87,7 +88,10 @@ impl Formatter {
         if !self.controls.is_match(raw) {
             return (raw.to_owned(), Vec::new());
         }
-        let (mut text, mut styles, mut end, mut offset) = (String::new(), Vec::new(), 0, 0);
+        let mut text = String::new();
+        let mut styles = Vec::new();
+        let mut end = 0;
+        let mut offset = 0;
         for captures in self.controls.captures_iter(raw) {
             let control = captures.get_match();
             let visible = &raw[end..control.start()];
@@ -103,7 +107,9 @@ impl Formatter {
 
     fn marks(&self, text: &str) -> Vec<(usize, usize)> {
         let Some(search) = &self.search else { return Vec::new() };
-        let (mut marks, mut end, mut offset) = (Vec::new(), 0, 0);
+        let mut marks = Vec::new();
+        let mut end = 0;
+        let mut offset = 0;
         for found in search.find_iter(text).take(MAX_SPANS).filter(|found| !found.is_empty()) {
             let start = offset + utf16_len(&text[end..found.start()]);
             (end, offset) = (found.end(), start + utf16_len(found.as_str()));

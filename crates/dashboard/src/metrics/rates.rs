@@ -61,7 +61,8 @@ impl Baseline {
                     used: Amount::default(),
                     limit: Amount::default(),
                 };
-                let (error, new_owners) = (Some(error.chars().take(MAX_ERROR_CHARS).collect()), tasks.len());
+                let error = Some(error.chars().take(MAX_ERROR_CHARS).collect());
+                let new_owners = tasks.len();
                 return NodeSample {
                     error,
                     new_owners,
@@ -76,10 +77,8 @@ impl Baseline {
         sample.capacity = Amount { cpu: Some(counters.cpus as f32), memory: Some(counters.memory as f32) };
         for now in counters.containers.iter().take(MAX_ENTRIES) {
             let Ok(container) = now.id.parse::<ContainerId>() else { continue };
-            let (owner, previous) = (
-                tasks.remove(&container).unwrap_or(Owner { container, task: None }),
-                before.containers.get(&container),
-            );
+            let owner = tasks.remove(&container).unwrap_or(Owner { container, task: None });
+            let previous = before.containers.get(&container);
             let shared = previous.map(|it| it.owner.clone()).filter(|it| **it == owner);
             sample.new_owners += usize::from(shared.is_none());
             let owner = shared.unwrap_or_else(|| Arc::new(owner));

@@ -69,7 +69,8 @@ async fn read_round(client: &Connection, snapshot: &Snapshot, baselines: &mut Ha
         ids.extend(snapshot.local_node);
     }
     baselines.retain(|id, _| ids.contains(id));
-    let (mut nodes, mut traffic) = (Vec::with_capacity(ids.len()), Traffic::new());
+    let mut nodes = Vec::with_capacity(ids.len());
+    let mut traffic = Traffic::new();
     let mut readings = stream::iter(ids).map(|id| read_node(client, snapshot, id)).buffer_unordered(CONCURRENCY);
     while let Some(reading) = readings.next().await {
         nodes.push(baselines.entry(reading.id).or_default().advance(reading, &mut traffic));
@@ -107,7 +108,8 @@ fn running_tasks(snapshot: &Snapshot, node: NodeId) -> HashMap<ContainerId, Owne
     let tasks =
         snapshot.tasks_on(node).filter(|task| task.status.state > TaskState::Ready && !task.status.state.is_terminal());
     let owners = tasks.filter_map(|task| {
-        let (container, service) = (task.status.container.as_ref()?.id, snapshot.service(task.service)?);
+        let container = task.status.container.as_ref()?.id;
+        let service = snapshot.service(task.service)?;
         Some((container, Owner { container, task: Some((task.id, name_of(service))) }))
     });
     owners.collect()

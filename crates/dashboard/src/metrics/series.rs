@@ -116,7 +116,9 @@ fn series<T: Default>(history: &History, point_at: impl Fn(&Round) -> (Point<T>,
 }
 
 fn usage_at(round: &Round, source: &Source) -> (Point<Usage>, Vec<Missing>) {
-    let (mut used, mut limits, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    let mut used = Vec::new();
+    let mut limits = Vec::new();
+    let mut missing = Vec::new();
     for node in &round.nodes {
         let is_whole = source.has_whole_node(node);
         let containers: Vec<&ContainerSample> =
@@ -135,7 +137,8 @@ fn usage_at(round: &Round, source: &Source) -> (Point<Usage>, Vec<Missing>) {
             false => limits.extend(containers.iter().map(|it| it.limit)),
         }
     }
-    let (used, limit) = (total(&used), total(&limits));
+    let used = total(&used);
+    let limit = total(&limits);
     let values = Usage { cpu: used.cpu, cpu_limit: limit.cpu, memory: used.memory, memory_limit: limit.memory };
     (Point { at: round.at, partial: !missing.is_empty(), values }, missing)
 }

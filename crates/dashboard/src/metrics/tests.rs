@@ -26,7 +26,9 @@ fn reading(node: u8, seconds: u64, counter: Counter) -> Reading {
         let mut counts = RequestCounts::default();
         (counts.responses[4], counts.latencies[2]) = (count, count);
         let routes = vec![RouteCounters { service: "web".into(), route: "a".into(), counts: Some(counts.into()) }];
-        let (id, cpu, cpu_limit) = (container.to_string(), count * SECOND, (node == 0).then_some(SECOND));
+        let id = container.to_string();
+        let cpu = count * SECOND;
+        let cpu_limit = (node == 0).then_some(SECOND);
         let containers = vec![ContainerCounters { id, pid, cpu, memory: 10, cpu_limit, memory_limit: Some(64) }];
         ReadCountersResponse {
             uptime: seconds * SECOND,

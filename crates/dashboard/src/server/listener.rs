@@ -62,9 +62,12 @@ impl Listener {
     }
 
     pub(super) async fn serve(self, handler: Arc<Handler>) -> Infallible {
-        let (handshakes, config) = (Arc::new(Handshakes::default()), self.tls.map(|tls| tls.config));
+        let handshakes = Arc::new(Handshakes::default());
+        let config = self.tls.map(|tls| tls.config);
         let serving = Admission::new("dashboard").serve(self.socket, move |socket| {
-            let (handler, handshakes, config) = (handler.clone(), handshakes.clone(), config.clone());
+            let handler = handler.clone();
+            let handshakes = handshakes.clone();
+            let config = config.clone();
             async move {
                 let Ok(server) = socket.local_addr() else { return };
                 let peer = Peer { slot: socket.slot().clone(), server };
@@ -85,7 +88,8 @@ async fn serve_requests(
 ) {
     peer.slot.enter(Stage::Public);
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
-        let (handler, peer) = (handler.clone(), peer.clone());
+        let handler = handler.clone();
+        let peer = peer.clone();
         async move { Ok::<_, Infallible>(handler.handle(request.map(Body::new), &peer).await) }
     });
     let connection = http1::Builder::new()

@@ -27,7 +27,8 @@ impl Peer {
 
 /// Finds a socket's owner in a table with the format of `/proc/net/tcp` (proc_net(5)).
 fn owner(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u32> {
-    let (local, remote) = (encode(local), encode(remote));
+    let local = encode(local);
+    let remote = encode(remote);
     table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [_, from, to, ESTABLISHED, _, _, _, uid, ..] if from == local && to == remote => uid.parse().ok(),
         _ => None,

@@ -73,7 +73,8 @@ impl Sessions {
 
     /// Starts a session.
     pub fn start(&self) -> Result<Secrets, Error> {
-        let (cookie, key) = (random_secret()?, random_secret()?);
+        let cookie = random_secret()?;
+        let key = random_secret()?;
         let session = Session { cookie: hash(&cookie), key: hash(&key), alive: watch::Sender::new(()) };
         push(&mut self.sessions.lock(), session);
         Ok(Secrets { cookie, key })
@@ -109,7 +110,8 @@ mod tests {
 
     #[test]
     fn token_expires() {
-        let (sessions, now) = (Sessions::default(), Instant::now());
+        let sessions = Sessions::default();
+        let now = Instant::now();
         let expires = now + Duration::from_secs(1);
         let token = sessions.issue_token(expires, None).unwrap();
         assert!(!sessions.redeem_token(&token, expires, || None));
@@ -118,7 +120,8 @@ mod tests {
 
     #[test]
     fn other_users_cannot_use_or_invalidate_a_restricted_token() {
-        let (sessions, now) = (Sessions::default(), Instant::now());
+        let sessions = Sessions::default();
+        let now = Instant::now();
         let token = sessions.issue_token(now + Duration::from_secs(1), Some(1000)).unwrap();
         let attempts = [None, Some(0), Some(1000), Some(1000)].map(|uid| sessions.redeem_token(&token, now, || uid));
         assert_eq!(attempts, [false, false, true, false]);

@@ -253,7 +253,8 @@ fn child_key(parent: &str, name: &str) -> String {
 
 /// Formats a serialized `Duration`, and returns `None` for any other value.
 fn duration_text(value: &Value) -> Option<String> {
-    let (seconds, nanos) = (value["secs"].as_i64()?, value["nanos"].as_i64()?);
+    let seconds = value["secs"].as_i64()?;
+    let nanos = value["nanos"].as_i64()?;
     Some(model::duration::format(seconds.saturating_mul(1_000_000_000).saturating_add(nanos)))
 }
 

@@ -86,7 +86,8 @@ fn compare_objects(
 ) -> Vec<ObjectDiff> {
     let none = Settings::default();
     let object = |name: &String| {
-        let (before, after) = (before.get(name), after.get(name));
+        let before = before.get(name);
+        let after = after.get(name);
         let changes = compare(before.unwrap_or(&none), after.unwrap_or(&none), reveal);
         let action = match (before, after) {
             (None, _) => Action::Added,
@@ -101,7 +102,8 @@ fn compare_objects(
 
 fn compare(Settings(before): &Settings, Settings(after): &Settings, reveal: bool) -> Vec<Change> {
     let change = |key: &String| {
-        let (before, after) = (before.get(key), after.get(key));
+        let before = before.get(key);
+        let after = after.get(key);
         let hidden = !reveal && before.into_iter().chain(after).any(|entry| entry.is_sensitive);
         let text = |entry: &Entry| if hidden { MASK.to_owned() } else { entry.value.clone() };
         (before != after).then(|| Change { key: key.clone(), before: before.map(text), after: after.map(text), hidden })

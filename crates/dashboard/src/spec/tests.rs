@@ -50,7 +50,8 @@ fn settings_use_compose_keys_and_omit_defaults() {
 
 #[test]
 fn sensitive_values_are_absent_until_revealed() {
-    let (before, after) = (with_password("tiger1"), with_password("tiger2"));
+    let before = with_password("tiger1");
+    let after = with_password("tiger2");
     let count = |reveal| {
         let shown = (settings(&after, reveal), diff(Some(&before), Some(&after), reveal));
         format!("{shown:?}").matches("tiger").count()

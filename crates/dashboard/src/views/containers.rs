@@ -122,7 +122,8 @@ pub async fn detail(app: App, node: String, id: String) -> Result<ContainerDetai
     let mode =
         summary::addressless_network(&container).map(|name| Network { name: name.into(), addresses: Vec::new() });
     let networks = container.attachments.into_iter().map(|it| Network { name: it.network, addresses: it.addresses });
-    let (spec, status) = (container.spec.unwrap_or_default(), container.status.unwrap_or_default());
+    let spec = container.spec.unwrap_or_default();
+    let status = container.status.unwrap_or_default();
     Ok(ContainerDetail {
         row,
         command: human::command_line(&container.args),
@@ -154,7 +155,8 @@ fn find_node(nodes: &[Target], wanted: &str) -> Result<Target> {
 }
 
 fn row(snapshot: &Snapshot, node: Target, container: &Container) -> ContainerRow {
-    let (status, task) = (container.status.clone().unwrap_or_default(), container.task.as_ref());
+    let status = container.status.clone().unwrap_or_default();
+    let task = container.task.as_ref();
     ContainerRow {
         id: container.id.clone(),
         name: container.name.clone(),

@@ -76,7 +76,8 @@ where
     }
     let mut results: Vec<_> = futures::stream::iter(requests).buffer_unordered(CONCURRENT_NODES).collect().await;
     results.sort_by(|(a, _), (b, _)| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
-    let (mut responses, mut missing) = (Vec::new(), Vec::new());
+    let mut responses = Vec::new();
+    let mut missing = Vec::new();
     for (target, result) in results {
         match result {
             Ok(response) => responses.push((target, response)),

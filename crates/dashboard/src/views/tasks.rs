@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn task_on_a_down_node_is_not_running_despite_its_last_report() {
-        let (mut snapshot, id) = (cluster(), running_task(1, 2).id.to_string());
+        let mut snapshot = cluster();
+        let id = running_task(1, 2).id.to_string();
         assert!(detail(&snapshot, &id).unwrap().running);
         snapshot.state.put_node(model::Node { state: NodeState::Down, ..node(2) });
         assert!(!detail(&snapshot, &id).unwrap().running);

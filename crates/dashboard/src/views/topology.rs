@@ -73,7 +73,9 @@ mod tests {
 
     #[test]
     fn groups_tasks_by_node_and_omits_the_history() {
-        let (mut snapshot, mut ended, pending) = (cluster(), running_task(1, 3), pending_task(1, 4));
+        let mut snapshot = cluster();
+        let mut ended = running_task(1, 3);
+        let pending = pending_task(1, 4);
         (ended.desired, ended.status.state) = (TaskState::Shutdown, TaskState::Failed);
         snapshot.state.put_task(ended, None);
         snapshot.state.put_task(pending.clone(), Some("no node".into()));

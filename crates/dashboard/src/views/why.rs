@@ -109,7 +109,8 @@ impl Subscription {
     }
 
     fn explain(&self, snapshot: &Snapshot) -> Result<Why> {
-        let (id, snapshot) = (&self.id, snapshot.require()?);
+        let id = &self.id;
+        let snapshot = snapshot.require()?;
         let mut explainer = Explainer::new(snapshot, snapshot.now);
         (explainer.pulls, explainer.limit) = (self.pulls.clone(), ITEMS_MAX);
         let missing = |kind: &str| ApiError::not_found(format!("no such {kind}: {id}"));

@@ -47,7 +47,9 @@ pub async fn serve(routes: Arc<Routes>, caller: Arc<dyn Caller>, link: Link) {
     let (hijack, hijacked) = oneshot::channel();
     let hijack = Arc::new(Mutex::new(Some(hijack)));
     let service = hyper::service::service_fn(move |request: hyper::Request<Incoming>| {
-        let (routes, caller, hijack) = (routes.clone(), caller.clone(), hijack.clone());
+        let routes = routes.clone();
+        let caller = caller.clone();
+        let hijack = hijack.clone();
         async move {
             let response = routes.handle(caller, request.map(Body::new)).await;
             let Some(session) = response.extensions().get().and_then(|Takeover(session)| session.lock().take()) else {

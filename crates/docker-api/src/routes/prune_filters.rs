@@ -17,7 +17,8 @@ pub fn parse(query: &Query, keys: &[&str]) -> Result<Filters> {
 
 /// Returns the filters as `KEY=VALUE`, with `until` in Unix seconds.
 pub fn resolve(filters: &Filters) -> Result<Vec<String>> {
-    let (now, zone) = (clock::now(), TimeZone::system());
+    let now = clock::now();
+    let zone = TimeZone::system();
     let resolve = |text: String| {
         model::filter::resolve_until(&text, now, &zone)
             .map_err(|error| ApiError::bad_request(format!("invalid filter '{text}': {error}")))

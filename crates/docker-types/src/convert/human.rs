@@ -12,7 +12,8 @@ const BINARY: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 /// Formats a duration like Docker's go-units, such as `About a minute` or `3 hours`.
 pub fn duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
-    let (minutes, hours) = (seconds / 60, (seconds + 1800) / 3600);
+    let minutes = seconds / 60;
+    let hours = (seconds + 1800) / 3600;
     match seconds {
         0 => "Less than a second".into(),
         1 => "1 second".into(),
@@ -79,7 +80,8 @@ pub fn binary_size(bytes: u64) -> String {
 
 /// Formats a size in the smallest unit in which its value is below `end`. Each unit is `step` times the previous one.
 fn scaled(bytes: u64, (step, end): (f64, f64), units: [&str; 7], digits: usize) -> String {
-    let (mut value, mut unit) = (bytes as f64, 0);
+    let mut value = bytes as f64;
+    let mut unit = 0;
     while value >= end && unit + 1 < units.len() {
         value /= step;
         unit += 1;

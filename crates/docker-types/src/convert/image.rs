@@ -64,7 +64,8 @@ pub fn image_summary(image: Image, shared_size: Option<u64>) -> ImageSummary {
 /// Builds an entry of an image's history.
 pub fn history_item(step: HistoryStep) -> HistoryResponseItem {
     let HistoryStep { id, created_at, created_by, size, comment, tags } = step;
-    let (id, created) = (id.unwrap_or_else(|| "<missing>".into()), Timestamp(created_at).unix_seconds());
+    let id = id.unwrap_or_else(|| "<missing>".into());
+    let created = Timestamp(created_at).unix_seconds();
     HistoryResponseItem { comment, created, created_by, id, size, tags: non_empty(tags) }
 }
 

@@ -87,7 +87,8 @@ mod tests {
         let messages = |event, push| json!(transfer_messages(Progress { event: Some(event) }, push));
         let start = Event::Message("1: Pulling from library/box".into());
         assert_eq!(messages(start, false), json!([{"status": "Pulling from library/box", "id": "1"}]));
-        let (digest, state) = ("sha256:0123456789abcdef".into(), LayerState::Downloading.into());
+        let digest = "sha256:0123456789abcdef".into();
+        let state = LayerState::Downloading.into();
         let layer = Event::Layer(LayerProgress { digest, state, current: 1, total: 2, detail: None });
         let expected =
             json!({"status": "Downloading", "progressDetail": {"current": 1, "total": 2}, "id": "0123456789ab"});

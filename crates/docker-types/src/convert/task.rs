@@ -15,7 +15,8 @@ use crate::types::{
 /// Converts a task to Docker's task object. The resulting spec has no placement rules, because only the service stores
 /// them.
 pub fn task(task: &model::Task, networks: &[Network]) -> Task {
-    let (container, network) = (task.spec.container.clone(), task.spec.network.clone());
+    let container = task.spec.container.clone();
+    let network = task.spec.network.clone();
     let attachments = task.status.container.iter().flat_map(|container| &container.attachments);
     let attachment = |attachment: &model::Attachment| NetworkAttachment {
         network: attached_network(attachment.network, networks),
@@ -40,7 +41,8 @@ pub fn task(task: &model::Task, networks: &[Network]) -> Task {
 /// Converts a task of `service`, with the states that the task would have in Swarm. Clients rely on them to route
 /// traffic and to detect convergence.
 pub fn swarm_task(source: &model::Task, service: &Service, networks: &[Network]) -> Task {
-    let (mut shown, spec) = (task(source, networks), &service.spec);
+    let mut shown = task(source, networks);
+    let spec = &service.spec;
     shown.node_id = source.node.or(source.pinned_node).map(|node| node.to_string());
     if source.spec_version == service.spec_version {
         (shown.spec.placement, shown.spec.force_update) = (placement(&spec.placement), spec.force_update);

@@ -67,7 +67,8 @@ fn block_entry(BlockCounter { major, minor, operation, value }: BlockCounter) ->
 }
 
 fn interface(usage: InterfaceUsage) -> (String, NetworkStats) {
-    let (received, sent) = (usage.received.unwrap_or_default(), usage.sent.unwrap_or_default());
+    let received = usage.received.unwrap_or_default();
+    let sent = usage.sent.unwrap_or_default();
     let stats = NetworkStats {
         rx_bytes: received.bytes,
         rx_packets: received.packets,

@@ -28,7 +28,8 @@ pub(super) fn optional<T: FromStr<Err: Display>>(field: &str, text: &str) -> Res
 /// # Errors
 /// Fails if an entry has no name. The message does not contain the value.
 pub fn environment(entries: &[String]) -> Result<(BTreeMap<String, String>, Vec<String>), ValueError> {
-    let (mut set, mut unset) = (BTreeMap::new(), BTreeSet::new());
+    let mut set = BTreeMap::new();
+    let mut unset = BTreeSet::new();
     for entry in entries {
         if entry.is_empty() || entry.starts_with('=') {
             return Err("invalid environment variable: the name is empty".into());

@@ -71,6 +71,7 @@ fn tmpfs(given: &TmpfsOptions) -> Result<MountSource, ValueError> {
     if let Some(option) = options.iter().find(|option| !is_tmpfs_option(option)) {
         return Err(format!("tmpfs option {option:?} is not supported").into());
     }
-    let (size, mode) = (given.size_bytes.and_then(non_zero), given.mode.and_then(non_zero));
+    let size = given.size_bytes.and_then(non_zero);
+    let mode = given.mode.and_then(non_zero);
     Ok(MountSource::Tmpfs { size, mode, options, long_syntax: true })
 }

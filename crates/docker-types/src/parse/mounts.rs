@@ -93,7 +93,10 @@ fn apply_volume_option(mount: &mut Mount, option: &str) -> Result<(), ValueError
 pub fn tmpfs(value: &str) -> Result<Mount, ValueError> {
     let (target, options) = value.split_once(':').unwrap_or((value, ""));
     let target = checked_target(target)?;
-    let (mut size, mut mode, mut read_only, mut extra) = (None, None, false, Vec::new());
+    let mut size = None;
+    let mut mode = None;
+    let mut read_only = false;
+    let mut extra = Vec::new();
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=').unwrap_or((option, "")) {
             ("size", text) if text.ends_with('%') => extra.push(option.to_owned()),

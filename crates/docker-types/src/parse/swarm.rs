@@ -21,7 +21,9 @@ const DEFAULT_POOL: (&str, u8) = ("10.0.0.0/8", 24);
 pub fn cluster_spec(given: &SwarmSpec, before: ClusterSpec) -> Result<ClusterSpec, ValueError> {
     check_supported(given)?;
     let duration = |nanos: u64, before: Duration| non_zero(nanos).map_or(before, Duration::from_nanos);
-    let (history, raft, old) = (given.orchestration.task_history_retention_limit, &given.raft, before.recorded);
+    let history = given.orchestration.task_history_retention_limit;
+    let raft = &given.raft;
+    let old = before.recorded;
     Ok(ClusterSpec {
         task_history: history.map_or(before.task_history, |limit| u32::try_from(limit).unwrap_or(u32::MAX)),
         heartbeat: duration(given.dispatcher.heartbeat_period, before.heartbeat),
@@ -38,7 +40,8 @@ pub fn cluster_spec(given: &SwarmSpec, before: ClusterSpec) -> Result<ClusterSpe
 }
 
 fn check_supported(given: &SwarmSpec) -> Result<(), ValueError> {
-    let (raft, ca) = (&given.raft, &given.ca_config);
+    let raft = &given.raft;
+    let ca = &given.ca_config;
     let rules = [
         (matches!(given.name.as_str(), "" | "default"), "swarm spec must be named \"default\""),
         (given.labels.is_empty(), "swarm labels are not supported: label the nodes or services instead"),

@@ -228,7 +228,8 @@ pub(crate) fn networks(
     let attachment = |given: &NetworkAttachmentConfig| {
         let id = given.target.parse::<model::NetworkId>().ok();
         let name = known.iter().find(|it| Some(it.id) == id).map_or(&given.target, |it| &it.spec.name);
-        let (aliases, driver_opts) = (Some(given.aliases.clone()), Some(given.driver_opts.clone()));
+        let aliases = Some(given.aliases.clone());
+        let driver_opts = Some(given.driver_opts.clone());
         endpoint(name, EndpointSettings { aliases, driver_opts, ..EndpointSettings::default() }, warnings)
     };
     network_mode(given.iter().map(attachment).collect::<Result<_>>()?)

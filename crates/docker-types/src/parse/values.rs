@@ -66,7 +66,8 @@ fn port_range(text: &str) -> Result<std::ops::RangeInclusive<u16>, ValueError> {
         _ => Err(format!("{text:?} is not a port: expected 1 to 65535")),
     };
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (port(first)?, port(last)?);
+    let first = port(first)?;
+    let last = port(last)?;
     if first > last {
         Err(format!("invalid port range {text:?}: the start is greater than the end").into())
     } else {
@@ -119,7 +120,8 @@ pub fn parse_links(texts: &[String]) -> Result<BTreeMap<String, String>, ValueEr
     for text in texts {
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
         // Also accept the form that Docker prints, `/name:/container/alias`.
-        let (name, alias) = (name.trim_start_matches('/'), alias.rsplit('/').next().unwrap_or(alias));
+        let name = name.trim_start_matches('/');
+        let alias = alias.rsplit('/').next().unwrap_or(alias);
         if name.is_empty() || alias.is_empty() {
             return Err(format!("{text:?}: expected CONTAINER[:ALIAS]").into());
         }

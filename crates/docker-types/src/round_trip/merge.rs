@@ -80,7 +80,8 @@ fn list<T: PartialEq, K: Ord>(stored: Vec<T>, unchanged: &[T], given: Vec<T>, ke
     for (index, item) in unchanged.iter().enumerate() {
         unmatched.entry(key(item)).or_default().push((index, item));
     }
-    let (mut kept, mut added) = (BTreeSet::new(), Vec::new());
+    let mut kept = BTreeSet::new();
+    let mut added = Vec::new();
     for item in given {
         let candidates = unmatched.entry(key(&item)).or_default();
         match candidates.iter().position(|(_, known)| **known == item) {

@@ -24,7 +24,8 @@ pub fn record(given: &ServiceSpec, shown: &ServiceSpec) -> String {
     fn differing<T: Clone + Default + PartialEq>(given: &T, shown: &T) -> Option<T> {
         (given != shown && *given != T::default()).then(|| given.clone())
     }
-    let (task, shown) = (&given.task_template, &shown.task_template);
+    let task = &given.task_template;
+    let shown = &shown.task_template;
     let parts = Verbatim {
         resources: differing(&task.resources, &shown.resources),
         restart_policy: differing(&task.restart_policy, &shown.restart_policy),

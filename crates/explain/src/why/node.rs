@@ -97,9 +97,11 @@ fn describe_reservations(node: &Node, tasks: &[&Task]) -> Vec<String> {
     let reserved = |task: &Task| task.reservations().cloned().unwrap_or_default();
     let cpus = |task: &Task| reserved(task).nano_cpus;
     let memory = |task: &Task| reserved(task).memory;
-    let (all_cpus, all_memory) = (node.description.nano_cpus, node.description.memory);
+    let all_cpus = node.description.nano_cpus;
+    let all_memory = node.description.memory;
     let sum = |amount: &dyn Fn(&Task) -> u64| tasks.iter().map(|task| amount(task)).fold(0, u64::saturating_add);
-    let (used_cpus, used_memory) = (sum(&cpus), sum(&memory));
+    let used_cpus = sum(&cpus);
+    let used_memory = sum(&memory);
     let in_cpus = |nano: u64| format!("{:.2}", nano as f64 / 1e9);
     let mut lines = vec![format!(
         "{} tasks on this node reserve {} of {} CPUs and {} of {} of memory.",
@@ -135,7 +137,8 @@ mod tests {
 
     #[test]
     fn explains_down_drained_and_full_nodes() {
-        let (mut gone, other) = (node(1, "host1"), node(2, "host2"));
+        let mut gone = node(1, "host1");
+        let other = node(2, "host2");
         (gone.state, gone.spec.availability) = (NodeState::Down, Availability::Drain);
         let event = |key: &str, value: &str, by: &str| AuditEvent {
             at: 5,

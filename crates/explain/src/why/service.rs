@@ -27,12 +27,14 @@ impl Explainer<'_> {
     }
 
     fn describe_replicas(&self, service: &Service) -> Vec<String> {
-        let (state, spec) = (self.state, &service.spec);
+        let state = self.state;
+        let spec = &service.spec;
         let serves = |task: &&Task| task.service == service.id && task.is_available(state.node_of(task));
         let mut lines = schedule::explain(service, self.now).unwrap_or_else(|| {
             let serving = state.tasks_of(service.id).filter(serves).filter(|task| !task.is_canary()).count();
             let desired = spec.mode.slots().map_or_else(|| "one per eligible node".into(), |slots| slots.to_string());
-            let (name, mode) = (&spec.name, spec.mode.as_str());
+            let name = &spec.name;
+            let mode = spec.mode.as_str();
             vec![format!("Service {name} ({mode}) has a desired task count of {desired}; {serving} serve traffic.")]
         });
         for node in state.nodes().filter(|node| state.conditions(node).mesh_unreachable) {

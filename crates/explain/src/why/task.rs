@@ -154,13 +154,16 @@ mod tests {
     /// Returns the reason given for a task of `web` that moved from `host1` to `host2`, after applying `change` to the
     /// cluster state.
     fn move_reason(change: impl FnOnce(&mut Objects)) -> String {
-        let (first, second) = (node(1, "host1"), node(2, "host2"));
+        let first = node(1, "host1");
+        let second = node(2, "host2");
         let mut before = task(1, 1, Some(first.id));
         (before.desired, before.status.state) = (TaskState::Shutdown, TaskState::Shutdown);
         let mut after = task(2, 1, Some(second.id));
         after.meta.created_at = Timestamp(5);
         let service = Service::new(before.service, Meta::default(), ServiceSpec::default(), false);
-        let (services, nodes, tasks) = (vec![service], vec![first, second], vec![before, after.clone()]);
+        let services = vec![service];
+        let nodes = vec![first, second];
+        let tasks = vec![before, after.clone()];
         let mut cluster = Objects { services, nodes, tasks, ..Objects::default() };
         change(&mut cluster);
         let text = cluster.explain(&after);
@@ -236,7 +239,8 @@ mod tests {
 
     #[test]
     fn explains_pending_and_preparing_tasks() {
-        let (why, doing) = ("3 nodes: not enough memory", "preparing image web:2, volumes and networks");
+        let why = "3 nodes: not enough memory";
+        let doing = "preparing image web:2, volumes and networks";
         let explain = |state, message: &str| {
             let status = TaskStatus { state, message: message.into(), ..TaskStatus::default() };
             let task = Task { status, ..task(1, 1, None) };
@@ -256,7 +260,8 @@ mod tests {
             let mut task = task(1, 1, None);
             let killed = container(ContainerPhase::Running, 0);
             let container = Some(ContainerStatus { health, exit_code: None, oom_killed: false, ..killed });
-            let (error, message) = (error.map(str::to_owned), message.to_owned());
+            let error = error.map(str::to_owned);
+            let message = message.to_owned();
             task.status = TaskStatus { error, message, container, ..task.status };
             Objects::default().explain(&task).split_once("; ").unwrap().1.to_owned()
         };

@@ -21,7 +21,8 @@ pub(crate) struct ReadAhead {
 /// # Errors
 /// Fails if the thread cannot be spawned.
 pub(crate) fn read_ahead<T>(mut source: impl Read + Send, consume: impl FnOnce(ReadAhead) -> T) -> io::Result<T> {
-    let ((filled, full), (used, empty)) = (mpsc::channel(), mpsc::channel::<Vec<u8>>());
+    let (filled, full) = mpsc::channel();
+    let (used, empty) = mpsc::channel::<Vec<u8>>();
     let fill = move || {
         for mut chunk in std::iter::repeat_n(Vec::new(), CHUNK_COUNT - 1).chain(empty) {
             chunk.resize(CHUNK_SIZE, 0);

@@ -49,7 +49,8 @@ impl Catalog {
     /// `text`. The reference may have a tag or a digest.
     pub fn top_digest(&self, text: &str) -> Option<Digest> {
         let name = text.parse::<Reference>().ok()?.with_default_tag();
-        let (tag, repository) = (name.to_string(), format!("{}:", name.name()));
+        let tag = name.to_string();
+        let repository = format!("{}:", name.name());
         let is_match = |(local, digest): &(&String, &Digest)| match name.digest() {
             Some(wanted) => wanted == *digest && local.starts_with(&repository),
             None => **local == tag,
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn each_tag_has_separate_top_digest() {
-        let (image, top) = (Digest::sha256(b"image"), [Digest::sha256(b"first"), Digest::sha256(b"second")]);
+        let image = Digest::sha256(b"image");
+        let top = [Digest::sha256(b"first"), Digest::sha256(b"second")];
         let name = |tag: &str| format!("registry.orca/app:{tag}").parse::<Reference>().unwrap();
         let mut catalog = Catalog::default();
         catalog.add(image, Descriptor::new(MEDIA_MANIFEST, Digest::sha256(b"manifest"), 1), vec![1], 0);

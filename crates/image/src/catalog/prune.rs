@@ -36,7 +36,8 @@ impl Catalog {
         let is_remote = |name: &Reference| name.domain() != CLUSTER_DOMAIN && !record.digests_of(name).is_empty();
         // A pull restores neither other platforms nor earlier manifests, which services may refer to.
         let is_plain = record.whole.is_empty() && record.previous_manifests.is_empty();
-        let (manifest, tagged_at) = (record.manifest.digest, record.tagged);
+        let manifest = record.manifest.digest;
+        let tagged_at = record.tagged;
         (is_plain && !names.is_empty() && names.iter().all(is_remote)).then_some(EvictionCandidate {
             id: *id,
             manifest,

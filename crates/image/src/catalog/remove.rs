@@ -96,7 +96,8 @@ impl ImageRecord {
             && !force
             && self.has_one_name()
         {
-            let (container, id) = (user.container.clone(), id.short());
+            let container = user.container.clone();
+            let id = id.short();
             return Err(Error::NameInUse { reference: text.to_owned(), container, id });
         }
         let canonical = name.to_string();

@@ -188,7 +188,8 @@ fn version_1_golden_file_round_trips() {
 
 #[test]
 fn only_unused_images_whose_names_all_come_from_registries_may_be_evicted() {
-    let (mut catalog, unused) = (catalog(), ImageUsers::new());
+    let mut catalog = catalog();
+    let unused = ImageUsers::new();
     assert_eq!(catalog.eviction_candidate(&id(2), &unused), None, "built or loaded");
     catalog.add_digest(&name("example.com/db"), id(102), &id(2));
     assert_eq!(catalog.eviction_candidate(&id(2), &unused).unwrap().names.len(), 2);

@@ -56,7 +56,8 @@ impl ContentStore {
     }
 
     fn new(blobs: PathBuf, staging: &Path) -> ContentStore {
-        let (next, in_flight) = (AtomicU64::new(0), InFlightBlobs::default());
+        let next = AtomicU64::new(0);
+        let in_flight = InFlightBlobs::default();
         ContentStore { blobs, staging: staging.to_owned(), next, in_flight }
     }
 
@@ -75,7 +76,9 @@ impl ContentStore {
         let path = self.staging.join(format!("blob-{}", self.next.fetch_add(1, Ordering::Relaxed)));
         let file = File::options().write(true).create_new(true).open(&path);
         let file = file.map_err(|error| Error::io("create", path.display(), error))?;
-        let (hasher, budget, writeback) = (Hasher::new(), DiskBudget::default(), Writeback::default());
+        let hasher = Hasher::new();
+        let budget = DiskBudget::default();
+        let writeback = Writeback::default();
         Ok(BlobWriter { file, staged: StagingFile { path }, hasher, budget, writeback, in_flight: None })
     }
 

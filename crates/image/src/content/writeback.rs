@@ -52,7 +52,8 @@ mod tests {
 
     #[test]
     fn syncs_only_large_files_and_reports_background_errors() {
-        let (good, unsyncable) = (tempfile::tempfile().unwrap(), File::open("/dev/null").unwrap());
+        let good = tempfile::tempfile().unwrap();
+        let unsyncable = File::open("/dev/null").unwrap();
         for (first, bytes, is_durable) in
             [(&good, SYNC_INTERVAL_BYTES, true), (&unsyncable, 1, true), (&unsyncable, SYNC_INTERVAL_BYTES, false)]
         {

@@ -193,8 +193,8 @@ impl<'a> Extraction<'a> {
         let stat = rustix::fs::fstat(&fd).map_err(|error| write_error(entry, error))?;
         // An archive may revisit a directory whose final mtime was already set. Save that mtime so that it can be
         // restored afterwards.
-        let (changed, modified) =
-            ((stat.st_ctime, stat.st_ctime_nsec as i64), (stat.st_mtime, stat.st_mtime_nsec as i64));
+        let changed = (stat.st_ctime, stat.st_ctime_nsec as i64);
+        let modified = (stat.st_mtime, stat.st_mtime_nsec as i64);
         if changed >= self.started_at
             && changed != modified
             && self.pending_mtimes.last().is_none_or(|(last, _)| *last != path)

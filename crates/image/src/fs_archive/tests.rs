@@ -31,7 +31,8 @@ fn unpacked(archive: &[u8], root: &Path, at: &str, options: ExtractOptions) -> R
 #[test]
 fn pack_and_extract_round_trip() {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+    let from = dir.path().join("from");
+    let to = dir.path().join("to");
     fs::create_dir_all(from.join("a/b")).unwrap();
     fs::create_dir(&to).unwrap();
     fs::write(from.join("a/file"), "content").unwrap();
@@ -68,7 +69,8 @@ fn pack_and_extract_round_trip() {
 #[test]
 fn directories_and_files_do_not_replace_each_other() {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+    let from = dir.path().join("from");
+    let to = dir.path().join("to");
     fs::create_dir_all(from.join("x")).unwrap();
     fs::create_dir_all(to.join("y")).unwrap();
     fs::write(from.join("y"), "").unwrap();
@@ -156,7 +158,8 @@ fn symlink_swap_during_copy_cannot_escape_root() {
 
 /// Creates a lower directory, and an upper directory as overlayfs would leave it.
 fn overlay(dir: &Path) -> (PathBuf, PathBuf) {
-    let (lower, upper) = (dir.join("lower"), dir.join("upper"));
+    let lower = dir.join("lower");
+    let upper = dir.join("upper");
     for path in ["etc", "gone/deep", "opaque/old", "same"] {
         fs::create_dir_all(lower.join(path)).unwrap();
     }
@@ -260,7 +263,8 @@ fn remove_cannot_escape_root() {
 #[test]
 fn pack_each_stores_files_under_given_names() {
     let dir = tempfile::tempdir().unwrap();
-    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+    let from = dir.path().join("from");
+    let to = dir.path().join("to");
     fs::create_dir_all(from.join("d/below")).unwrap();
     fs::create_dir_all(to.join("app/d")).unwrap();
     fs::write(from.join("f"), "1").unwrap();

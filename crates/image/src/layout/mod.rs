@@ -170,7 +170,8 @@ impl Layout {
             }
             error => error,
         })?;
-        let (digest, size) = (&descriptor.digest, bytes.len() as u64);
+        let digest = &descriptor.digest;
+        let size = bytes.len() as u64;
         verify(&format!("document {digest}"), digest, descriptor.size, digest, size)?;
         Ok(bytes)
     }

@@ -26,8 +26,8 @@ fn ref_name(text: &str) -> LayoutRef {
 fn images_can_be_tagged_found_and_archived() {
     let dir = tempfile::tempdir().unwrap();
     let layout = Layout::create(&dir.path().join("layout")).unwrap();
-    let (first, second) =
-        (image(&layout, b"first", Some(ref_name("1"))), image(&layout, b"second", Some(ref_name("2"))));
+    let first = image(&layout, b"first", Some(ref_name("1")));
+    let second = image(&layout, b"second", Some(ref_name("2")));
     let found = |layout: &Layout, name: LayoutRef| layout.find(Some(&name)).map(|image| image.digest);
     assert_eq!(found(&layout, ref_name("2")).unwrap(), second.digest);
     let several = layout.find(None).unwrap_err().to_string();

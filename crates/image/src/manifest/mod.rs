@@ -131,7 +131,8 @@ impl Manifest {
     /// # Errors
     /// Returns [`Error::InvalidDocument`].
     pub fn check_config(&self, what: &str, config: &ImageConfig) -> Result<()> {
-        let (manifest_layers, config_layers) = (self.layers.len(), config.rootfs.diff_ids.len());
+        let manifest_layers = self.layers.len();
+        let config_layers = config.rootfs.diff_ids.len();
         if manifest_layers != config_layers {
             return Err(Error::document(
                 what,

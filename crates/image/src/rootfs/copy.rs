@@ -106,7 +106,8 @@ impl TreeCopier {
     }
 
     fn leaf(&mut self, leaf: &Leaf, target: &OwnedFd, at: &[Vec<u8>]) -> io::Result<()> {
-        let (stat, name) = (&leaf.stat, leaf.name.as_c_str());
+        let stat = &leaf.stat;
+        let name = leaf.name.as_c_str();
         let inode = (stat.st_dev, stat.st_ino);
         if stat.st_nlink > 1 {
             if let Some(first) = self.links.get(&inode) {
@@ -152,7 +153,8 @@ fn copy_file(leaf: &Leaf, target: &OwnedFd) -> io::Result<()> {
     )?;
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let created = rustix::fs::openat(target, &leaf.name, flags, Mode::RUSR | Mode::WUSR)?;
-    let (mut source, mut created) = (File::from(source), File::from(created));
+    let mut source = File::from(source);
+    let mut created = File::from(created);
     // Between two files, `io::copy` uses `copy_file_range`, which shares or copies blocks inside the kernel.
     io::copy(&mut source, &mut created)?;
     copy_metadata(&source, &created, &leaf.stat)?;

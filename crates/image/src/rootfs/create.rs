@@ -45,7 +45,9 @@ impl MergedRoot {
     fn walk(&self, path: &[u8]) -> Result<Vec<Component>> {
         let shown = String::from_utf8_lossy(path);
         let root = MergedDir::root(self.layers())?;
-        let (mut resolved, mut pending, mut symlinks) = (Vec::<Component>::new(), Vec::new(), 0);
+        let mut resolved = Vec::<Component>::new();
+        let mut pending = Vec::new();
+        let mut symlinks = 0;
         push_components(&mut pending, path);
         while let Some(name) = pending.pop() {
             if name == b".." {
@@ -106,7 +108,8 @@ mod tests {
     #[test]
     fn directory_is_created_through_dangling_symlinks_inside_the_top_layer() {
         let dir = tempfile::tempdir().unwrap();
-        let (upper, lower) = (dir.path().join("upper"), dir.path().join("lower"));
+        let upper = dir.path().join("upper");
+        let lower = dir.path().join("lower");
         fs::create_dir(&upper).unwrap();
         fs::create_dir_all(lower.join("run")).unwrap();
         fs::set_permissions(lower.join("run"), fs::Permissions::from_mode(0o1770)).unwrap();

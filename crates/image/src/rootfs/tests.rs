@@ -8,7 +8,8 @@ use super::*;
 /// Creates the layer `top` over the layer `low`, with a whiteout, an opaque directory, a merged directory and links.
 fn fixture() -> (tempfile::TempDir, MergedRoot) {
     let dir = tempfile::tempdir().unwrap();
-    let (top, low) = (dir.path().join("top"), dir.path().join("low"));
+    let top = dir.path().join("top");
+    let low = dir.path().join("low");
     for (layer, name) in [(&low, "etc"), (&low, "opaque"), (&low, "merged/sub"), (&top, "opaque"), (&top, "merged/sub")]
     {
         fs::create_dir_all(layer.join(name)).unwrap();
@@ -71,7 +72,8 @@ fn trees_are_copied_with_owners_and_hard_links() {
     fs::create_dir(&out).unwrap();
     assert!(root.copy_tree("/merged", &out).unwrap());
     assert_eq!(fs::read_to_string(out.join("a")).unwrap(), "top a");
-    let (b, c) = (fs::metadata(out.join("sub/b")).unwrap(), fs::metadata(out.join("c")).unwrap());
+    let b = fs::metadata(out.join("sub/b")).unwrap();
+    let c = fs::metadata(out.join("c")).unwrap();
     assert_eq!((b.ino(), b.nlink()), (c.ino(), 2));
     assert_eq!(fs::metadata(&out).unwrap().uid(), 5);
 
@@ -93,7 +95,8 @@ fn copy_up_does_not_follow_symlinks_swapped_into_the_volume() {
     use rustix::io::Errno;
 
     let dir = tempfile::tempdir().unwrap();
-    let (volume, host) = (dir.path().join("volume"), dir.path().join("host"));
+    let volume = dir.path().join("volume");
+    let host = dir.path().join("host");
     for parent in [&volume.join("intact"), &host] {
         fs::create_dir_all(parent).unwrap();
         fs::write(parent.join("file"), "").unwrap();

@@ -131,7 +131,9 @@ impl DirOpener {
     /// Gives an implicitly created directory the owner and mode that it has in the lower layers. overlayfs shows the
     /// metadata of the topmost directory, and `/tmp` must stay 1777, for example.
     fn copy_owner_and_mode(&self, path: &[u8], created: &OwnedFd) -> Result<()> {
-        let (mut mode, mut uid, mut gid) = (0o755, 0, 0);
+        let mut mode = 0o755;
+        let mut uid = 0;
+        let mut gid = 0;
         if let Some(stat) = self.lower.stat_dir(path)? {
             (mode, uid, gid) = (stat.st_mode & 0o7777, stat.st_uid, stat.st_gid);
         }

@@ -72,7 +72,8 @@ impl Fixture {
     }
 
     fn unpack(&self, name: &str, blob: &[u8], diff: &[u8], parents: &[PathBuf], limits: Limits) -> Result<UnpackStats> {
-        let (file, into) = (self.path(&format!("{name}.blob")), self.path(name));
+        let file = self.path(&format!("{name}.blob"));
+        let into = self.path(name);
         fs::write(&file, blob).unwrap();
         fs::create_dir(&into).unwrap();
         let digest = Digest::sha256(blob);

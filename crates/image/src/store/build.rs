@@ -99,7 +99,8 @@ impl Store {
         if !self.has_entries(&layer.blob)? {
             return Ok(None);
         }
-        let (digest, size) = (layer.blob.digest, layer.blob.size);
+        let digest = layer.blob.digest;
+        let size = layer.blob.size;
         let built = BuiltLayer { descriptor: layer.layer_descriptor(), diff_id: digest, size };
         let lease = self.lease([digest]);
         self.publish(layer.blob)?;

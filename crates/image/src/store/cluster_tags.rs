@@ -39,7 +39,8 @@ impl Store {
     ) -> Result<Vec<Removal>> {
         let trash = self.trash();
         let _alone = self.gc_lock.write();
-        let (users, name) = (users(), name.to_string());
+        let users = users();
+        let name = name.to_string();
         let removals = self.update_catalog(|catalog| {
             let tagged_at = catalog.by_name(&name).and_then(|id| Some(catalog.get(&id)?.tagged_at(&name)));
             if tagged_at.is_some_and(|tagged_at| tagged_at > since) {

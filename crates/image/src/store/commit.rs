@@ -43,8 +43,9 @@ impl Store {
         let _lease = self.lease(parent.manifest.layers.iter().map(|layer| layer.digest));
         let layer = ingest(&self.content, layer, self.limits.bytes)?;
         let layer = Some(layer).filter(|layer| self.has_entries(&layer.blob).unwrap_or(true));
-        let (created, mut config, mut layers) =
-            (rfc3339::format_utc(now, 0), parent.config.clone(), parent.manifest.layers.clone());
+        let created = rfc3339::format_utc(now, 0);
+        let mut config = parent.config.clone();
+        let mut layers = parent.manifest.layers.clone();
         if let Some(layer) = &layer {
             let diff = layer.diff.clone();
             config.rootfs.diff_ids.push(diff.map_err(|reason| Error::document("the container's layer", reason))?.0);

@@ -205,7 +205,8 @@ impl Store {
     /// Returns the errors of [`Catalog::resolve`] and [`Catalog::tag`], or [`Error::Io`].
     pub fn tag(&self, source: &str, name: &Reference, now: i64) -> Result<()> {
         self.update_catalog(|catalog| {
-            let (id, root_digest) = (catalog.resolve(source)?, catalog.top_digest(source));
+            let id = catalog.resolve(source)?;
+            let root_digest = catalog.top_digest(source);
             catalog.tag(name, &id, now)?;
             let tag = name.clone().with_default_tag().to_string();
             root_digest.into_iter().for_each(|digest| catalog.set_top_digest(&tag, digest));

@@ -96,7 +96,8 @@ impl Store {
         manifest.check_config(&what, &config)?;
         let selected = config.platform();
         if !platform.can_run(&selected) {
-            let (wanted, available) = (platform.to_string(), vec![selected.to_string()]);
+            let wanted = platform.to_string();
+            let available = vec![selected.to_string()];
             return Err(Error::NoPlatform { image: what, wanted, available });
         }
         Ok(Image { id: manifest.config.digest, manifest, config })
@@ -129,7 +130,8 @@ impl Store {
     /// Returns [`Error::NoSuchBlob`] if content is missing, [`Error::TagNeeded`], or an error if the image is invalid.
     /// Tags are unchanged on error.
     pub fn tag_manifest(&self, name: &Reference, root: Digest, now: i64) -> Result<Digest> {
-        let (what, host) = (name.familiar(), Platform::host());
+        let what = name.familiar();
+        let host = Platform::host();
         let tree = self.reachable_digests(&root)?;
         let _lease = self.lease(tree.iter().copied());
         if let Some(missing) = tree.into_iter().find(|digest| !self.content.contains(digest)) {
@@ -141,7 +143,8 @@ impl Store {
         };
         let (digest, bytes) = self.select_manifest(&what, &root, host_or_first)?;
         let manifest = Manifest::parse(&what, &bytes)?;
-        let (id, sizes) = (manifest.config.digest, self.verified_layer_sizes(&what, &manifest)?);
+        let id = manifest.config.digest;
+        let sizes = self.verified_layer_sizes(&what, &manifest)?;
         let media_type = manifest.media_type.as_deref().unwrap_or(MEDIA_MANIFEST);
         let descriptor = Descriptor::new(media_type, digest, bytes.len() as u64);
         let _shared = self.gc_lock.read();

@@ -85,7 +85,8 @@ impl Store {
     pub fn evict(&self, candidate: &EvictionCandidate, users: impl FnOnce() -> ImageUsers) -> Result<bool> {
         let trash = self.trash();
         let _alone = self.gc_lock.write();
-        let (users, leased) = (users(), self.leases.digests());
+        let users = users();
+        let leased = self.leases.digests();
         let Some(record) = self.catalog.lock().get(&candidate.id).cloned() else { return Ok(false) };
         let layers = self.read_manifest(&candidate.id, &record.manifest)?.layers;
         if layers.last().is_some_and(|top| leased.contains(&top.digest)) {

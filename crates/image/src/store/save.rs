@@ -49,8 +49,8 @@ impl Store {
             chosen.values().try_for_each(|saved| check_platform(&saved.image, &name(saved), wanted))?;
         }
         let mut tar = tar::Builder::new(writer);
-        let (index, docker) =
-            (chosen.values().flat_map(ImageToSave::index_entries), chosen.values().map(ImageToSave::docker_entry));
+        let index = chosen.values().flat_map(ImageToSave::index_entries);
+        let docker = chosen.values().map(ImageToSave::docker_entry);
         let written = self.write_archive(&mut tar, index.collect(), docker.collect(), &blobs);
         written.map_err(|error| Error::io("write", "the archive", error))?;
         Ok(chosen.into_keys().collect())

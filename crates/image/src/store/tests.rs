@@ -62,7 +62,8 @@ fn image_blobs(architecture: &str) -> (Vec<Vec<u8>>, Descriptor) {
         rootfs: RootFs { diff_ids: vec![Digest::sha256(&layer)], ..RootFs::default() },
         ..ImageConfig::default()
     };
-    let (layer, config) = (gzip(&layer), serde_json::to_vec(&config).unwrap());
+    let layer = gzip(&layer);
+    let config = serde_json::to_vec(&config).unwrap();
     let descriptor = |media: &str, bytes: &[u8]| Descriptor::new(media, Digest::sha256(bytes), bytes.len() as u64);
     let manifest = Manifest::new(descriptor(MEDIA_CONFIG, &config), vec![descriptor(MEDIA_LAYER_GZIP, &layer)]);
     let manifest = serde_json::to_vec(&manifest).unwrap();
@@ -329,7 +330,8 @@ fn save_and_load_preserve_all_tags() {
     let mut old = tar::Builder::new(Vec::new());
     for entry in tar::Archive::new(&archive[..]).entries().unwrap() {
         let mut entry = entry.unwrap();
-        let (path, mut header) = (entry.path().unwrap().into_owned(), entry.header().clone());
+        let path = entry.path().unwrap().into_owned();
+        let mut header = entry.header().clone();
         if !["oci-layout", "index.json"].contains(&path.to_str().unwrap()) {
             old.append_data(&mut header, path, &mut entry).unwrap();
         }
@@ -353,7 +355,8 @@ fn history_reports_steps_and_layer_sizes() {
 #[test]
 fn prune_reports_reclaimed_bytes() {
     let (_dir, store) = open();
-    let (shared, own) = (tar_of(&[("shared", &[1; 3000])]), tar_of(&[("own", &[2; 9000])]));
+    let shared = tar_of(&[("shared", &[1; 3000])]);
+    let own = tar_of(&[("own", &[2; 9000])]);
     for (name, tar) in [("a", &shared), ("b", &shared), ("c", &own)] {
         store.import(&tar[..], &options(name, &[("name", name)])).unwrap();
     }

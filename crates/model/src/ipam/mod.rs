@@ -209,7 +209,8 @@ fn check_subnet(subnet: IpSubnet, taken: &[UsedSubnet]) -> Result<(), IpamError>
 fn pool(subnet: IpSubnet, request: &IpamRequest) -> Result<AddressRange, IpamError> {
     let mut ranges = request.ranges.iter().filter(|range| subnet.contains(range.network()));
     let mut gateways = request.gateways.iter().filter(|gateway| subnet.contains(**gateway));
-    let (range, gateway) = (ranges.next().copied(), gateways.next().copied());
+    let range = ranges.next().copied();
+    let gateway = gateways.next().copied();
     if let Some(second) = ranges.next() {
         return Err(IpamError::Duplicate { what: "IP range", value: second.to_string(), subnet });
     }

@@ -52,7 +52,8 @@ impl CreateNetwork {
         }
         validate_ipam(families, &wanted).map_err(invalid)?;
         let IpamRequest { subnets, ranges, gateways, auxiliary, options: ipam_options } = wanted;
-        let (no_ipv4, ipv6) = (!families.ipv4, families.ipv6);
+        let no_ipv4 = !families.ipv4;
+        let ipv6 = families.ipv6;
         let ipam = Ipam { no_ipv4, ipv6, ranges, gateways, auxiliary, options: ipam_options };
         Ok(NetworkSpec { name, labels, stack: None, internal, attachable, subnets, driver, options, ipam })
     }

@@ -92,7 +92,8 @@ impl RouteSpec {
     }
 
     fn parse_fields(text: &str) -> Result<Self, RouteError> {
-        let (mut route, mut seen) = (Self::default(), Vec::new());
+        let mut route = Self::default();
+        let mut seen = Vec::new();
         for field in csv::fields(text).map_err(|error| RouteError::new("", error))? {
             let (name, value) = field.split_once('=').unwrap_or((&field, ""));
             let key = flag_keys().find(|key| *key == name.replace('-', "_")).ok_or_else(|| unknown_key(name))?;

@@ -92,7 +92,8 @@ impl ServiceSpec {
     /// # Errors
     /// Returns the index of the first invalid route, and the reason.
     pub fn validate_routes(&self) -> Result<(), (usize, RouteError)> {
-        let (mut names, mut sources) = (BTreeSet::new(), BTreeMap::new());
+        let mut names = BTreeSet::new();
+        let mut sources = BTreeMap::new();
         self.routes.iter().enumerate().try_for_each(|(index, route)| {
             let is_unique = names.insert((&route.host, &route.path));
             let has_same_tls = *sources.entry(&route.host).or_insert(&route.tls) == &route.tls;

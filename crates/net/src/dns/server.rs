@@ -57,7 +57,8 @@ struct ContainerDns {
 pub async fn serve(id: ContainerId, sockets: Sockets, shared: Arc<SharedState>) -> io::Result<()> {
     let forwarded = Quota::new(RESERVED_FORWARDED, MAX_FORWARDED, &shared.forwarded);
     let connections = Quota::new(RESERVED_CONNECTIONS, MAX_CONNECTIONS, &shared.connections);
-    let (in_flight, rotation) = (Mutex::default(), AtomicUsize::new(0));
+    let in_flight = Mutex::default();
+    let rotation = AtomicUsize::new(0);
     let container = Arc::new(ContainerDns { id, shared, forwarded, connections, in_flight, rotation });
     let udp = Arc::new(UdpSocket::from_std(sockets.udp)?);
     let tcp = TcpListener::from_std(sockets.tcp)?;
@@ -83,7 +84,9 @@ async fn serve_udp(container: Arc<ContainerDns>, socket: Arc<UdpSocket>) {
             // If the send buffer is full, the response is dropped and the client retries, as usual with UDP.
             Reply::Send(response) => drop(socket.try_send_to(&response, from)),
             Reply::Forward => {
-                let (container, socket, question) = (Arc::clone(&container), Arc::clone(&socket), question.to_vec());
+                let container = Arc::clone(&container);
+                let socket = Arc::clone(&socket);
+                let question = question.to_vec();
                 running.spawn(async move {
                     let response = container.forward(&question, Transport::Udp).await;
                     let _ = socket.send_to(&response, from).await;
@@ -198,7 +201,8 @@ mod tests {
         let id = ContainerId::from_random([number; 32]);
         let client = DnsClient { has_egress: true, ..DnsClient::default() };
         shared.add_names(Tables { clients: [(id, client)].into(), ..Tables::default() });
-        let (udp, tcp) = (UdpSocket::bind(LOCAL).await.unwrap(), TcpListener::bind(LOCAL).await.unwrap());
+        let udp = UdpSocket::bind(LOCAL).await.unwrap();
+        let tcp = TcpListener::bind(LOCAL).await.unwrap();
         let client = UdpSocket::bind(LOCAL).await.unwrap();
         client.connect(udp.local_addr().unwrap()).await.unwrap();
         let address = tcp.local_addr().unwrap();
@@ -215,7 +219,8 @@ mod tests {
         for pool in [&shared.forwarded, &shared.connections] {
             pool.forget_permits(usize::MAX);
         }
-        let ((flooder, flooder_tcp), (victim, victim_tcp)) = (start(1, &shared).await, start(2, &shared).await);
+        let (flooder, flooder_tcp) = start(1, &shared).await;
+        let (victim, victim_tcp) = start(2, &shared).await;
         let mut message = [0; 512];
 
         for number in 0..RESERVED_FORWARDED {

@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn handshake_flood_does_not_block_other_sources() {
-        let (mut handshakes, now) = (HandshakeLimiter::default(), Instant::now());
+        let mut handshakes = HandshakeLimiter::default();
+        let now = Instant::now();
         let rotating = (0..10_000).map(|last| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, last]));
         let admitted = rotating.filter(|source| handshakes.admit(*source, now)).count();
         assert_eq!(admitted as u64, UNDER_LOAD + u64::from(PER_SOURCE));

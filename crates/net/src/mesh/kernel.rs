@@ -119,7 +119,9 @@ impl IngressForwarder {
         let queue = Queue::attach(&ingress.device, Kind::Tap, 1)?.remove(0);
         let stop = rustix::event::eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
         let stop = stop.map_err(|error| failed("create the stop event for")(error.into()))?;
-        let (routes, probed_mtus, broken) = (RwLock::default(), Mutex::default(), AtomicBool::new(false));
+        let routes = RwLock::default();
+        let probed_mtus = Mutex::default();
+        let broken = AtomicBool::new(false);
         let shared =
             Arc::new(IngressState { queue, socket, routes, probed_mtus, echoed: Mutex::default(), stop, broken });
         let mut forwarder = Self { shared, threads: Vec::new() };
@@ -342,7 +344,9 @@ fn forward_to_peers(shared: &IngressState) -> io::Result<()> {
 
 /// Forwards packets from other nodes to the ingress interface.
 fn forward_from_peers(shared: &IngressState) -> io::Result<()> {
-    let (mut incoming, mut writer, mut plain) = (Incoming::default(), IngressWriter::new(&shared.queue), Vec::new());
+    let mut incoming = Incoming::default();
+    let mut writer = IngressWriter::new(&shared.queue);
+    let mut plain = Vec::new();
     while wait_readable(&shared.stop, &shared.socket) {
         while incoming.receive(&shared.socket)? {
             let routes = shared.routes();

@@ -52,7 +52,8 @@ impl QueueWorker<'_> {
     /// Runs the main thread, which blocks only while waiting for work. A deadline sent on `wake_sender` makes the
     /// sender thread take over sending until that time. Dropping `wake_sender` stops the sender thread.
     fn run(&self, mut batch: RxBatch<'_>, wake_sender: Sender<Instant>) -> io::Result<()> {
-        let (mut incoming, mut sender_deadline) = (Incoming::default(), Instant::now());
+        let mut incoming = Incoming::default();
+        let mut sender_deadline = Instant::now();
         loop {
             let sender_time_left = sender_deadline.checked_duration_since(Instant::now());
             let mut fds = [

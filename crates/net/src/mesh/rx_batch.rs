@@ -176,7 +176,8 @@ impl<'q> RxBatch<'q> {
         };
         match tunn.decapsulate(Some(from.ip()), datagram, output) {
             TunnResult::WriteToTunnelV4(packet, _) | TunnResult::WriteToTunnelV6(packet, _) => {
-                let (source, length) = (addresses(packet).map(|(source, _)| source), packet.len());
+                let source = addresses(packet).map(|(source, _)| source);
+                let length = packet.len();
                 let ingress_addresses = peers.local_address.zip(peers.ingress_info(sender));
                 let encapsulated =
                     ingress_addresses.and_then(|(own, (zone, of))| Some((udp_payload(packet, of, own)?, zone)));

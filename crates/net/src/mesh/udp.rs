@@ -100,7 +100,8 @@ impl Socket {
             set_option(&fd, libc::SOL_UDP, UDP_NO_CHECK6_RX, 1)?;
             // SAFETY: `device` outlives the call, and `length` is its length.
             let bound = unsafe {
-                let (name, length) = (device.as_ptr().cast(), device.len() as libc::socklen_t);
+                let name = device.as_ptr().cast();
+                let length = device.len() as libc::socklen_t;
                 libc::setsockopt(fd.as_raw_fd(), libc::SOL_SOCKET, libc::SO_BINDTODEVICE, name, length)
             };
             let (address, length) = encode(address, true);

@@ -216,7 +216,8 @@ impl UserspaceTunnel {
             stop: stop.map_err(|error| failed("create the stop event for")(error.into()))?,
             broken: AtomicBool::new(false),
         });
-        let (device, port) = (mesh.device.clone(), mesh.port);
+        let device = mesh.device.clone();
+        let port = mesh.port;
         let mut tunnel = Self { shared, threads: Vec::new(), device, ingress: ingress_device(mesh), port };
         for number in 0..tunnel.shared.queues.len() {
             tunnel.spawn("mesh", number, queue_threads::run_queue)?;

@@ -96,7 +96,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<(PathBuf, bool), String> {
-    let (mut run_dir, mut takeover) = (None, false);
+    let mut run_dir = None;
+    let mut takeover = false;
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
         match argument.to_str() {

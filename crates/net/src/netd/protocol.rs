@@ -114,7 +114,8 @@ impl Tables {
 }
 
 fn proxied_port(plan: &NodePlan, port: &PortPlan) -> Option<ProxiedPort> {
-    let (v4, v6) = (port.backends_of(Family::V4), port.backends_of(Family::V6));
+    let v4 = port.backends_of(Family::V4);
+    let v6 = port.backends_of(Family::V6);
     let is_remote = |backend: &SocketAddr| {
         plan.ingress().is_some_and(|(_, ingress)| ingress.remote_backends.contains_key(&backend.ip()))
     };

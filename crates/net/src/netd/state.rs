@@ -102,7 +102,8 @@ impl State {
     /// yet. `changed` lists the containers whose namespace may have changed. `added` holds the new entries if the
     /// update only added entries.
     fn reconcile(&mut self, changed: &BTreeSet<ContainerId>, added: Option<&Tables>) -> Report {
-        let (mut report, tables) = (Report::default(), Arc::clone(&self.tables));
+        let mut report = Report::default();
+        let tables = Arc::clone(&self.tables);
         self.dns.set_servers(host_servers());
         // Skip unchanged containers, so that adding one container does not check the namespaces of all others. Both
         // maps are sorted, and every server has an entry in the DNS tables.

@@ -246,7 +246,8 @@ mod tests {
     #[test]
     fn one_client_cannot_exhaust_port_or_node_limit() {
         let node_limit = ConnectionLimit::from_file_limit(256);
-        let (mut port, mut other_port) = (node_limit.for_port(80), node_limit.for_port(81));
+        let mut port = node_limit.for_port(80);
+        let mut other_port = node_limit.for_port(81);
         let [flooder, client] = ["2001:db8::1", "2001:db8::2"].map(|address| address.parse().unwrap());
         let held: Vec<_> = std::iter::from_fn(|| port.try_acquire(flooder)).collect();
         assert_eq!(held.len(), 4);
@@ -256,8 +257,10 @@ mod tests {
 
     #[test]
     fn saturated_port_does_not_block_other_ports() {
-        let (node_limit, local) = (ConnectionLimit::from_file_limit(64), IpAddr::from(std::net::Ipv6Addr::LOCALHOST));
-        let (mut full, mut other) = (node_limit.for_port(80), node_limit.for_port(81));
+        let node_limit = ConnectionLimit::from_file_limit(64);
+        let local = IpAddr::from(std::net::Ipv6Addr::LOCALHOST);
+        let mut full = node_limit.for_port(80);
+        let mut other = node_limit.for_port(81);
         let held: Vec<_> = std::iter::from_fn(|| full.try_acquire(local)).collect();
         assert_eq!((held.len(), full.last_warning.is_some()), (4, true));
         assert!(other.try_acquire(local).is_some());

@@ -103,7 +103,8 @@ async fn proxy_flow(
     let server = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     server.connect(backend).await?;
     let mut buffer = Vec::with_capacity(MAX_DATAGRAM_LEN);
-    let (start, mut is_answered) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut is_answered = false;
     loop {
         tokio::select! {
             datagram = datagrams.recv() => match datagram {
@@ -134,7 +135,8 @@ async fn receive(socket: &UdpSocket) -> io::Result<(Flow, Vec<u8>)> {
         });
         let client = message.address.map(SocketAddrV6::from);
         let flow = client.zip(local).map(|(client, local)| Flow { client, local });
-        let (flow, length) = (flow.ok_or(io::ErrorKind::InvalidData)?, message.bytes);
+        let flow = flow.ok_or(io::ErrorKind::InvalidData)?;
+        let length = message.bytes;
         Ok((flow, buffer.get(..length).unwrap_or_default().to_vec()))
     };
     socket.async_io(Interest::READABLE, try_receive).await
@@ -146,7 +148,8 @@ async fn send_reply(socket: &UdpSocket, flow: Flow, datagram: &[u8]) -> io::Resu
         ipi6_addr: libc::in6_addr { s6_addr: flow.local.octets() },
         ipi6_ifindex: flow.client.scope_id(),
     };
-    let (to, source) = (SockaddrIn6::from(flow.client), [ControlMessage::Ipv6PacketInfo(&info)]);
+    let to = SockaddrIn6::from(flow.client);
+    let source = [ControlMessage::Ipv6PacketInfo(&info)];
     let try_send = || {
         let parts = [IoSlice::new(datagram)];
         Ok(sendmsg(socket.as_raw_fd(), &parts, &source, MsgFlags::empty(), Some(&to)).map(drop)?)

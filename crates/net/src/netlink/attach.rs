@@ -180,7 +180,8 @@ fn host_routes(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan) -
         let family = Family::of(address);
         if family == Family::V6 {
             let address = family.next_hop();
-            let (prefix, scope) = (LINK_LOCAL_PREFIX, rtnetlink::SCOPE_LINK);
+            let prefix = LINK_LOCAL_PREFIX;
+            let scope = rtnetlink::SCOPE_LINK;
             rtnetlink::add_address(
                 &mut batch,
                 &rtnetlink::Address { index, address, prefix, scope, mark: None, no_prefix_route: false },
@@ -205,7 +206,8 @@ fn container_side(index: u32, network: &NetworkPlan, attachment: &AttachmentPlan
     }
     for &address in &attachment.link_local {
         let prefix = if address.is_ipv6() { LINK_LOCAL_PREFIX } else { LINK_LOCAL_PREFIX_V4 };
-        let (scope, mark) = (rtnetlink::SCOPE_LINK, None);
+        let scope = rtnetlink::SCOPE_LINK;
+        let mark = None;
         // A routed link has no other hosts, so it needs no prefix route.
         let no_prefix_route = is_routed;
         rtnetlink::add_address(

@@ -84,7 +84,8 @@ fn ensure_bridge(key: &NodeKey, network: &NetworkPlan) -> Result<(), Error> {
         remove_stale_addresses(&mut batch, &socket, index, network)?;
     }
     for side in network.subnets.iter().filter(|side| side.has_host_address()) {
-        let (address, prefix) = (side.gateway, side.subnet.prefix());
+        let address = side.gateway;
+        let prefix = side.subnet.prefix();
         rtnetlink::add_address(
             &mut batch,
             &rtnetlink::Address { index, address, prefix, scope: 0, mark: None, no_prefix_route: false },
@@ -207,7 +208,8 @@ pub fn try_ipvlan(parent: &str, link: &NetworkLink) -> Result<(), Error> {
 /// behind if an earlier daemon was killed before it detached them.
 pub fn remove_stale_interfaces(key: &NodeKey, path: &Path, desired: &BTreeSet<String>) -> Result<(), Error> {
     let Some(inside) = socket_in_netns(path)? else { return Ok(()) };
-    let (alias, mut stale) = (key.alias(), Vec::new());
+    let alias = key.alias();
+    let mut stale = Vec::new();
     dump::devices(&inside, |device| {
         if device.alias.as_ref() == Some(&alias) && !desired.contains(&device.name) {
             stale.push(device.name);

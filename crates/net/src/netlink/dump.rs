@@ -26,7 +26,9 @@ const IFF_POINTOPOINT: u32 = 0x10;
 pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
     let socket = Netlink::route()?;
     let mut observed = Observed::default();
-    let (prefix, alias, bridge_alias) = (key.device_prefix(), key.alias(), key.bridge_alias());
+    let prefix = key.device_prefix();
+    let alias = key.alias();
+    let bridge_alias = key.bridge_alias();
     let mut own_devices = BTreeMap::new();
     let mut masters = Vec::new();
     devices(&socket, |device| {
@@ -46,7 +48,8 @@ pub fn observe(key: &NodeKey) -> Result<Observed, Error> {
     })?;
     let bridge = |(port, master): (String, u32)| Some((port, own_devices.get(&master)?.clone()));
     observed.bridge_ports = masters.into_iter().filter_map(bridge).collect();
-    let (label, metric) = (key.address_label(), key.address_metric());
+    let label = key.address_label();
+    let metric = key.address_metric();
     let is_ours = |found: &InterfaceAddress| match Family::of(found.address) {
         Family::V4 => found.label == label,
         Family::V6 => found.metric == Some(metric),
@@ -127,7 +130,9 @@ fn mark_rules(socket: &Netlink, key: &NodeKey) -> Result<BTreeSet<(Family, Connt
 /// similar catch-all routes are excluded.
 pub fn host_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
     let socket = Netlink::route()?;
-    let (prefix, alias, bridge_alias) = (key.device_prefix(), key.alias(), key.bridge_alias());
+    let prefix = key.device_prefix();
+    let alias = key.alias();
+    let bridge_alias = key.bridge_alias();
     let mut others = BTreeMap::new();
     devices(&socket, |device| {
         if !device.name.starts_with(&prefix)
@@ -136,7 +141,8 @@ pub fn host_subnets(key: &NodeKey) -> Result<Vec<(IpSubnet, String)>, Error> {
             others.insert(device.index, device);
         }
     })?;
-    let (mut found, mut hops) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut hops = Vec::new();
     routes(&socket, |payload| {
         let Some(route) = ForeignRoute::read(payload) else { return };
         let has_gateway =
@@ -240,7 +246,9 @@ pub fn local_addresses() -> Result<BTreeSet<IpAddr>, Error> {
 /// # Errors
 /// Fails if the kernel cannot be queried.
 pub fn physical_addresses() -> Result<Vec<IpAddr>, Error> {
-    let (socket, mut physical, mut all) = (Netlink::route()?, BTreeSet::new(), Vec::new());
+    let socket = Netlink::route()?;
+    let mut physical = BTreeSet::new();
+    let mut all = Vec::new();
     devices(&socket, |it| physical.extend((it.is_up && !it.is_virtual && it.index != LOOPBACK).then_some(it.index)))?;
     addresses(&socket, |found| all.extend(physical.contains(&found.index).then_some(found.address)))?;
     all.retain(|address| !is_link_local(*address));

@@ -15,7 +15,8 @@ use crate::plan::{Family, NodeKey};
 /// Creates the re-injection veth pair if it does not exist, and configures it. Returns whether it was created.
 pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
     let socket = Netlink::route()?;
-    let (near, far) = (key.reinject_tx_device(), key.reinject_rx_device());
+    let near = key.reinject_tx_device();
+    let far = key.reinject_rx_device();
     let is_new = rtnetlink::find(&socket, &near)?.is_none();
     if is_new {
         // Both ends stay in this namespace.
@@ -58,7 +59,8 @@ pub fn ensure_reinject_veth(key: &NodeKey) -> Result<bool, Error> {
         rtnetlink::add_neighbour(&mut batch, near.index, next_hop, PEER_MAC);
         // Use a per-daemon metric, because another daemon on the same kernel has the same route through its own
         // interface.
-        let (via, metric) = (Some(next_hop), key.rule_priority());
+        let via = Some(next_hop);
+        let metric = key.rule_priority();
         route::add_route(&mut batch, &Route { via, metric, ..Route::to(rtnetlink::host_subnet(to)?, near.index) });
         socket.execute(&batch, &[])?;
     }

@@ -27,7 +27,8 @@ pub fn remove_devices(names: &[&str]) -> Result<(), Error> {
 }
 
 fn remove_as_group(names: &[&str]) -> Result<(), Error> {
-    let (socket, group) = (Netlink::route()?, random_group());
+    let socket = Netlink::route()?;
+    let group = random_group();
     let mut join = Batch::default();
     names.iter().for_each(|name| rtnetlink::set_group(&mut join, name, group));
     socket.execute(&join, &[libc::ENODEV])?;

@@ -134,7 +134,8 @@ enum Socket {
 
 impl Socket {
     fn read(message: &[u8]) -> Option<Self> {
-        let (state, port) = (*message.get(1)?, local_port(message)?);
+        let state = *message.get(1)?;
+        let port = local_port(message)?;
         if state == LISTEN {
             return Some(Self::Listening { port });
         }

@@ -73,7 +73,8 @@ pub fn try_idmapped(path: &Path, map: &IdMap) -> io::Result<()> {
         let tree = libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, name.as_ptr(), flags);
         let tree = libc::c_int::try_from(tree).ok().filter(|tree| *tree >= 0).ok_or_else(io::Error::last_os_error)?;
         let tree = OwnedFd::from_raw_fd(tree);
-        let (size, none) = (size_of::<libc::mount_attr>(), c"");
+        let size = size_of::<libc::mount_attr>();
+        let none = c"";
         let result = libc::syscall(
             libc::SYS_mount_setattr,
             tree.as_raw_fd(),

@@ -150,7 +150,8 @@ mod tests {
                 TableFamily::Bridge(family) => (kind, Ruleset::for_bridge_ports(family, before, plan)),
             }
         };
-        let (tables, guards) = (TableFamily::ALL.map(table).into(), FlowGuards::from_plan(plan));
+        let tables = TableFamily::ALL.map(table).into();
+        let guards = FlowGuards::from_plan(plan);
         LoadedRules {
             current: true,
             tables,
@@ -191,7 +192,8 @@ mod tests {
     #[test]
     fn reusing_remote_task_address_requires_full_apply() {
         let plan = fixtures::ingress_plan();
-        let (mut loaded, part) = (full_tables(None, &plan), part(&plan, &plan.networks[0], 100, 70));
+        let mut loaded = full_tables(None, &plan);
+        let part = part(&plan, &plan.networks[0], 100, 70);
         let tables = loaded.tables_for(&part);
         assert!(loaded.add(&part, &tables).is_none());
     }

@@ -43,7 +43,8 @@ struct Entry {
 pub fn delete_stale_flows(family: Family, is_stale: impl Fn(Flow) -> bool) -> Result<usize, Error> {
     let header = nfgenmsg(nfproto(TableFamily::Host(family)), 0);
     let socket = Netlink::netfilter()?;
-    let (mut stale, mut established) = (Vec::new(), Vec::new());
+    let mut stale = Vec::new();
+    let mut established = Vec::new();
     socket.query(
         "conntrack entries",
         GET,

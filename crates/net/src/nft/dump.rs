@@ -39,7 +39,8 @@ impl TableDump {
 
     /// Dumps the table of `ruleset` from the calling thread's network namespace.
     pub fn read(ruleset: &Ruleset) -> Result<Self, Error> {
-        let (table_family, table) = (ruleset.table_family, ruleset.table.as_str());
+        let table_family = ruleset.table_family;
+        let table = ruleset.table.as_str();
         let chains = chains(table_family, table)?;
         let mut sets = BTreeMap::new();
         if !chains.is_empty() {
@@ -69,7 +70,8 @@ impl TableDump {
                 all.push(format!("set {name} of {table} is missing"));
                 continue;
             };
-            let (missing, unexpected) = (elements.difference(found).count(), found.difference(elements).count());
+            let missing = elements.difference(found).count();
+            let unexpected = found.difference(elements).count();
             if (missing, unexpected) != (0, 0) {
                 all.push(format!("set {name} of {table} has {missing} missing and {unexpected} unexpected elements"));
             }

@@ -53,7 +53,8 @@ pub(super) fn table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
 /// Updates a table in place to match `ruleset`. `existing` lists its current chains and sets. Chains that are still
 /// needed and the sets in `retained` are kept.
 pub(super) fn update_in_place(batch: &mut Batch, ruleset: &Ruleset, existing: &ObjectNames, retained: &[SetDelta<'_>]) {
-    let (header, table) = (nfgenmsg(nfproto(ruleset.table_family), 0), ruleset.table.as_str());
+    let header = nfgenmsg(nfproto(ruleset.table_family), 0);
+    let table = ruleset.table.as_str();
     add_table(batch, ruleset, 0);
     batch.message(format!("flush table {table}"), DELRULE, 0, &header, |a| a.text(1, table));
     for set in existing.sets.iter().filter(|set| retained.iter().all(|delta| delta.set != *set)) {
@@ -82,7 +83,8 @@ fn add_table(batch: &mut Batch, ruleset: &Ruleset, flags: u16) {
 
 /// Adds the chains, sets and rules of a table. Existing chains are not recreated.
 fn add_contents(batch: &mut Batch, ruleset: &Ruleset, retained: &[SetDelta<'_>]) {
-    let (family, table) = (ruleset.table_family.family(), ruleset.table.as_str());
+    let family = ruleset.table_family.family();
+    let table = ruleset.table.as_str();
     let header = nfgenmsg(nfproto(ruleset.table_family), 0);
     // Verdict maps refer to chains and rules refer to sets, so add chains first, then sets, then rules.
     let comment = |name: &String, kind| ruleset.comments.get(name).map(|text| user_data(kind, text));
@@ -230,7 +232,8 @@ const fn width(family: Family, part: Type) -> u32 {
 
 /// Adds the messages that remove and add set elements.
 pub(super) fn changes(batch: &mut Batch, ruleset: &Ruleset, changes: &[SetDelta<'_>]) {
-    let (header, table) = (nfgenmsg(nfproto(ruleset.table_family), 0), ruleset.table.as_str());
+    let header = nfgenmsg(nfproto(ruleset.table_family), 0);
+    let table = ruleset.table.as_str();
     for change in changes {
         remove_elements(batch, &header, table, change);
         add_elements(batch, &header, table, change.set, &change.added);

@@ -110,7 +110,8 @@ fn rule_comment(devices: &str) -> String {
 /// block traffic and to which the rules cannot be added. `named_bridges` are the bridges whose names lack the node's
 /// prefix.
 pub fn allow_forwarding(key: &NodeKey, named_bridges: &[String]) -> Result<ForwardPolicy, Error> {
-    let (own_table, devices) = (&key.table(), &key.device_prefix());
+    let own_table = &key.table();
+    let devices = &key.device_prefix();
     let mark = rule_comment(devices);
     // The terminating NUL turns a prefix into an exact name.
     let named = named_bridges.iter().map(|name| (format!("{name}\0"), format!("{mark} {name}")));
@@ -218,7 +219,8 @@ fn is_owned(chain: &HostChain) -> Result<bool, Error> {
 
 /// Removes this node's accept rules from the host firewall's chains.
 pub fn remove_forwarding_rules(key: &NodeKey) -> Result<(), Error> {
-    let (own_table, devices) = (&key.table(), &key.device_prefix());
+    let own_table = &key.table();
+    let devices = &key.device_prefix();
     let mark = rule_comment(devices);
     let mut batch = begin();
     for chain in [chains(FORWARD, own_table)?, chains(OUTPUT, own_table)?].concat() {

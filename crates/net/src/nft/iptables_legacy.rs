@@ -120,7 +120,8 @@ impl LegacyTable {
         let mut rest = self.entries.as_slice();
         std::iter::from_fn(move || {
             let length = |at: usize| Some(usize::from(u16::from_ne_bytes(rest.get(at..)?.first_chunk().copied()?)));
-            let (target, entry_len) = (length(self.target_at)?, length(self.target_at + 2)?);
+            let target = length(self.target_at)?;
+            let entry_len = length(self.target_at + 2)?;
             let (rule, remaining) = rest.split_at_checked(entry_len.max(1))?;
             rest = remaining;
             Some((rule, rule.get(target..)?))

@@ -144,7 +144,8 @@ pub(crate) fn supports_reinjection(table: &str) -> bool {
     let reinject = Action::Duplicate { to: Family::V4.reinject_addresses()[0], device: "lo".into() };
     let rules = [reinject, Action::Track].map(|action| Rule { comment: "try", matches: Vec::new(), action });
     let chain = Chain { name: "try".into(), hook: None, rules: rules.into() };
-    let (table_family, table) = (TableFamily::Host(Family::V4), format!("{table}_try"));
+    let table_family = TableFamily::Host(Family::V4);
+    let table = format!("{table}_try");
     kernel_accepts(&Ruleset { table_family, table, sets: Vec::new(), chains: vec![chain], comments: BTreeMap::new() })
 }
 
@@ -194,7 +195,8 @@ fn begin() -> Batch {
 /// Deletes a table. The table is added first, so that the deletion succeeds whether or not it existed.
 fn delete_table(batch: &mut Batch, kind: TableFamily, table: &str) {
     let name = |a: &mut crate::netlink::message::Attributes| a.text(TABLE_NAME, table);
-    let (header, family) = (nfgenmsg(nfproto(kind), 0), family_name(kind));
+    let header = nfgenmsg(nfproto(kind), 0);
+    let family = family_name(kind);
     batch.message(format!("add nftables table {family} {table}"), NEWTABLE, NLM_F_CREATE, &header, name);
     batch.message(format!("delete nftables table {family} {table}"), DELTABLE, 0, &header, name);
 }

@@ -59,7 +59,8 @@ mod tests {
         for (from, to, header) in [("10.1.0.2:80", "10.1.0.5:40000", 20), ("[fd00::2]:80", "[fd00::5]:40000", 40)] {
             let packet = syn_ack(from.parse().unwrap(), to.parse().unwrap());
             assert_eq!(packet.len(), header + 20);
-            let (addresses, segment) = (&packet[header - if header == 20 { 8 } else { 32 }..header], &packet[header..]);
+            let addresses = &packet[header - if header == 20 { 8 } else { 32 }..header];
+            let segment = &packet[header..];
             // A sum that includes a valid checksum folds to all ones.
             let sum = checksum::sum(segment, checksum::pseudo_header(addresses, 6, segment.len()));
             assert_eq!(checksum::fold(sum), 0xffff);

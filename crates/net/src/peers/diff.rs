@@ -70,7 +70,8 @@ fn allowed_ips_by_peer(peers: &[Peer]) -> BTreeMap<MeshKey, (&Peer, BTreeSet<IpS
 /// `applied` is the last applied configuration. If it is `None`, no drift is reported. `now` is the time since the Unix
 /// epoch.
 pub fn diff_peers(applied: Option<&[Peer]>, desired: &[Peer], current: &[KernelPeer], now: Duration) -> PeerDiff {
-    let (is_known, applied) = (applied.is_some(), allowed_ips_by_peer(applied.unwrap_or_default()));
+    let is_known = applied.is_some();
+    let applied = allowed_ips_by_peer(applied.unwrap_or_default());
     let desired = allowed_ips_by_peer(desired);
     let current: BTreeMap<MeshKey, &KernelPeer> = current.iter().map(|known| (known.key, known)).collect();
     let mut changes = PeerDiff::default();
@@ -83,7 +84,8 @@ pub fn diff_peers(applied: Option<&[Peer]>, desired: &[Peer], current: &[KernelP
         changes.steps.push(PeerUpdate::Remove(*key));
     }
     for (key, (peer, prefixes)) in desired {
-        let (before, found) = (applied.get(&key), current.get(&key));
+        let before = applied.get(&key);
+        let found = current.get(&key);
         let what = match (before, found) {
             (Some(_), None) => Some("removed from"),
             (Some((_, had)), Some(found)) if *had != found.prefixes => Some("changed in"),

@@ -63,7 +63,8 @@ impl ConntrackZone {
     /// Returns the MAC address of this zone's node. The zone number is in host byte order, which is how nftables reads
     /// it.
     pub const fn mac(self) -> [u8; 6] {
-        let ([a, b, c, d], [e, f]) = (MAC_PREFIX, self.0.to_ne_bytes());
+        let [a, b, c, d] = MAC_PREFIX;
+        let [e, f] = self.0.to_ne_bytes();
         [a, b, c, d, e, f]
     }
 

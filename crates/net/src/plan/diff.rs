@@ -136,7 +136,9 @@ pub enum Action<'a> {
 /// addresses.
 pub fn diff<'a>(observed: &Observed, desired: &'a NodePlan) -> Vec<Action<'a>> {
     let (devices, aliased) = devices(desired);
-    let (subnets, addresses, remote) = (subnets(desired), addresses(desired), remote_routes(desired));
+    let subnets = subnets(desired);
+    let addresses = addresses(desired);
+    let remote = remote_routes(desired);
 
     let mut actions = Vec::new();
     actions.extend(observed.devices.difference(&devices).cloned().map(Action::RemoveDevice));
@@ -240,7 +242,8 @@ fn bridge_routes(plan: &NodePlan) -> BTreeMap<IpSubnet, String> {
 
 /// Returns the interface of each routed container address and bridge gateway, and the bridge of each bridge port.
 fn device_assignments(plan: &NodePlan) -> (BTreeMap<IpAddr, String>, BTreeMap<String, String>) {
-    let (mut at, mut ports) = (BTreeMap::new(), BTreeMap::new());
+    let mut at = BTreeMap::new();
+    let mut ports = BTreeMap::new();
     at.extend(bridged_subnets(plan).map(|(entry, bridge)| (entry.gateway, bridge)));
     for attachment in &plan.attachments {
         let Some(network) = plan.network(attachment.network) else { continue };

@@ -110,7 +110,8 @@ pub fn update_slots<B: Clone + Ord + Hash + ToString>(
 
 /// Returns the number of slots for each backend. The remainder goes to the backends that currently have the most slots.
 fn quotas<'a, B: Ord>(counts: &BTreeMap<&'a B, usize>, size: usize) -> BTreeMap<&'a B, usize> {
-    let (least, more) = (size / counts.len(), size % counts.len());
+    let least = size / counts.len();
+    let more = size % counts.len();
     let mut by_share: Vec<(&B, usize)> = counts.iter().map(|(backend, count)| (*backend, *count)).collect();
     by_share.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     by_share.into_iter().enumerate().map(|(rank, (backend, _))| (backend, least + usize::from(rank < more))).collect()

@@ -90,7 +90,8 @@ impl NodePlan {
     fn remove_stray_backends(&mut self) {
         let Self { networks, vips, ports, mesh, .. } = self;
         for vip in vips {
-            let (id, family) = (vip.network, Family::of(vip.address));
+            let id = vip.network;
+            let family = Family::of(vip.address);
             let network = networks.iter().find(|network| network.id == id);
             let is_usable =
                 |backend: &IpAddr| network.is_none_or(|network| check_usable(*backend, network, "a backend").is_ok());

@@ -181,7 +181,8 @@ impl NetworkPlan {
         for (index, entry) in self.subnets.iter().enumerate() {
             let is_same = |other: &&super::SubnetPlan| other.subnet.is_ipv4() == entry.subnet.is_ipv4();
             if let Some(other) = self.subnets.iter().take(index).find(is_same).filter(|_| self.is_host_routed()) {
-                let (first, second) = (other.subnet.to_string(), entry.subnet.to_string());
+                let first = other.subnet.to_string();
+                let second = entry.subnet.to_string();
                 return Err(Error::Conflict { what: format!("network {}", self.name), first, second });
             }
             check_usable(entry.gateway, self, Owner::Gateway(self))?;

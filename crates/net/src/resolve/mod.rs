@@ -238,8 +238,9 @@ impl Zone {
     /// not in this zone.
     fn srv_targets(&self, query_name: &str) -> Option<Vec<SrvTarget>> {
         let mut labels = query_name.splitn(3, '.');
-        let (port, protocol, name) =
-            (labels.next()?.strip_prefix('_')?, labels.next()?.strip_prefix('_')?, labels.next()?);
+        let port = labels.next()?.strip_prefix('_')?;
+        let protocol = labels.next()?.strip_prefix('_')?;
+        let name = labels.next()?;
         let found = self.find(name)?;
         let service = self.unqualified(name).unwrap_or(name);
         let service = service.strip_prefix("tasks.").unwrap_or(service);
@@ -272,7 +273,8 @@ impl Zone {
     /// Returns all addresses of `name`, which may be qualified with the network's name.
     fn find(&self, name: &str) -> Option<Vec<IpAddr>> {
         let of = |name: &str| {
-            let (v4, v6) = (self.names.get(name), self.names6.get(name));
+            let v4 = self.names.get(name);
+            let v6 = self.names6.get(name);
             let v4 = v4.into_iter().flatten().copied().map(IpAddr::V4);
             let all: Vec<_> = v4.chain(v6.into_iter().flatten().copied().map(IpAddr::V6)).collect();
             (!all.is_empty()).then_some(all)

@@ -93,9 +93,11 @@ fn delta<'a>(before: &'a Set, after: &'a Set) -> Option<SetDelta<'a>> {
     if before.shape() != after.shape() || before.key.contains(&Type::Prefix) {
         return None;
     }
-    let (mut removed, mut added) = (Vec::new(), Vec::new());
+    let mut removed = Vec::new();
+    let mut added = Vec::new();
     // Both lists are sorted.
-    let (mut old, mut new) = (before.elements.iter().peekable(), after.elements.iter().peekable());
+    let mut old = before.elements.iter().peekable();
+    let mut new = after.elements.iter().peekable();
     loop {
         let order = match (old.peek(), new.peek()) {
             (Some(old_element), Some(new_element)) => old_element.cmp(new_element),

@@ -59,8 +59,10 @@ impl Ruleset {
         };
         let mut elements = [(Protocol::Udp, udp), (Protocol::Tcp, tcp)].map(element).to_vec();
         elements.sort();
-        let (name, capacity) = ("servers".to_owned(), 2);
-        let (key, value) = (vec![Type::Protocol, Type::Port], vec![Type::Address, Type::Port]);
+        let name = "servers".to_owned();
+        let capacity = 2;
+        let key = vec![Type::Protocol, Type::Port];
+        let value = vec![Type::Address, Type::Port];
         let fields = vec![Field::Protocol, Field::Port];
         let rule = Rule {
             comment: QUERY_COMMENT,

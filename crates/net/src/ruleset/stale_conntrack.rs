@@ -173,7 +173,8 @@ mod tests {
     use crate::plan::fixtures;
 
     fn flow(destination: &str, port: u16, reply_source: &str, reply_port: u16) -> Flow {
-        let (destination, reply_source) = (destination.parse().unwrap(), reply_source.parse().unwrap());
+        let destination = destination.parse().unwrap();
+        let reply_source = reply_source.parse().unwrap();
         Flow { protocol: Protocol::Udp, destination, port, reply_source, reply_port, state: FlowState::Unreplied }
     }
 
@@ -197,7 +198,8 @@ mod tests {
     #[test]
     fn only_flows_to_removed_backends_are_stale() {
         let guards = FlowGuards::from_plan(&fixtures::plan());
-        let (local, none) = (["192.0.2.1".parse().unwrap()].into(), BTreeSet::new());
+        let local = ["192.0.2.1".parse().unwrap()].into();
+        let none = BTreeSet::new();
         for (case, stale) in [
             (flow("10.1.0.2", 99, "10.1.0.5", 99), false), // a backend of the VIP
             (flow("10.1.0.2", 99, "10.1.0.9", 99), true),  // no longer a backend

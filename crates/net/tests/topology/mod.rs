@@ -167,7 +167,8 @@ impl Topology {
 
     /// Sends one datagram from the address `source` in the namespace `name`.
     pub fn send(&self, name: &str, source: &str, to: &str, payload: &[u8]) {
-        let (source, to) = (SocketAddr::new(source.parse().unwrap(), 0), to.parse::<SocketAddr>().unwrap());
+        let source = SocketAddr::new(source.parse().unwrap(), 0);
+        let to = to.parse::<SocketAddr>().unwrap();
         self.within(name, || UdpSocket::bind(source).unwrap().send_to(payload, to).unwrap());
     }
 

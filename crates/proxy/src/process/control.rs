@@ -89,7 +89,8 @@ impl Control {
 fn receive(mut stream: &UnixStream) -> io::Result<(Request, Vec<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-    let (mut version, mut json) = ([0], Vec::new());
+    let mut version = [0];
+    let mut json = Vec::new();
     let header = recvmsg(stream, &mut [IoSliceMut::new(&mut version)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
     stream.read_to_end(&mut json)?;
     if version != [VERSION] {

@@ -24,7 +24,8 @@ impl LogFiles {
 
     fn append(&self, lines: &[u8]) -> io::Result<()> {
         let index = usize::from(self.files[0].metadata()?.len() >= self.full_bytes);
-        let (mut current, other) = (&self.files[index], &self.files[1 - index]);
+        let mut current = &self.files[index];
+        let other = &self.files[1 - index];
         let size = current.metadata()?.len();
         if let Err(error) = current.write_all(lines) {
             // A full disk may have taken part of a line.

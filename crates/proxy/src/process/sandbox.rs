@@ -59,7 +59,8 @@ fn drop_credentials() -> Result<(), Errno> {
             result => result?,
         }
     }
-    let (user, group) = (Uid::from_raw(PROXY_UID), Gid::from_raw(PROXY_UID));
+    let user = Uid::from_raw(PROXY_UID);
+    let group = Gid::from_raw(PROXY_UID);
     thread::set_thread_groups(&[])?;
     thread::set_thread_res_gid(group, group, group)?;
     thread::set_thread_res_uid(user, user, user)?;

@@ -12,7 +12,8 @@ use super::fixture::{Fixture, NO_LIMITS, SHORT, black_hole, eventually};
 
 /// Sends `requests` and returns how many of them each backend received.
 async fn distribution(site: &Fixture, requests: usize) -> BTreeMap<u8, u64> {
-    let (mut client, mut counts) = (site.connect().await, BTreeMap::new());
+    let mut client = site.connect().await;
+    let mut counts = BTreeMap::new();
     for _ in 0..requests {
         *counts.entry(client.get("a.test", "/").await.backend()).or_default() += 1;
     }

@@ -73,7 +73,8 @@ async fn no_request_is_lost_during_updates_and_handover() {
     let options = || Options { threads: 2, limits: NO_LIMITS, access_log: None };
     let site = Fixture::with_options(options()).await;
     let successor = Proxy::new(options()).unwrap();
-    let (responses, is_done) = (Cell::new(0), Cell::new(false));
+    let responses = Cell::new(0);
+    let is_done = Cell::new(false);
     let load = || async {
         let mut client = site.connect().await;
         while !is_done.get() {

@@ -65,7 +65,8 @@ async fn compressed_headers_and_unread_responses_cannot_exhaust_memory() {
     // Closed connections and finished requests release their memory.
     site.route().protocol = BackendProtocol::Http;
     site.apply();
-    let (mut client, path) = (site.connect().await, "/x".repeat(20_000));
+    let mut client = site.connect().await;
+    let path = "/x".repeat(20_000);
     for _ in 0..20 {
         assert_eq!(client.get("a.test", &path).await.status, 200);
     }

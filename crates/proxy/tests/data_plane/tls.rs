@@ -18,7 +18,8 @@ use super::client::{Connection, WEBSOCKET, get};
 use super::fixture::{Fixture, connect};
 
 fn self_signed(host: &str, extensions: Vec<CustomExtension>) -> KeyedCertificate {
-    let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::new([host.to_owned()]).unwrap());
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     params.custom_extensions = extensions;
     KeyedCertificate {
         chain: params.self_signed(&key).unwrap().pem(),
@@ -52,7 +53,8 @@ async fn server_name_selects_the_certificate_and_must_match_the_host() {
     let mut site = Fixture::new().await;
     site.add("*.b.test", "", 2).tls = RouteTls::Local;
     site.add("a.test", "/plain", 2);
-    let (exact, wildcard) = (issue(&mut site, "a.test"), issue(&mut site, "*.b.test"));
+    let exact = issue(&mut site, "a.test");
+    let wildcard = issue(&mut site, "*.b.test");
     site.apply();
     let mut client = handshake(&site, "A.test", &exact, "http/1.1").await.unwrap();
     assert!(client.get("a.test", "/").await.body.contains("x-forwarded-proto=https\n"));

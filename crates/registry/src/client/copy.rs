@@ -148,7 +148,8 @@ impl Registries {
                 (CopySource::Registry(node), document)
             }
             CopyEndpoint::Layout(layout, label) => {
-                let (side, image) = (CopySource::Layout(Arc::clone(layout)), layout.find(label.as_ref())?);
+                let side = CopySource::Layout(Arc::clone(layout));
+                let image = layout.find(label.as_ref())?;
                 let document = side.manifest(&image).await?;
                 (side, document)
             }
@@ -267,7 +268,8 @@ impl CopySource {
                 if platform.can_run(&image_platform) {
                     return Ok(document);
                 }
-                let (wanted, available) = (platform.to_string(), vec![image_platform.to_string()]);
+                let wanted = platform.to_string();
+                let available = vec![image_platform.to_string()];
                 return Err(image::Error::NoPlatform { image: what.to_owned(), wanted, available }.into());
             }
             let index = Index::parse(what, &document.bytes)?;
@@ -307,7 +309,8 @@ impl Copier {
         }
         let references: References = parse_json(&what, &document.bytes)?;
         if let Some((store, leases)) = &mut self.leases {
-            let (store, blobs) = (Arc::clone(store), references.blobs().map(|blob| blob.digest));
+            let store = Arc::clone(store);
+            let blobs = references.blobs().map(|blob| blob.digest);
             let digests: Vec<Digest> = blobs.chain([document.descriptor.digest]).collect();
             leases.push(blocking("acquiring a lease", move || Ok(store.lease(digests))).await?);
         }
@@ -337,7 +340,9 @@ impl Copier {
             (_, CopyTarget::Disk(to)) if to.contains(&blob.digest) => Ok(()),
             (CopySource::Registry(from), CopyTarget::Disk(to)) => transfer::download_blob(from, to, blob).await,
             (CopySource::Layout(from), CopyTarget::Disk(to)) => {
-                let (to, digest, size) = (Arc::clone(to), blob.digest, blob.size);
+                let to = Arc::clone(to);
+                let digest = blob.digest;
+                let size = blob.size;
                 on_disk(from, move |from| to.put_expected(from.content().file(&digest)?.0, &digest, size)).await
             }
         }

@@ -65,7 +65,9 @@ async fn save_body(http: &HttpClient, url: &Url, response: Response<Incoming>, m
     let failed = |error| image::Error::io("store", display_url(url), error);
     file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
     let mut to = Spool::new(file);
-    let (mut body, mut size, limit) = (response.into_body(), 0, Limits::default().bytes);
+    let mut body = response.into_body();
+    let mut size = 0;
+    let limit = Limits::default().bytes;
     while let Some(chunk) = http.chunk(url, &mut body).await? {
         size += chunk.len() as u64;
         if size > limit {

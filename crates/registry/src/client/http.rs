@@ -154,7 +154,8 @@ impl HttpClient {
     /// If the server is a cluster node, its redirects and challenges are ignored, because a hostile worker could use
     /// them to make this node send requests.
     pub async fn get(&self, call: &HttpRequest) -> Result<Response<Incoming>> {
-        let (mut call, mut left_origin) = (call.clone(), false);
+        let mut call = call.clone();
+        let mut left_origin = false;
         for _ in 0..MAX_REDIRECTS {
             let mut response = self.with_timeout(&call, self.send(&call, empty())).await?;
             if self.node.is_some() {
@@ -218,7 +219,8 @@ impl HttpClient {
         let timeout = self.settings.timeout.max(CONNECT_TIMEOUT);
         let work = tokio::time::timeout(timeout, Box::pin(work));
         self.metered(&call.url, work, |_| 0).await?.unwrap_or_else(|_| {
-            let (host, what) = (authority(&call.url), format!("the response to {} {}", call.method, call.url.path()));
+            let host = authority(&call.url);
+            let what = format!("the response to {} {}", call.method, call.url.path());
             Err(Error::Interrupted { host, what, reason: timeout_message(timeout) })
         })
     }
@@ -234,7 +236,8 @@ impl HttpClient {
     }
 
     fn client(&self, call: &HttpRequest) -> Result<Https> {
-        let (host, insecure) = (authority(&call.url), call.insecure);
+        let host = authority(&call.url);
+        let insecure = call.insecure;
         let key = (host.clone(), insecure, call.public_only);
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(&key) {

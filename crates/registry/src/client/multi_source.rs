@@ -164,9 +164,11 @@ impl RangeDownload<'_> {
     /// Fetches one range, falling back to the next source on failure. Fails without a request if only one usable source
     /// is left.
     async fn fetch_range(&self, number: u64) -> Result<Vec<Bytes>> {
-        let (first, index) = (number * RANGE_SIZE, usize::try_from(number).unwrap_or_default());
+        let first = number * RANGE_SIZE;
+        let index = usize::try_from(number).unwrap_or_default();
         let length = RANGE_SIZE.min(self.layer.size - first);
-        let (complete, mut failure) = (&self.sources.complete, Error::no_source_for_layer(&self.layer.digest));
+        let complete = &self.sources.complete;
+        let mut failure = Error::no_source_for_layer(&self.layer.digest);
         let partial = self.next_partial_source();
         if partial.is_none() && complete.len() < 2 {
             return Err(failure);
@@ -221,7 +223,8 @@ pub(super) async fn with_timeout<T>(
     data: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let result = tokio::time::timeout(timeout, data).await.unwrap_or_else(|_| {
-        let (host, what) = (repository.host(), "a layer range".to_owned());
+        let host = repository.host();
+        let what = "a layer range".to_owned();
         Err(Error::Interrupted { host, what, reason: format!("timed out after {} s", timeout.as_secs_f64()) })
     });
     if matches!(result, Err(Error::Interrupted { .. })) {
@@ -237,7 +240,9 @@ async fn read_range(repository: &Repository, layer: &Descriptor, first: u64, len
     if !range::is_expected_range(response.status().as_u16(), content_range, first, layer.size) {
         return Err(broken("the response does not match the requested range of the layer"));
     }
-    let (mut body, mut chunks, mut have) = (response.into_body(), Vec::new(), 0);
+    let mut body = response.into_body();
+    let mut chunks = Vec::new();
+    let mut have = 0;
     while let Some(chunk) = repository.http().chunk(&url, &mut body).await? {
         have += chunk.len() as u64;
         if have > length {

@@ -119,7 +119,8 @@ mod tests {
     /// one delivered the image.
     fn search(nodes: &[u8], rate: impl Fn(u8) -> Option<u32>) -> (Vec<u8>, bool) {
         let address = |node: u8| SocketAddr::from(([10, 0, 0, node], 2377));
-        let (mut search, mut tried) = (Search::default(), Vec::new());
+        let mut search = Search::default();
+        let mut tried = Vec::new();
         loop {
             let first = nodes.iter().copied().find(|node| search.is_candidate(address(*node), *node == MANAGER));
             tried.extend(first);

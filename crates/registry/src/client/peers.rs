@@ -61,8 +61,10 @@ impl Registries {
         peers: &[Peer],
         reporter: &Reporter,
     ) -> Result<()> {
-        let (name, platform) = (&request.reference, request.platform.to_string());
-        let (mut search, mut registry_error) = (Search::default(), None);
+        let name = &request.reference;
+        let platform = request.platform.to_string();
+        let mut search = Search::default();
+        let mut registry_error = None;
         loop {
             let (sources, unresponsive) = self.find_sources(name, peers, &platform, &search).await;
             let holders = sources.iter().filter_map(|source| source.address());
@@ -118,7 +120,8 @@ impl Registries {
         peers: &[Peer],
     ) -> Result<Vec<Lease>> {
         let top = name.digest().ok_or(Error::Internal("looking for a digest"))?;
-        let (mut search, mut failed) = (Search::default(), None);
+        let mut search = Search::default();
+        let mut failed = None;
         loop {
             let (sources, unresponsive) = self.find_sources(name, peers, ALL_PLATFORMS, &search).await;
             for source in &sources {
@@ -263,7 +266,8 @@ impl Registries {
         platform: &str,
         search: &Search,
     ) -> (Vec<Arc<Repository>>, Vec<SocketAddr>) {
-        let (mut found, mut unresponsive) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut unresponsive = Vec::new();
         let Some(digest) = name.digest().map(ToString::to_string) else { return (found, unresponsive) };
         let candidates = peers.iter().filter(|peer| search.is_candidate(peer.address, peer.is_manager));
         let mut responses = self.query_peers(name, &digest, Some(platform), candidates, Some(search.minimum_rate()));
@@ -291,7 +295,8 @@ impl Registries {
         minimum: Option<MinimumRate>,
     ) -> BoxStream<'static, QueryResult> {
         let query = |peer: &Peer| {
-            let (tag_or_digest, platform) = (tag_or_digest.to_owned(), platform.map(str::to_owned));
+            let tag_or_digest = tag_or_digest.to_owned();
+            let platform = platform.map(str::to_owned);
             Some(query_peer(self.repository(peer, name, minimum)?, peer.address, tag_or_digest, platform).boxed())
         };
         let queries: Vec<BoxFuture<'static, QueryResult>> = peers.filter_map(query).collect();
@@ -368,7 +373,8 @@ mod tests {
         let address = |number: u8| SocketAddr::from(([10, 77, 0, number], 2377));
         // The peer list of node 5 of 6: the nodes after it, then those from node 1 onwards.
         let peers = [6, 1, 2, 3, 4].map(|number| {
-            let (config, is_upstream) = (Arc::clone(&config), number < 5);
+            let config = Arc::clone(&config);
+            let is_upstream = number < 5;
             Peer { address: address(number), config, is_upstream, is_manager: false }
         });
         for (excluded, expected) in [(&[][..], &[4, 3, 2][..]), (&[4][..], &[3, 2, 1][..]), (&[4, 2][..], &[3, 1][..])]

@@ -81,7 +81,8 @@ impl Registries {
             loop {
                 // The registry itself is always the last endpoint.
                 let Some(repository) = rest.next() else { return Err(Error::no_source_for_image(&name)) };
-                let (sources, request) = (std::slice::from_ref(repository), &request);
+                let sources = std::slice::from_ref(repository);
+                let request = &request;
                 let pull =
                     Pull { registries: self, sources, upstream_peers, repository, store, unpacker, reporter, request };
                 match pull.run(&name).await {
@@ -138,7 +139,8 @@ impl Pull<'_> {
         self.reporter.emit(Event::Message(message)).await;
         let digest = top.descriptor.digest;
         // Store the top-level document, because other nodes, including those of other architectures, request it.
-        let (top_store, bytes) = (Arc::clone(self.store), top.bytes.clone());
+        let top_store = Arc::clone(self.store);
+        let bytes = top.bytes.clone();
         let _top = blocking("storing a manifest", move || {
             let lease = top_store.lease([digest]);
             top_store.put_document(&bytes)?;
@@ -165,7 +167,9 @@ impl Pull<'_> {
 
     /// Downloads and unpacks the missing layers. Returns the uncompressed size of each layer.
     async fn layers(&self, image: &Image) -> Result<Vec<u64>> {
-        let (store, unpacker, layers) = (Arc::clone(self.store), self.unpacker.clone(), &image.manifest.layers);
+        let store = Arc::clone(self.store);
+        let unpacker = self.unpacker.clone();
+        let layers = &image.manifest.layers;
         if let Some(sizes) = store.sizes_of(&image.id) {
             for layer in layers {
                 self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
@@ -188,7 +192,8 @@ impl Pull<'_> {
             }
             Ok::<_, Error>(())
         };
-        let (image, reporter) = (image.clone(), self.reporter.clone());
+        let image = image.clone();
+        let reporter = self.reporter.clone();
         let work = move || unpack(&store, &image, &unpacker, ready_rx, &reporter);
         let mut unpacking = pin!(blocking("unpacking an image", work));
         tokio::select! {
@@ -205,7 +210,8 @@ impl Pull<'_> {
 
     /// Downloads the blob of a layer unless it is already stored. Returns whether it was downloaded.
     async fn layer(&self, index: usize, layer: &Descriptor) -> Result<bool> {
-        let (store, blob) = (Arc::clone(self.store), layer.clone());
+        let store = Arc::clone(self.store);
+        let blob = layer.clone();
         if blocking("looking for a layer", move || Ok(store.has_layer(&blob))).await? {
             self.reporter.layer(layer.digest, LayerState::Exists, layer.size).await;
             return Ok(false);
@@ -228,7 +234,9 @@ impl Pull<'_> {
         image: Image,
         sizes: Vec<u64>,
     ) -> Result<TransferResult> {
-        let (store, name, now) = (Arc::clone(self.store), name.clone(), self.request.now);
+        let store = Arc::clone(self.store);
+        let name = name.clone();
+        let now = self.request.now;
         blocking("tagging an image", move || {
             store.put_document(&document.bytes)?;
             store.put_document(&config_bytes)?;

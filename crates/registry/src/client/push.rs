@@ -67,7 +67,8 @@ impl Registries {
     pub async fn push(&self, store: &Arc<Store>, request: PushRequest, reporter: &Reporter) -> Result<()> {
         let PushRequest { reference, all_tags, platform, images, credentials } = request;
         if reference.digest().is_some() {
-            let (text, reason) = (reference.familiar(), "cannot push a digest reference: name a tag");
+            let text = reference.familiar();
+            let reason = "cannot push a digest reference: name a tag";
             return Err(Error::InvalidSetting { text, reason });
         }
         let tags =
@@ -108,7 +109,8 @@ impl Push<'_> {
 
     /// Pushes each image by digest, then pushes an index of those images under `tag`.
     async fn push_new_index(&self, tag: &str, images: &[Digest]) -> Result<()> {
-        let (mut listed, mut leases) = (Vec::new(), Vec::new());
+        let mut listed = Vec::new();
+        let mut leases = Vec::new();
         for id in images {
             let (_, document, lease) = self.push_content(&id.to_string()).await?;
             self.repository.put_manifest(&document.descriptor.digest.to_string(), &document).await?;
@@ -116,7 +118,9 @@ impl Push<'_> {
             leases.push(lease);
         }
         let bytes = Index::write(&listed)?;
-        let (store, text, index_bytes) = (Arc::clone(self.store), tag.to_owned(), bytes.clone());
+        let store = Arc::clone(self.store);
+        let text = tag.to_owned();
+        let index_bytes = bytes.clone();
         // Store the index, as a pull does, so that nodes of other architectures can resolve the name.
         let store_index = move || {
             let digest = Digest::sha256(&index_bytes);
@@ -131,7 +135,8 @@ impl Push<'_> {
 
     /// Pushes a locally stored index unchanged, together with the images of all its platforms.
     async fn push_stored_index(&self, tag: &str, root: Digest) -> Result<()> {
-        let (store, text) = (Arc::clone(self.store), tag.to_owned());
+        let store = Arc::clone(self.store);
+        let text = tag.to_owned();
         let (mut parts, id, _lease) = blocking("looking up an image", move || {
             let parts = store.manifest_tree(&root)?;
             let lease = store.lease(parts.iter().flat_map(ManifestNode::digests));
@@ -154,9 +159,11 @@ impl Push<'_> {
     /// already have everything that the document references.
     async fn push_tag(&self, tag: &str, document: Document, id: Digest) -> Result<()> {
         let name = tag.rsplit(':').next().unwrap_or_default();
-        let (digest, size) = (document.descriptor.digest, document.descriptor.size);
+        let digest = document.descriptor.digest;
+        let size = document.descriptor.size;
         self.repository.put_manifest(name, &document).await?;
-        let (store, reference) = (Arc::clone(self.store), self.reference.clone());
+        let store = Arc::clone(self.store);
+        let reference = self.reference.clone();
         blocking("recording a digest", move || Ok(store.record_repo_digest(&reference, digest, &id)?)).await?;
         let done = TransferResult { reference: tag.to_owned(), digest, changed: true, id, size };
         self.reporter.emit(Event::Done(done)).await;
@@ -166,7 +173,8 @@ impl Push<'_> {
     /// Uploads the blobs of an image that the registry is missing. Returns the image ID, the manifest (not uploaded
     /// yet), and a lease that protects the image's content from garbage collection.
     async fn push_content(&self, text: &str) -> Result<(Digest, Document, Lease)> {
-        let (store, text) = (Arc::clone(self.store), text.to_owned());
+        let store = Arc::clone(self.store);
+        let text = text.to_owned();
         let compress = move || {
             let (image, ..) = store.get_with_manifest(&text)?;
             store.compress(&image.id)?;
@@ -204,14 +212,16 @@ impl Push<'_> {
     async fn push_layer(&self, layer: &Descriptor) -> Result<()> {
         // The semaphore is never closed.
         let _slot = self.registries.uploads.acquire().await;
-        let (digest, size) = (layer.digest, layer.size);
+        let digest = layer.digest;
+        let size = layer.size;
         if self.repository.has_blob(&digest).await? {
             self.reporter.layer(digest, LayerState::Exists, size).await;
             return Ok(());
         }
         let mut upload = BlobUpload::new(&self.repository, layer);
         if let Some(from) = upload.mount(self.mount_sources(layer).await?).await {
-            let (state, detail) = (LayerState::Mounted, Some(from));
+            let state = LayerState::Mounted;
+            let detail = Some(from);
             self.reporter.emit(Event::Layer { digest, state, current: size, total: size, detail }).await;
             return Ok(());
         }
@@ -222,7 +232,9 @@ impl Push<'_> {
 
     /// Returns other repositories in the same registry from which the layer may be mountable.
     async fn mount_sources(&self, layer: &Descriptor) -> Result<Vec<String>> {
-        let (store, reference, digest) = (Arc::clone(self.store), self.reference.clone(), layer.digest);
+        let store = Arc::clone(self.store);
+        let reference = self.reference.clone();
+        let digest = layer.digest;
         let lookup = blocking("looking for a layer's repositories", move || {
             Ok(store.repositories_with(reference.domain(), &digest, reference.path()))
         });
@@ -243,7 +255,9 @@ impl Push<'_> {
             }
             if let Some(wait) = retry::max_delay(upload.failures, &error) {
                 let detail = Some(format!("{error}; retrying in {} s", wait.as_secs_f64().ceil()));
-                let (digest, state, total) = (blob.digest, LayerState::Retrying, blob.size);
+                let digest = blob.digest;
+                let state = LayerState::Retrying;
+                let total = blob.size;
                 self.reporter.emit(Event::Layer { digest, state, current: 0, total, detail }).await;
             }
             retry::wait_before_retry(upload.failures, error).await?;
@@ -253,7 +267,8 @@ impl Push<'_> {
 
     async fn send(&self, blob: &Descriptor, to: &Url, offset: u64, on_progress: &impl Fn(u64)) -> Result<()> {
         let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(BUFFERED_CHUNKS);
-        let (store, read) = (Arc::clone(self.store), blob.clone());
+        let store = Arc::clone(self.store);
+        let read = blob.clone();
         let reading = tokio::task::spawn_blocking(move || read_chunks(&store, &read, offset, &sender));
         let sent = Arc::new(AtomicU64::new(offset));
         let counter = Arc::clone(&sent);
@@ -288,7 +303,8 @@ pub(super) async fn watch_for_stall(
     (sent, size): (&AtomicU64, u64),
     on_progress: &impl Fn(u64),
 ) -> Error {
-    let (mut last, mut since) = (0, tokio::time::Instant::now());
+    let mut last = 0;
+    let mut since = tokio::time::Instant::now();
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
         let now = sent.load(Ordering::Relaxed);
@@ -297,7 +313,8 @@ pub(super) async fn watch_for_stall(
             (last, since) = (now, tokio::time::Instant::now());
             on_progress(now);
         } else if since.elapsed() > timeout {
-            let (host, what) = (repository.host(), "the upload".to_owned());
+            let host = repository.host();
+            let what = "the upload".to_owned();
             return Error::Interrupted { host, what, reason: http::timeout_message(timeout) };
         }
     }
@@ -342,7 +359,8 @@ mod tests {
 
     #[test]
     fn stall_timeout_grows_once_blob_is_fully_sent() {
-        let (base, large) = (Duration::from_secs(30), 600 << 20);
+        let base = Duration::from_secs(30);
+        let large = 600 << 20;
         assert_eq!(stall_timeout(base, large - 1, large), base);
         assert_eq!(stall_timeout(base, large, large), base + Duration::from_secs(600));
         assert_eq!(stall_timeout(base, 1000, 1000), base);

@@ -57,7 +57,8 @@ pub fn uploaded_bytes(range: &str, size: u64) -> Option<u64> {
 fn parse(value: &str) -> Option<(u64, Option<u64>)> {
     let (range, total) = value.trim().strip_prefix("bytes ")?.split_once('/')?;
     let (first, last) = range.split_once('-')?;
-    let (first, last) = (number(first)?, number(last)?);
+    let first = number(first)?;
+    let last = number(last)?;
     let total = if total == "*" { None } else { Some(number(total)?) };
     (first <= last && total.is_none_or(|total| last < total)).then_some((first, total))
 }

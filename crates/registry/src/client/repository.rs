@@ -95,7 +95,9 @@ impl Repository {
         reference: Reference,
         credentials: Option<Credentials>,
     ) -> Repository {
-        let (base, auth, is_unhealthy) = (OnceCell::new(), Auth::new(credentials), AtomicBool::new(false));
+        let base = OnceCell::new();
+        let auth = Auth::new(credentials);
+        let is_unhealthy = AtomicBool::new(false);
         Repository { http, endpoint, base, auth, reference, is_node: false, is_unhealthy }
     }
 
@@ -223,7 +225,8 @@ impl Repository {
     /// Builds a request. Also returns whether `url` has the same origin as the registry. Requests to other origins
     /// carry no credentials.
     async fn build_request(&self, method: Method, url: &Url, scope: &str) -> Result<(HttpRequest, bool)> {
-        let (base, mut call) = (self.base().await?, HttpRequest::new(method, url.clone(), self.endpoint.insecure));
+        let base = self.base().await?;
+        let mut call = HttpRequest::new(method, url.clone(), self.endpoint.insecure);
         let is_same_origin = base.origin() == url.origin();
         match is_same_origin {
             true => call.authorization = self.auth.header(scope),
@@ -300,7 +303,8 @@ impl Repository {
                 return Err(self.http.status_error("GET", &url, response).await);
             }
             let bytes = self.http.read(&url, response.into_body(), descriptor.size, "the blob").await?;
-            let (digest, size) = (Digest::sha256(&bytes), bytes.len() as u64);
+            let digest = Digest::sha256(&bytes);
+            let size = bytes.len() as u64;
             let what = format!("blob {} from {}", descriptor.digest, self.host());
             image::content::verify(&what, &descriptor.digest, descriptor.size, &digest, size)?;
             Ok(bytes)
@@ -569,8 +573,8 @@ mod tests {
         let realm = "Bearer realm=\"https://169.254.169.254/token\"".parse().unwrap();
         let headers = HeaderMap::from_iter([(WWW_AUTHENTICATE, realm)]);
         assert!(is_rejected(repository.auth.authorize(&client, &base, &headers, "").await.err()), "token realm");
-        let (upload_url, blob) =
-            (Url::parse("https://10.0.0.1/upload").unwrap(), Descriptor::new("", Digest::sha256(b""), 0));
+        let upload_url = Url::parse("https://10.0.0.1/upload").unwrap();
+        let blob = Descriptor::new("", Digest::sha256(b""), 0);
         assert!(is_rejected(repository.put_blob(&upload_url, &blob, 0, empty()).await.err()), "upload location");
     }
 }

@@ -72,9 +72,11 @@ impl ManifestSelector<'_> {
         };
         let config = ImageConfig::parse(&what, &config_bytes)?;
         manifest.check_config(&what, &config)?;
-        let (wanted, image_platform) = (self.platform, config.platform());
+        let wanted = self.platform;
+        let image_platform = config.platform();
         if !wanted.can_run(&image_platform) {
-            let (wanted, available) = (wanted.to_string(), vec![image_platform.to_string()]);
+            let wanted = wanted.to_string();
+            let available = vec![image_platform.to_string()];
             return Err(image::Error::NoPlatform { image: what, wanted, available }.into());
         }
         Ok(SelectedManifest { document, manifest, config, config_bytes })

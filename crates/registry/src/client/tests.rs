@@ -71,10 +71,12 @@ fn image_with_layer(layer: Vec<u8>, diff_id: Digest, author: &str) -> Arc<Image>
 fn faulty_server(image: &Arc<Image>, faults: &[Fault]) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let (image, faults) = (Arc::clone(image), Arc::new(Mutex::new(faults.to_vec())));
+    let image = Arc::clone(image);
+    let faults = Arc::new(Mutex::new(faults.to_vec()));
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (image, faults) = (Arc::clone(&image), Arc::clone(&faults));
+            let image = Arc::clone(&image);
+            let faults = Arc::clone(&faults);
             std::thread::spawn(move || serve_with_faults(stream, &image, &faults));
         }
     });
@@ -96,7 +98,8 @@ fn serve_with_faults(mut stream: TcpStream, image: &Image, faults: &Mutex<Vec<Fa
             [&image.config, &image.layer].into_iter().find(|bytes| path.contains(&Digest::sha256(bytes).to_string()));
         let mut body = found.unwrap_or(&image.manifest).clone();
         let fault = if body == image.layer { faults.lock().unwrap().pop() } else { None };
-        let (status, mut sent) = (if let Some(Fault::Status(status)) = fault { status } else { 200 }, body.len());
+        let status = if let Some(Fault::Status(status)) = fault { status } else { 200 };
+        let mut sent = body.len();
         match fault {
             Some(Fault::Stall | Fault::Disconnect) => sent /= 2,
             Some(Fault::Corrupt) => body[1000] ^= 1,
@@ -131,7 +134,8 @@ fn entry_count(dir: &Path) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pull_falls_back_to_next_node() {
-    let (image, registries) = (image(), Registries::new(settings()));
+    let image = image();
+    let registries = Registries::new(settings());
     let reference: Reference = "r.example/app:1".parse().unwrap();
     let node = |faults: &[Fault]| {
         let base = Url::parse(&format!("http://{}/", faulty_server(&image, faults))).unwrap();
@@ -168,7 +172,8 @@ async fn pull_falls_back_to_next_node() {
 /// If a forged layer were accepted under this diff ID, all later pulls would use it in place of the real one.
 #[tokio::test(flavor = "multi_thread")]
 async fn diff_id_is_verified_even_if_already_unpacked() {
-    let (honest, registries) = (image(), Registries::new(settings()));
+    let honest = image();
+    let registries = Registries::new(settings());
     let mut layer = honest.layer.clone();
     layer[1000] ^= 1;
     let forged = image_with_layer(layer, Digest::sha256(&honest.layer), "liar");
@@ -182,8 +187,8 @@ async fn diff_id_is_verified_even_if_already_unpacked() {
     for images in [0, 1] {
         let error = pull(&forged).await.unwrap_err();
         assert!(error.contains("digest mismatch") && error.contains("uncompressed"), "{error}");
-        let (snapshots, staged) =
-            (entry_count(&dir.path().join("image/snapshots")), entry_count(&dir.path().join("image/staging")));
+        let snapshots = entry_count(&dir.path().join("image/snapshots"));
+        let staged = entry_count(&dir.path().join("image/staging"));
         assert_eq!((store.list().unwrap().len(), snapshots, staged), (images, images, 0));
         pull(&honest).await.unwrap();
     }
@@ -191,12 +196,15 @@ async fn diff_id_is_verified_even_if_already_unpacked() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_survives_faults_and_preserves_digest() {
-    let (dir, image, registries) = (tempfile::tempdir().unwrap(), image(), Registries::new(settings()));
+    let dir = tempfile::tempdir().unwrap();
+    let image = image();
+    let registries = Registries::new(settings());
     let (_registry, address) = serve(&dir.path().join("registry")).await;
     let end = |text: String| CopyEndpoint::Registry(RemoteRef { reference: text.parse().unwrap(), credentials: None });
     let from = |faults: &[Fault]| end(format!("{}/app:1", faulty_server(&image, faults)));
     let digest = Digest::sha256(&image.manifest);
-    let (layout, name) = (Arc::new(Layout::create(&dir.path().join("oci")).unwrap()), LayoutRef::RefName("1".into()));
+    let layout = Arc::new(Layout::create(&dir.path().join("oci")).unwrap());
+    let name = LayoutRef::RefName("1".into());
     let directory = CopyEndpoint::Layout(Arc::clone(&layout), Some(name.clone()));
 
     let corrupt = registries.copy(&from(&[Fault::Corrupt]), &directory, None).await.unwrap_err().to_string();
@@ -207,7 +215,8 @@ async fn copy_survives_faults_and_preserves_digest() {
     let faults = [Fault::Stall, Fault::Disconnect, Fault::Status(503)];
     assert_eq!(registries.copy(&from(&faults), &directory, None).await.unwrap().digest, digest);
     // Copy into a registry from a directory and from another registry, then back into a directory.
-    let (first, second) = (end(format!("{address}/app:1")), end(format!("{address}/app:2")));
+    let first = end(format!("{address}/app:1"));
+    let second = end(format!("{address}/app:2"));
     assert_eq!(registries.copy(&directory, &first, Some(&Platform::host())).await.unwrap().digest, digest);
     assert_eq!(registries.copy(&from(&faults), &second, None).await.unwrap().digest, digest);
     let again = Arc::new(Layout::temporary(dir.path()).unwrap());
@@ -233,7 +242,8 @@ fn two_platform_archive(dir: &Path, platforms: [&Platform; 2]) -> (Vec<u8>, Dige
         header.set_size(5);
         tar.append_data(&mut header, &platform.architecture, &b"hello"[..]).unwrap();
         let (layer, _) = store.add_layer(&tar.into_inner().unwrap()[..]).unwrap();
-        let (os, architecture) = (platform.os.clone(), platform.architecture.clone());
+        let os = platform.os.clone();
+        let architecture = platform.architecture.clone();
         Store::assemble(&ImageConfig { os, architecture, ..ImageConfig::default() }, &[layer]).unwrap()
     });
     let mut archive = Vec::new();
@@ -262,7 +272,8 @@ fn store_with_large_image(dir: &Path) -> Arc<Store> {
     header.set_size(9 << 20);
     header.set_mode(0o644);
     tar.append_data(&mut header, "file", std::io::repeat(7).take(9 << 20)).unwrap();
-    let (tar, name) = (tar.into_inner().unwrap(), Some("app:1".parse().unwrap()));
+    let tar = tar.into_inner().unwrap();
+    let name = Some("app:1".parse().unwrap());
     let store = Store::open(dir).unwrap();
     store.import(&tar[..], &ImportOptions { name, ..ImportOptions::default() }).unwrap();
     Arc::new(store)
@@ -273,10 +284,12 @@ async fn large_layer_is_downloaded_from_several_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
     let name = "app:1".parse::<Reference>().unwrap();
-    let (mut nodes, mut connections) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut connections = Vec::new();
     for number in ["first", "second"] {
         let store = store_with_large_image(&dir.path().join(number));
-        let (own, count) = (store_dialer(&store), Arc::new(AtomicUsize::new(0)));
+        let own = store_dialer(&store);
+        let count = Arc::new(AtomicUsize::new(0));
         connections.push(Arc::clone(&count));
         let counted: TunnelDialer = Arc::new(move || {
             count.fetch_add(1, Ordering::Relaxed);
@@ -333,11 +346,14 @@ fn counting_dialer(dialer: TunnelDialer, at: u64) -> (TunnelDialer, Arc<[AtomicU
     let counts = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     let own = Arc::clone(&counts);
     let counted = move || {
-        let (opening, counts) = (dialer(), Arc::clone(&own));
+        let opening = dialer();
+        let counts = Arc::clone(&own);
         async move {
-            let ((near, far), node) = (tokio::io::duplex(1 << 16), opening.await?);
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let node = opening.await?;
             tokio::spawn(async move {
-                let ((from_client, to_client), (from_node, to_node)) = (tokio::io::split(far), tokio::io::split(node));
+                let (from_client, to_client) = tokio::io::split(far);
+                let (from_node, to_node) = tokio::io::split(node);
                 tokio::select! {
                     () = forward(from_client, to_node, &counts[0], at) => {}
                     () = forward(from_node, to_client, &counts[1], 0) => {}
@@ -355,8 +371,8 @@ fn counting_dialer(dialer: TunnelDialer, at: u64) -> (TunnelDialer, Arc<[AtomicU
 async fn node_serves_partially_downloaded_layer() {
     let dir = tempfile::tempdir().unwrap();
     let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
-    let (first, second) =
-        (store_with_large_image(&dir.path().join("first")), Arc::new(Store::open(&dir.path().join("second")).unwrap()));
+    let first = store_with_large_image(&dir.path().join("first"));
+    let second = Arc::new(Store::open(&dir.path().join("second")).unwrap());
     let layer = first.get("app:1").unwrap().manifest.layers[0].clone();
     let bytes = first.content().read(&layer.digest, layer.size).unwrap();
     let mut in_flight = second.content().shared_writer(&layer.digest, layer.size).unwrap();
@@ -382,7 +398,8 @@ async fn node_serves_partially_downloaded_layer() {
 async fn unreachable_or_slow_node_is_skipped_for_all_layers() {
     let dir = tempfile::tempdir().unwrap();
     let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
-    let (from, tries) = (store_with_large_image(&dir.path().join("first")), Arc::new(AtomicUsize::new(0)));
+    let from = store_with_large_image(&dir.path().join("first"));
+    let tries = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&tries);
     let down: TunnelDialer = Arc::new(move || {
         count.fetch_add(1, Ordering::Relaxed);
@@ -408,9 +425,10 @@ async fn unreachable_or_slow_node_is_skipped_for_all_layers() {
 async fn copy_to_node_resumes_after_disconnect() {
     let dir = tempfile::tempdir().unwrap();
     let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
-    let (from, to) =
-        (store_with_large_image(&dir.path().join("first")), Arc::new(Store::open(&dir.path().join("second")).unwrap()));
-    let (name, (cut, counts)) = ("app:1".parse::<Reference>().unwrap(), counting_dialer(store_dialer(&to), 5 << 20));
+    let from = store_with_large_image(&dir.path().join("first"));
+    let to = Arc::new(Store::open(&dir.path().join("second")).unwrap());
+    let name = "app:1".parse::<Reference>().unwrap();
+    let (cut, counts) = counting_dialer(store_dialer(&to), 5 << 20);
     let source = CopyEndpoint::Node(store_dialer(&from), name.at_digest(from.root_digest("app:1").unwrap()));
     registries.copy(&source, &CopyEndpoint::Node(cut, name), None).await.unwrap();
     assert_eq!(from.get("app:1").unwrap().id, to.get("app:1").unwrap().id);
@@ -425,7 +443,8 @@ async fn search_queries_registry_v1_endpoint() {
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let (mut head, mut first) = ([0; 4096], [0]);
+            let mut head = [0; 4096];
+            let mut first = [0];
             // The server does not support TLS, so drop TLS handshakes.
             if stream.peek(&mut first).is_err() || !first[0].is_ascii_uppercase() {
                 continue;
@@ -441,7 +460,8 @@ async fn search_queries_registry_v1_endpoint() {
     });
     let place = RemoteRef { reference: format!("{address}/shop").parse().unwrap(), credentials: None };
     let found = Registries::new(settings()).search(&place, 7).await.unwrap();
-    let (name, description) = ("team/shop".to_owned(), "d".to_owned());
+    let name = "team/shop".to_owned();
+    let description = "d".to_owned();
     assert_eq!(found, [SearchResult { name, description, star_count: 3, is_official: true }]);
 }
 
@@ -478,14 +498,16 @@ async fn blob_upload_refreshes_expired_token() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copy_keeps_all_platforms_and_pull_keeps_one() {
-    let (dir, own) = (tempfile::tempdir().unwrap(), Platform::host());
+    let dir = tempfile::tempdir().unwrap();
+    let own = Platform::host();
     let registries = Registries::new(Settings { timeout: Duration::from_secs(20), ..settings() });
     let other: Platform = if own.architecture == "arm64" { "linux/amd64" } else { "linux/arm64" }.parse().unwrap();
     let (archive, top) = two_platform_archive(&dir.path().join("made"), [&other, &own]);
     let archive = CopyEndpoint::Layout(Arc::new(Layout::from_archive(&archive[..], dir.path()).unwrap()), None);
     let store = |name: &str| Arc::new(Store::open(&dir.path().join(name)).unwrap());
     let [first, second, third] = ["first", "second", "third"].map(store);
-    let (dialer, name) = (store_dialer(&first), "registry.orca/app:1".parse::<Reference>().unwrap());
+    let dialer = store_dialer(&first);
+    let name = "registry.orca/app:1".parse::<Reference>().unwrap();
     let at = |name: &Reference| CopyEndpoint::Node(Arc::clone(&dialer), name.clone());
     let platforms_present = |store: &Store| {
         store.collect_garbage(&BTreeSet::new()).unwrap();
@@ -541,7 +563,8 @@ async fn copy_keeps_all_platforms_and_pull_keeps_one() {
     assert_eq!(platforms_present(&second), [false; 2]);
 
     // A node that pulls has only one platform, so it must not list the image as published.
-    let (reference, platform) = (name.at_digest(top), own.clone());
+    let reference = name.at_digest(top);
+    let platform = own.clone();
     let request = PullRequest { reference, all_tags: false, platform, credentials: None, now: 1 };
     registries.pull_from(&[node], &[], &third, &Unpacker::InProcess, &request, &reporter()).await.unwrap();
     third.tag(&request.reference.to_string(), &name, 7).unwrap();

@@ -91,7 +91,9 @@ impl Transfers {
         }
         running.retain(|_, transfer| transfer.strong_count() > 0);
         let (sender, state) = watch::channel(TransferState::Waiting);
-        let (sources, store, slots) = (sources.clone(), Arc::clone(store), Arc::clone(&self.slots));
+        let sources = sources.clone();
+        let store = Arc::clone(store);
+        let slots = Arc::clone(&self.slots);
         let layer = layer.clone();
         let digest = layer.digest;
         let task = tokio::spawn(async move {
@@ -132,7 +134,8 @@ async fn report_progress(transfer: &Transfer, is_owner: bool, layer: &Descriptor
                 }
             }
             TransferState::Retrying(reason) => {
-                let (digest, total) = (layer.digest, layer.size);
+                let digest = layer.digest;
+                let total = layer.size;
                 let state = LayerState::Retrying;
                 reporter.emit(Event::Layer { digest, state, current: 0, total, detail: Some(reason) }).await;
             }
@@ -160,7 +163,8 @@ async fn download(
     state_channel: &watch::Sender<TransferState>,
 ) -> Result<()> {
     // Another download of this layer may have finished since the caller checked the store.
-    let (lookup_store, wanted) = (Arc::clone(&store), layer.clone());
+    let lookup_store = Arc::clone(&store);
+    let wanted = layer.clone();
     if tokio::task::spawn_blocking(move || lookup_store.has_layer(&wanted)).await.unwrap_or_default() {
         return Ok(());
     }
@@ -170,7 +174,9 @@ async fn download(
 
 /// Downloads a blob into a content store, without sharing the download with concurrent pulls.
 pub async fn download_blob(source: &Arc<Repository>, content: &Arc<ContentStore>, blob: &Descriptor) -> Result<()> {
-    let (content, digest, size) = (Arc::clone(content), blob.digest, blob.size);
+    let content = Arc::clone(content);
+    let digest = blob.digest;
+    let size = blob.size;
     let (state_channel, _) = watch::channel(TransferState::Waiting);
     let sources = LayerSources { complete: vec![Arc::clone(source)], partial: Vec::new() };
     receive(&sources, blob, &state_channel, move |reader| content.put_expected(reader, &digest, size)).await
@@ -213,7 +219,9 @@ async fn stream(
     // with retries.
     let mut have = download_ranges(sources, layer, sender, state_channel).await;
     let sources = &sources.complete;
-    let (mut counted_from, mut failures, mut total_failures) = (have, 0, 0);
+    let mut counted_from = have;
+    let mut failures = 0;
+    let mut total_failures = 0;
     for (attempt, repository) in (1..).zip(sources.iter().cycle()) {
         let error = match download_remainder(repository, layer, &mut have, sender, state_channel).await {
             Ok(()) => return Ok(()),
@@ -267,7 +275,8 @@ async fn download_remainder(
     if *have == layer.size {
         return Ok(());
     }
-    let (host, what) = (repository.host(), format!("layer {}", layer.digest.short()));
+    let host = repository.host();
+    let what = format!("layer {}", layer.digest.short());
     Err(Error::Interrupted { host, what, reason: format!("received only {have} of {} bytes", layer.size) })
 }
 

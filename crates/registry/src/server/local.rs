@@ -86,7 +86,8 @@ impl LocalServer {
         on_tag: impl Fn(&Reference, &Digest),
     ) -> HttpResponse {
         let (parts, body) = request.into_parts();
-        let (path, query) = (parts.uri.path(), parts.uri.query());
+        let path = parts.uri.path();
+        let query = parts.uri.query();
         let route = match route::parse(path) {
             Ok(route) => route,
             Err(reason) => return response::route_error(reason),
@@ -148,7 +149,8 @@ impl LocalServer {
         let bytes = collected.map_err(|error| Error::document(&what, error))?.to_bytes();
         let digest = Digest::sha256(&bytes);
         self.lease_blob(session, digest).await;
-        let (store, repository) = (Arc::clone(&self.store), repository.to_owned());
+        let store = Arc::clone(&self.store);
+        let repository = repository.to_owned();
         run_blocking(move || match target {
             TagOrDigest::Digest(target) => {
                 verify(&what, &target, bytes.len() as u64, &digest, bytes.len() as u64)?;

@@ -89,7 +89,8 @@ impl PeerServer {
         }
         // The semaphore is never closed.
         let _turn = self.permits.acquire().await;
-        let (store, platform) = (Arc::clone(&self.store), route::query_param(query, PLATFORM_PARAM).map(str::to_owned));
+        let store = Arc::clone(&self.store);
+        let platform = route::query_param(query, PLATFORM_PARAM).map(str::to_owned);
         let work = tokio::task::spawn_blocking(move || {
             let is_available =
                 |digest: &Digest| platform.as_ref().is_none_or(|platform| has_platform(&store, digest, platform));

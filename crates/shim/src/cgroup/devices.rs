@@ -276,7 +276,8 @@ mod tests {
         let mut at = 0;
         loop {
             let Instruction { code, registers: which, offset, immediate } = code[at];
-            let (to, from) = (usize::from(which & 15), usize::from(which >> 4));
+            let to = usize::from(which & 15);
+            let from = usize::from(which >> 4);
             let skip = |yes: bool| if yes { usize::try_from(offset).unwrap() } else { 0 };
             at += 1;
             match code {

@@ -35,7 +35,10 @@ impl Cgroup {
 
     fn v1_stats(&self) -> Stats {
         let at = |controller: &str| self.directory(controller).unwrap_or(Path::new("/nonexistent"));
-        let (memory, cpu, cpuacct, pids) = (at("memory"), at("cpu"), at("cpuacct"), at("pids"));
+        let memory = at("memory");
+        let cpu = at("cpu");
+        let cpuacct = at("cpuacct");
+        let pids = at("pids");
         let blkio = fs::read_to_string(at("blkio").join("blkio.throttle.io_service_bytes")).ok();
         // cpuacct.stat counts in USER_HZ, which is 100 on all current Linux architectures.
         let ticks = |key| read_keyed(cpuacct, "cpuacct.stat", key).map(|ticks| ticks * 10_000_000);

@@ -165,11 +165,13 @@ mod tests {
     #[test]
     fn encodes_each_syslog_format() {
         let text = |format, address| {
-            let (tag, hostname) = ("t".into(), "h".into());
+            let tag = "t".into();
+            let hostname = "h".into();
             let config = SyslogConfig { address, facility: 3, format, tag, hostname, tls: None };
             String::from_utf8(encode_syslog(&message(b"hello"), &config)).unwrap()
         };
-        let (udp, tcp) = (|| LogAddress::Udp("127.0.0.1:1".parse().unwrap()), LogAddress::Unix("/s".into()));
+        let udp = || LogAddress::Udp("127.0.0.1:1".parse().unwrap());
+        let tcp = LogAddress::Unix("/s".into());
         let process = std::process::id();
         assert_eq!(text(SyslogFormat::Local, udp()), format!("<27>Nov  4 23:59:58 t[{process}]: hello"));
         assert_eq!(text(SyslogFormat::Rfc3164, udp()), format!("<27>Nov  4 23:59:58 h t[{process}]: hello"));

@@ -270,7 +270,8 @@ impl SendQueue {
         }
         let lost = self.queue.len() as u64;
         if !self.is_down {
-            let (target, seconds) = (&self.target, now.duration_since(since).as_secs());
+            let target = &self.target;
+            let seconds = now.duration_since(since).as_secs();
             self.warning =
                 Some(format!("{target} accepted no log messages for {seconds}s; dropping messages until it recovers"));
         }

@@ -34,7 +34,8 @@ pub unsafe fn confine(process: &Process, filter: Option<&Filter>, keep: &[RawFd]
     }
     // SAFETY: guaranteed by the caller.
     unsafe { close_all_except(keep) }.map_err(|error| launch_error("close file descriptors", &error))?;
-    let (user, cwd) = (process.user(), process.cwd());
+    let user = process.user();
+    let cwd = process.cwd();
     if process.terminal() == Some(true) {
         chown_terminal(user.uid()).map_err(|errno| launch_error("set the owner of the terminal", &errno.desc()))?;
     }

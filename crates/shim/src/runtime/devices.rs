@@ -35,7 +35,8 @@ impl Devices {
     /// # Errors
     /// Fails if the path of a device cannot be resolved.
     pub fn take(config: &mut Value, mounts: &[MountView], rootfs: &Rootfs) -> Result<Self> {
-        let (mut nodes, mut directories) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut directories = Vec::new();
         let Some(entries) = config.pointer_mut("/linux/devices").and_then(Value::as_array_mut) else {
             return Ok(Self { nodes, directories });
         };
@@ -100,6 +101,7 @@ fn create_node(root: &Rootfs, path: &str, device: &LinuxDevice) -> io::Result<()
         return Ok(());
     }
     created?;
-    let (uid, gid) = (device.uid().map(Uid::from_raw), device.gid().map(Gid::from_raw));
+    let uid = device.uid().map(Uid::from_raw);
+    let gid = device.gid().map(Gid::from_raw);
     Ok(chownat(&parent, name, uid, gid, AtFlags::SYMLINK_NOFOLLOW)?)
 }

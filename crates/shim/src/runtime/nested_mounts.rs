@@ -36,7 +36,8 @@ impl NestedMounts {
         let Some(entries) = config.get_mut("mounts").and_then(Value::as_array_mut).filter(|_| can_stage) else {
             return Self(Vec::new());
         };
-        let (mut targets, mut staged) = (Vec::new(), Vec::new());
+        let mut targets = Vec::new();
+        let mut staged = Vec::new();
         for (index, (mut entry, mount)) in std::mem::take(entries).into_iter().zip(mounts).enumerate() {
             let target = &mount.destination;
             // Terminals are needed before any mount can be moved, so mounts inside a bind at /dev are not staged.

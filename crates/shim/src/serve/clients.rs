@@ -105,7 +105,8 @@ impl Client {
         if self.has_output() {
             return self.close();
         }
-        let (framed, descriptors) = (encode_reply(reply), [descriptor]);
+        let framed = encode_reply(reply);
+        let descriptors = [descriptor];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         ancillary.push(SendAncillaryMessage::ScmRights(&descriptors));

@@ -121,7 +121,8 @@ impl Supervisor {
         let Some(exec) = self.exec_mut(id) else { return };
         let Some(reader) = &mut exec.error_pipe else { return };
         let outcome = reader.poll();
-        let (pid, client) = (exec.pid, exec.client);
+        let pid = exec.pid;
+        let client = exec.client;
         let reply = match outcome {
             LaunchStatus::Pending => return,
             LaunchStatus::Executed => Reply::ExecStarted { pid },
@@ -241,7 +242,8 @@ impl Supervisor {
         exec.splicer = None;
         exec.stdin = None;
         if exec.kill_on_disconnect && exec.is_alive() {
-            let (pid, is_terminal) = (exec.pid, exec.is_terminal);
+            let pid = exec.pid;
+            let is_terminal = exec.is_terminal;
             crate::cgroup::send_signal(pid, libc::SIGKILL);
             if is_terminal {
                 self.hang_up_session(pid);

@@ -164,7 +164,8 @@ impl Supervisor {
     /// Sends `reply` to every waiting client and gives all clients a short time to read their remaining output.
     fn send_final_reply(&mut self, reply: &Reply) {
         let start = Instant::now();
-        let (mut left, mut last_progress) = (usize::MAX, start);
+        let mut left = usize::MAX;
+        let mut last_progress = start;
         let starter = self.start_client.take();
         loop {
             let ids: Vec<u64> = self.clients.iter().map(|client| client.id).collect();

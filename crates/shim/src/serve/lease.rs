@@ -59,7 +59,8 @@ impl LeaseWatch {
 
     /// Returns whether the lease has expired, and arms the timer for the next check.
     pub fn is_expired(&self) -> bool {
-        let (now, end) = (now(), self.expiry());
+        let now = now();
+        let end = self.expiry();
         self.arm_timer(if end > now { end } else { now + RECHECK_INTERVAL });
         end <= now
     }

@@ -100,13 +100,15 @@ mod tests {
         let (mut reader, writer) = pipe().unwrap();
         let mut splicer = Splicer::open(writer.into()).unwrap();
         let large = vec![7; 100_000];
-        let (out, err) = (pipe_containing(&large), pipe_containing(b"no"));
+        let out = pipe_containing(&large);
+        let err = pipe_containing(b"no");
         for waits in [true, false] {
             assert!(splicer.forward(Kind::Stdout, &out) && splicer.forward(Kind::Stderr, &err));
             assert_eq!(splicer.blocked().is_some(), waits);
         }
         drop(splicer);
-        let (mut received, mut expected) = (Vec::new(), Vec::new());
+        let mut received = Vec::new();
+        let mut expected = Vec::new();
         reader.read_to_end(&mut received).unwrap();
         for (kind, payload) in [(Kind::Stdout, &[][..]), (Kind::Stdout, &large[..]), (Kind::Stderr, &b"no"[..])] {
             frame::encode(kind, payload, &mut expected).unwrap();

@@ -309,7 +309,8 @@ impl Client {
 
     /// Collects standard output and standard error until the final reply, and returns all three.
     pub fn read_until_exit(&mut self) -> (String, String, Reply) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         loop {
             let (kind, payload) = self.frame().expect("a final reply");
             match kind {

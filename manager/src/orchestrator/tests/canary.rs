@@ -77,12 +77,14 @@ fn serve(world: &mut TestCluster, requests: u64, errors: u64) {
 }
 
 fn promote(world: &mut TestCluster) -> Result<(), ApplyError> {
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let service = world.service("web").id;
+    let expected_version = world.service("web").meta.version;
     world.try_apply([Command::PromoteService { service, expected_version }]).map(drop)
 }
 
 fn roll_back(world: &mut TestCluster) -> Result<(), ApplyError> {
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let service = world.service("web").id;
+    let expected_version = world.service("web").meta.version;
     world.try_apply([Command::RollbackService { service, failed: None, expected_version }]).map(drop)
 }
 
@@ -167,7 +169,8 @@ fn drained_failed_and_added_replicas_keep_the_stable_version() {
 fn later_deployments_keep_the_stable_baseline() {
     let (mut world, stable) = start(web("v2"));
     serve(&mut world, 20, 0);
-    let (before, late) = (world.service("web").clone(), stats(&world, 100, 100));
+    let before = world.service("web").clone();
+    let late = stats(&world, 100, 100);
     deploy(&mut world, web("v2"));
     assert_eq!(*world.service("web"), before);
     deploy(&mut world, web("v3"));

@@ -71,7 +71,8 @@ fn node_that_loses_resources_keeps_only_the_tasks_that_fit() {
         NodeDescription { nano_cpus: 1, ..full() },
         NodeDescription { generic: [("gpu".into(), 1)].into(), ..full() },
     ] {
-        let (mut world, mut spec) = (TestCluster::new(0), web(3, UpdateOrder::StopFirst));
+        let mut world = TestCluster::new(0);
+        let mut spec = web(3, UpdateOrder::StopFirst);
         let reserved = &mut spec.container.resources.reservations;
         (reserved.memory, reserved.nano_cpus, reserved.generic) = (1, 1, [("gpu".into(), 1)].into());
         world.apply([Command::RegisterNode { node: node(1), description: full() }]);

@@ -154,7 +154,8 @@ fn rollback_of_one_service_does_not_drop_moved_traffic() {
         deploy(&mut world, [with("web", &[old]), with("next", &[])]);
         deploy(&mut world, [with("web", &[]), with("next", &[new])]);
 
-        let (service, expected_version) = (world.service("next").id, world.service("next").meta.version);
+        let service = world.service("next").id;
+        let expected_version = world.service("next").meta.version;
         let rollback = crate::state::Command::RollbackService { service, failed: None, expected_version };
         assert_eq!(world.try_apply([rollback]).is_err(), old == new);
     }

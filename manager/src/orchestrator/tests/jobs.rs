@@ -110,7 +110,8 @@ fn drain_moves_a_job_only_after_it_has_failed() {
 
 #[test]
 fn job_without_restarts_is_repeated_only_on_request() {
-    let (mut world, mut spec) = (TestCluster::new(2), job(ONCE));
+    let mut world = TestCluster::new(2);
+    let mut spec = job(ONCE);
     spec.container.restart.condition = RestartCondition::No;
     world.up(stack([spec.clone()])).unwrap();
     world.finish();
@@ -144,7 +145,8 @@ fn retries_count_against_max_concurrent_and_max_attempts() {
 
 #[test]
 fn global_job_runs_only_on_active_matching_nodes() {
-    let (mut world, mut spec) = (TestCluster::new(5), job(ServiceMode::GlobalJob));
+    let mut world = TestCluster::new(5);
+    let mut spec = job(ServiceMode::GlobalJob);
     spec.placement.constraints = vec![format!("node.id!={}", node(2)).parse().unwrap()];
     set_availability(&mut world, node(3), Availability::Pause);
     set_availability(&mut world, node(4), Availability::Drain);

@@ -69,7 +69,8 @@ fn compose_containers_stay_on_paused_or_drained_node() {
             |image: &str| web(1, |spec| (spec.placement.node, spec.container.image) = (Some(node(1)), image.into()));
         world.up(project("one")).unwrap();
         world.converge();
-        let (before, known) = (world.task("web"), world.state.nodes[&node(1)].clone());
+        let before = world.task("web");
+        let known = world.state.nodes[&node(1)].clone();
         let spec = NodeSpec { availability, ..known.spec };
         world.apply([Command::UpdateNode { node: node(1), spec, expected_version: known.meta.version }]);
         world.converge();

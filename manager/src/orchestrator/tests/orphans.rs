@@ -187,7 +187,8 @@ fn undone_migration_does_not_release_its_dependents() {
     for is_rollback in [true, false] {
         let mut world = migrating(named("web"), named("web"));
         end_migration(&mut world, 1);
-        let (service, expected_version) = (world.service("migrate").id, world.service("migrate").meta.version);
+        let service = world.service("migrate").id;
+        let expected_version = world.service("migrate").meta.version;
         if is_rollback {
             world.apply([Command::RollbackService { service, failed: None, expected_version }]);
             world.converge();

@@ -23,7 +23,8 @@ pub(super) fn set_availability(world: &mut TestCluster, node: NodeId, availabili
 
 #[test]
 fn failed_start_is_retried_on_each_node_up_to_the_restart_limit() {
-    let (mut world, mut spec) = (TestCluster::new(3), web(1, UpdateOrder::StopFirst));
+    let mut world = TestCluster::new(3);
+    let mut spec = web(1, UpdateOrder::StopFirst);
     spec.container.restart.max_attempts = Some(3);
     world.up(stack([spec])).unwrap();
     for expected in [1, 2, 3, 1] {
@@ -149,7 +150,8 @@ fn unassigned_tasks_are_deleted_by_updates_scaling_and_removal() {
 #[test]
 fn retry_delay_and_limit_survive_elections_without_task_history() {
     for mode in [replicas(1), model::ServiceMode::Global] {
-        let (mut world, mut spec) = (TestCluster::new(1), ServiceSpec { mode, ..web(0, UpdateOrder::StopFirst) });
+        let mut world = TestCluster::new(1);
+        let mut spec = ServiceSpec { mode, ..web(0, UpdateOrder::StopFirst) };
         world.state.cluster_mut().spec.task_history = 0;
         spec.container.restart.max_attempts = Some(2);
         world.up(stack([spec])).unwrap();

@@ -182,7 +182,8 @@ fn resumed_update_respects_parallelism() {
             true => drop(world.up_with(same, |apply| apply.start_stopped = true).unwrap()),
             false => world.update("web", |_| ()),
         }
-        let (mut least, mut most) = (3, 3);
+        let mut least = 3;
+        let mut most = 3;
         run_stepwise(&mut world, |world| (least, most) = (least.min(serving(world)), most.max(serving(world))));
         assert_eq!(
             (serving_with_image(&world, "other"), state(&world), least, most),
@@ -308,7 +309,8 @@ fn rollback_uses_separate_parallelism_and_order() {
     spec.rollback = Some(UpdateConfig { parallelism: 0, order: UpdateOrder::StartFirst, ..UpdateConfig::default() });
     let mut world = start(4, spec);
     let pass = |world: &mut TestCluster| {
-        let (start_time, mut least) = (world.now, 4);
+        let start_time = world.now;
+        let mut least = 4;
         run_stepwise(world, |world| least = least.min(serving(world)));
         (least, world.now.since(start_time).as_secs())
     };

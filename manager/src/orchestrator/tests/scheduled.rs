@@ -224,7 +224,8 @@ fn schedule_can_be_added_and_removed() {
 fn state_machine_rejects_a_repeated_occurrence_and_ignores_a_retried_request() {
     let mut world = start([job(|it| it.overlap = OverlapPolicy::Replace)]);
     wait_until(&mut world, 60);
-    let (service, revision) = (world.service("job").id, runs(&world).revision);
+    let service = world.service("job").id;
+    let revision = runs(&world).revision;
     let step = ScheduleStep { to: time(60), is_due: true, missed: Default::default() };
     let again = Command::AdvanceSchedule { service, step, revision };
     assert!(world.try_apply([again.clone()]).unwrap_err().to_string().contains("already been handled"));

@@ -67,9 +67,15 @@ pub struct Network(Arc<Mutex<NetworkState>>);
 
 impl Network {
     pub fn new(seed: u64) -> Self {
-        let (members, blocked, random) = (BTreeMap::new(), BTreeSet::new(), Random::new(seed));
-        let (loss_percent, slow_percent, bytes_per_ms, writes_stopped, is_healed, membership_changes) =
-            (2, 3, 0, false, false, 0);
+        let members = BTreeMap::new();
+        let blocked = BTreeSet::new();
+        let random = Random::new(seed);
+        let loss_percent = 2;
+        let slow_percent = 3;
+        let bytes_per_ms = 0;
+        let writes_stopped = false;
+        let is_healed = false;
+        let membership_changes = 0;
         Self(Arc::new(Mutex::new(NetworkState {
             members,
             blocked,
@@ -91,7 +97,8 @@ impl Network {
     async fn deliver(&self, from: u64, to: u64) -> Option<()> {
         let (delay, lost) = {
             let mut state = self.state();
-            let (lost, slow) = (state.loss_percent, state.slow_percent);
+            let lost = state.loss_percent;
+            let slow = state.slow_percent;
             let longest = if state.random.chance(slow) { 700 } else { 4 };
             (state.random.millis(0, longest), state.random.chance(lost))
         };
@@ -136,7 +143,9 @@ impl Peer {
         timeout: Duration,
         answer: impl FnOnce(Member) -> F + Send + 'static,
     ) -> Result<A, RPCError<Types>> {
-        let (network, id, target) = (self.network.clone(), self.id, self.target);
+        let network = self.network.clone();
+        let id = self.id;
+        let target = self.target;
         let exchange = async move {
             network.deliver(id, target).await?;
             let member = network.state().members.get(&target).cloned()?;

@@ -81,7 +81,9 @@ impl Host {
         let Some((_, raft, _)) = &self.running else { return format!("{} is off", self.id) };
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (state, term, ends) = (metrics.state, metrics.current_term, &metrics.running_state);
+        let state = metrics.state;
+        let term = metrics.current_term;
+        let ends = &metrics.running_state;
         format!(
             "{} {state:?} term {term} log {:?} applied {:?} {ends:?}",
             self.id, metrics.last_log_index, metrics.last_applied
@@ -102,7 +104,8 @@ impl Leaders {
         for (_, raft, _) in hosts.iter().filter_map(|host| host.running.as_ref()) {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
-            let (id, term) = (metrics.id, metrics.current_term);
+            let id = metrics.id;
+            let term = metrics.current_term;
             if metrics.state == ServerState::Leader && *self.0.entry(term).or_insert(id) != id {
                 return Err(format!("term {term} has two leaders"));
             }
@@ -143,7 +146,8 @@ async fn run_client(number: u64, network: Network, acknowledged: Arc<Mutex<Vec<S
         let Some(leader) = leader(&network) else { continue };
         let batcher = network.state().members[leader.node_id()].batcher.clone();
         let together = if network.state().random.chance(10) { COMMIT_SIBLINGS } else { 1 };
-        let (batcher, acknowledged) = (&batcher, &acknowledged);
+        let batcher = &batcher;
+        let acknowledged = &acknowledged;
         let writes = (first..).take(together).map(|count| async move {
             let (name, command) = create_config(number, count);
             let written = Runtime::timeout(Duration::from_secs(1), batcher.propose(proposal(command))).await;
@@ -214,7 +218,8 @@ async fn cut_power<'a>(hosts: impl Iterator<Item = &'a mut Host>, network: &Netw
 }
 
 async fn inject_fault(hosts: &mut [Host], network: &Network, random: &mut Random) {
-    let (one, other) = (random.below(hosts.len() as u64) + 1, random.below(hosts.len() as u64) + 1);
+    let one = random.below(hosts.len() as u64) + 1;
+    let other = random.below(hosts.len() as u64) + 1;
     match random.below(8) {
         // Isolate one member.
         0 => {

@@ -176,7 +176,8 @@ fn rollback_to_old_constraints_does_not_stop_a_moved_database() {
     advance_to(&mut world, MovePhase::Complete);
     let running = world.live("db")[0].id;
 
-    let (service, expected_version) = (world.service("db").id, world.service("db").meta.version);
+    let service = world.service("db").id;
+    let expected_version = world.service("db").meta.version;
     run(&mut world, Command::RollbackService { service, failed: None, expected_version });
     assert!(world.live("db").iter().any(|task| task.id == running));
 }

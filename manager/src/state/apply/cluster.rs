@@ -232,7 +232,8 @@ impl Draft<'_> {
         if cluster.identity.is_none() {
             return Err(ApplyError::NotInSwarm);
         }
-        let (key, address) = (key.to_vec(), address.to_owned());
+        let key = key.to_vec();
+        let address = address.to_owned();
         let gone = || ApplyError::NotFound { kind: "node", name: id.to_string() };
         let node = match self.state.nodes.get(&id).cloned() {
             // An address change that was in flight must not bring back a node that has left or was removed.
@@ -297,7 +298,8 @@ impl Draft<'_> {
         self.state.nodes.remove(&id);
         self.events.insert(Event::Node(id));
         let mut cluster = self.cluster()?;
-        let (now, expiry) = (self.now, cluster.spec.certificate_expiry);
+        let now = self.now;
+        let expiry = cluster.spec.certificate_expiry;
         // Keep removed nodes blocked past their certificates' expiry, because another manager's clock may be behind.
         cluster.removed.retain(|_, until| until.plus(MAX_CLOCK_SKEW) > now);
         cluster.removed.entry(id).or_insert(cluster.certificates_expire_by.max(now.plus(expiry)));

@@ -105,7 +105,8 @@ impl Draft<'_> {
             };
             for address in attachment.ipv4_address.iter().chain(&attachment.ipv6_address) {
                 if !network.spec.subnets.iter().any(|subnet| subnet.contains(*address)) {
-                    let (service, network) = (spec.name.clone(), attachment.network.clone());
+                    let service = spec.name.clone();
+                    let network = attachment.network.clone();
                     return Err(ApplyError::AddressOutsideSubnet { service, address: *address, network });
                 }
             }
@@ -122,7 +123,8 @@ impl Draft<'_> {
         match attachments.first().filter(|_| !spec.ports.is_empty() && bypasses_host) {
             None => Ok(()),
             Some(first) => {
-                let (service, network) = (spec.name.clone(), first.network.clone());
+                let service = spec.name.clone();
+                let network = first.network.clone();
                 Err(ApplyError::PortsBypassHost { service, network })
             }
         }
@@ -146,7 +148,8 @@ impl Draft<'_> {
             }
         }
         if let Some(claim) = self.state.claims().find(|claim| addresses.contains(&claim.address)) {
-            let (service, holder) = (name.to_owned(), self.describe_claimant(claim));
+            let service = name.to_owned();
+            let holder = self.describe_claimant(claim);
             return Err(ApplyError::AddressInUse { service, address: claim.address, holder });
         }
         Ok(())

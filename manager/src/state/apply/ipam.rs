@@ -64,7 +64,8 @@ impl Draft<'_> {
             }
             // Reject the VIP as stale if a node has claimed the address since the allocator chose it.
             if let Some(claim) = network.claims.iter().find(|claim| claim.address == vip.address && claim.is_active()) {
-                let (id, expected_version) = (network.id.to_string(), claim.since.saturating_sub(1));
+                let id = network.id.to_string();
+                let expected_version = claim.since.saturating_sub(1);
                 return Err(ApplyError::Stale {
                     kind: "network",
                     id,
@@ -141,7 +142,8 @@ mod tests {
     #[test]
     fn address_blocks_never_overlap() {
         let mut world = world();
-        let (first, second) = (node(1), node(2));
+        let first = node(1);
+        let second = node(2);
         lease(&mut world, second, &["10.1.0.128/28"]).unwrap();
         lease(&mut world, first, &["10.1.0.64/26", "10.1.0.192/26"]).unwrap();
         let refused = |world: &mut TestCluster, blocks: &[&str]| lease(world, second, blocks).unwrap_err().to_string();

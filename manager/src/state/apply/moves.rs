@@ -16,7 +16,8 @@ impl Draft<'_> {
             |name: &String| [next.source, next.target].iter().any(|at| self.state.move_of(name, *at).is_some());
         let is_on_target = |name: &String| self.state.volumes.get(name, next.target).is_some();
         if next.step != step || step == 0 && next.volumes.keys().any(|name| is_busy(name) || is_on_target(name)) {
-            let (expected_version, current_version) = (next.step.into(), step.into());
+            let expected_version = next.step.into();
+            let current_version = step.into();
             return Err(ApplyError::Stale { kind: "volume", id: next.names(), expected_version, current_version });
         }
         match (self.state.volume_move(next.id).map(|current| current.phase), next.phase) {

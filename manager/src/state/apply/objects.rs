@@ -86,7 +86,8 @@ impl Draft<'_> {
         }
         for (index, subnet) in subnets.iter().enumerate() {
             if let Some(other) = subnets[..index].iter().find(|other| other.overlaps(subnet)) {
-                let (network, other_subnet) = (name.to_owned(), *other);
+                let network = name.to_owned();
+                let other_subnet = *other;
                 return Err(ApplyError::SubnetOverlap {
                     other: network.clone(),
                     network,
@@ -98,7 +99,8 @@ impl Draft<'_> {
         for other in self.state.networks.values().filter(|other| other.spec.name != name) {
             let overlap = |subnet: &IpSubnet| other.subnets.iter().find(|taken| taken.overlaps(subnet)).copied();
             if let Some((subnet, other_subnet)) = subnets.iter().find_map(|subnet| Some((*subnet, overlap(subnet)?))) {
-                let (network, other) = (name.to_owned(), other.spec.name.clone());
+                let network = name.to_owned();
+                let other = other.spec.name.clone();
                 return Err(ApplyError::SubnetOverlap { network, subnet, other, other_subnet });
             }
         }
@@ -131,7 +133,9 @@ impl Draft<'_> {
         for node in self.state.nodes.values().filter(|node| !self.state.has_left(node)) {
             let found = node.description.overlap(&network.subnets);
             if let Some((subnet, other, holder)) = found.filter(|_| filter(node)) {
-                let (network, node, holder) = (network.name.clone(), node.name(), holder.to_owned());
+                let network = network.name.clone();
+                let node = node.name();
+                let holder = holder.to_owned();
                 return Err(ApplyError::NodeSubnetOverlap { network, subnet, node, other, holder });
             }
         }

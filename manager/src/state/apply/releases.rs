@@ -31,8 +31,10 @@ impl Draft<'_> {
         let networks = networks.filter(|spec| spec.stack.as_deref() == Some(stack)).cloned().collect();
         let mut releases = self.state.releases.get(stack).cloned().unwrap_or_default();
         let number = releases.back().map_or(1, |last| last.number + 1);
-        let (stack, at, actor, keep_replicas) =
-            (stack.to_owned(), self.now, self.actor.to_owned(), keep_replicas.to_vec());
+        let stack = stack.to_owned();
+        let at = self.now;
+        let actor = self.actor.to_owned();
+        let keep_replicas = keep_replicas.to_vec();
         let release = Release {
             stack: stack.clone(),
             number,
@@ -209,7 +211,8 @@ impl Draft<'_> {
         // Do not rerun the older version of a completed migration. The older migration is not needed and could not read
         // the newer schema.
         let differs = before.spec.needs_recreate(spec) || changed.affects(spec);
-        let (id, recreate) = (before.id, differs && !self.state.is_completed_one_off(&before));
+        let id = before.id;
+        let recreate = differs && !self.state.is_completed_one_off(&before);
         let is_paused = before.update.as_ref().is_some_and(|update| update.state.is_paused());
         if recreate || before.removing || before.retiring || before.spec != *spec || is_paused {
             let mut after = self.with_new_spec(before, spec.clone(), recreation(recreate, changed.affects(spec)));

@@ -63,7 +63,8 @@ mod tests {
     }
 
     fn update(world: &mut TestCluster, key: &str, mode: ServiceMode) -> Result<(), ApplyError> {
-        let (service, expected_version) = (world.service(key).id, world.service(key).meta.version);
+        let service = world.service(key).id;
+        let expected_version = world.service(key).meta.version;
         world
             .try_apply([Command::UpdateService { service, spec: Box::new(scaled(key, mode)), expected_version }])
             .map(drop)

@@ -94,7 +94,8 @@ impl Draft<'_> {
         let total: usize = sizes.iter().map(|(size, ..)| size).sum();
         let largest = sizes.into_iter().max_by_key(|(size, ..)| *size);
         let Some((size, service, route)) = largest.filter(|_| total > CLUSTER_BYTES_MAX) else { return Ok(()) };
-        let (limit, own) = (CLUSTER_BYTES_MAX >> 20, size >> 10);
+        let limit = CLUSTER_BYTES_MAX >> 20;
+        let own = size >> 10;
         let reason = format!(
             "the cluster's routes and their secrets exceed {limit} MiB, and this service has the most ({own} KiB); \
              a secret counts once for each host, so use a wildcard host or smaller secrets"
@@ -104,7 +105,8 @@ impl Draft<'_> {
 
     /// Estimates the bytes that the routes of `service` add to a node's assignments.
     fn size_of_routes(&self, service: &Service) -> usize {
-        let (mut size, mut counted) = (0, BTreeSet::new());
+        let mut size = 0;
+        let mut counted = BTreeSet::new();
         for route in all_routes(service) {
             let text = route.host.len() + route.path.len() + route.redirect.as_ref().map_or(0, String::len);
             let names = route.secrets().filter(|name| counted.insert((&route.host, *name)));

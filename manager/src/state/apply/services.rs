@@ -14,7 +14,8 @@ impl Draft<'_> {
             return Err(ApplyError::AlreadyExists { kind: "service", name: spec.name.clone() });
         }
         if let Some(member) = &spec.stack {
-            let (name, stack) = (spec.name.clone(), member.stack.clone());
+            let name = spec.name.clone();
+            let stack = member.stack.clone();
             return Err(ApplyError::NotInStack { kind: "service", name, stack });
         }
         let mut spec = spec.clone();

@@ -29,7 +29,8 @@ pub fn changed_services(before: &State, after: &State, apply: &ApplyStack) -> St
     let mut changes = StackChanges::default();
     for spec in &apply.stack.services {
         let key = spec.key().to_owned();
-        let (old, new) = (before.service_named(&spec.name), after.service_named(&spec.name));
+        let old = before.service_named(&spec.name);
+        let new = after.service_named(&spec.name);
         match (old, new) {
             (None, _) => changes.created.push(key),
             (Some(old), Some(new)) if is_same(old, new) => changes.unchanged.push(key),

@@ -40,7 +40,8 @@ impl Draft<'_> {
     pub(super) fn create_user(&mut self, user: &ApiUser, ca: &UserCa) -> Result<(), ApplyError> {
         model::check_object_name(KIND, &user.name)?;
         user.stacks.iter().try_for_each(|stack| model::check_project_name(stack))?;
-        let (users, name) = (&mut self.state.users, user.name.clone());
+        let users = &mut self.state.users;
+        let name = user.name.clone();
         if let Some(reason) = problem(users, user, ca) {
             return Err(ApplyError::Invalid { kind: KIND, name, reason });
         }

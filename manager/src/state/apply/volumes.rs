@@ -17,7 +17,8 @@ impl Draft<'_> {
         for wanted in SlotVolume::of_task(service, task) {
             // The volume may have changed nodes, or begun to, since the scheduler decided.
             if is_moving || self.state.volumes.bound(&wanted).is_some_and(|volume| volume.node != node.id) {
-                let (expected_version, current_version) = (task.meta.version, self.state.version);
+                let expected_version = task.meta.version;
+                let current_version = self.state.version;
                 return Err(ApplyError::Stale { kind: "volume", id: wanted.name(), expected_version, current_version });
             }
             let volume = self.state.volumes.bind(&wanted, node);

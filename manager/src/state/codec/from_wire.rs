@@ -185,7 +185,8 @@ impl Command {
                 address,
                 availability: availability_number,
             }) => {
-                let (role, availability) = (role(number)?, availability(availability_number)?);
+                let role = role(number)?;
+                let availability = availability(availability_number)?;
                 Self::AdmitNode { node: parse(node)?, key, role, address, availability }
             }
             Wire::UpdateNode(wire::UpdateNode { node, spec }) => {

@@ -172,7 +172,9 @@ pub fn digest_of(encoded: &[u8]) -> [u8; 32] {
 /// # Errors
 /// Fails if the bytes are malformed or use an unsupported format or field.
 pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
-    let (mut rest, mut tasks, mut unread) = (Vec::new(), Vec::new(), bytes);
+    let mut rest = Vec::new();
+    let mut tasks = Vec::new();
+    let mut unread = bytes;
     while !unread.is_empty() {
         let start = unread;
         let (number, wire_type) = decode_key(&mut unread)?;

@@ -170,11 +170,13 @@ impl Command {
                 })
             }
             Command::AdvanceSchedule { service, step: ScheduleStep { to, is_due, missed }, revision } => {
-                let (service, missed) = (Some(object(service, revision)), Some(missed.into()));
+                let service = Some(object(service, revision));
+                let missed = Some(missed.into());
                 Wire::AdvanceSchedule(wire::AdvanceSchedule { service, to: to.0, is_due, missed })
             }
             Command::SetRunStatus { service, run, status, revision } => {
-                let (service, status) = (Some(object(service, revision)), Some(status.into()));
+                let service = Some(object(service, revision));
+                let status = Some(status.into());
                 Wire::SetRunStatus(wire::SetRunStatus { service, run, status })
             }
             Command::RunJob { service, request } => {

@@ -18,7 +18,8 @@ async fn main() -> Result<(), BoxError> {
     let [socket, clients, seconds] = arguments.as_slice() else {
         return Err("usage: commits SOCKET CLIENTS SECONDS".into());
     };
-    let (clients, seconds): (u32, u64) = (clients.parse()?, seconds.parse()?);
+    let clients: u32 = clients.parse()?;
+    let seconds: u64 = seconds.parse()?;
     let end = Instant::now() + Duration::from_secs(seconds);
     let writers: Vec<_> = (0..clients).map(|client| tokio::spawn(create_configs(socket.into(), client, end))).collect();
     let mut written = 0;

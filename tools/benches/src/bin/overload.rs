@@ -27,12 +27,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 async fn main() -> Result<(), BoxError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [socket, requests] = arguments.as_slice() else { return Err("usage: overload SOCKET REQUESTS".into()) };
-    let (requests, mut channels): (usize, _) = (requests.parse()?, Vec::new());
+    let requests: usize = requests.parse()?;
+    let mut channels = Vec::new();
     for _ in 0..requests.div_ceil(REQUESTS_PER_CONNECTION) {
         channels.push(connect(&Endpoint::Unix(socket.into())).await?);
     }
     let writes: JoinSet<_> = (0..requests).zip(channels.into_iter().cycle()).map(create_config).collect();
-    let (mut acknowledged, mut errors, mut not_retryable) = (Vec::new(), BTreeMap::<String, usize>::new(), 0);
+    let mut acknowledged = Vec::new();
+    let mut errors = BTreeMap::<String, usize>::new();
+    let mut not_retryable = 0;
     for result in writes.join_all().await {
         match result {
             Ok(name) => acknowledged.push(name),

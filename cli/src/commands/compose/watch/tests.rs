@@ -292,8 +292,10 @@ fn watcher_rescans_after_queue_overflow() {
         fs::write(dir.join("src/noise"), "").unwrap();
         fs::write(dir.join("src/din"), "").unwrap();
     });
-    let (noise, din) = (fs::File::create(watched.path("src/noise")), fs::File::create(watched.path("src/din")));
-    let (noise, din) = (noise.unwrap(), din.unwrap());
+    let noise = fs::File::create(watched.path("src/noise"));
+    let din = fs::File::create(watched.path("src/din"));
+    let noise = noise.unwrap();
+    let din = din.unwrap();
     for _ in 0..=queue / 2 {
         // Alternate between two files, because the kernel coalesces identical consecutive events.
         for file in [&noise, &din] {

@@ -20,7 +20,8 @@ const QUEUE_CAPACITY: usize = 4;
 /// Archives `path` on a separate thread, with `name` as the first component of each entry. Returns the archive's
 /// chunks.
 pub fn pack_local(path: &str, name: &str) -> mpsc::Receiver<io::Result<Vec<u8>>> {
-    let (path, name) = (path.to_owned(), name.to_owned());
+    let path = path.to_owned();
+    let name = name.to_owned();
     spawn_packer(move |writer| {
         // Symlinks in the parent path, which the user specified, are followed. Symlinks below it are not.
         let (parent, last) = paths::split(&path);

@@ -12,7 +12,8 @@ use crate::output::progress;
 
 /// Returns whether the service makes no more progress until a user promotes its canary, or that of a dependency.
 pub fn awaits_promotion(view: &ProjectState, service: &Service) -> bool {
-    let (mut pending, mut seen) = (vec![service], BTreeSet::new());
+    let mut pending = vec![service];
+    let mut seen = BTreeSet::new();
     while let Some(service) = pending.pop() {
         let tasks = || view.service_tasks(service.id).iter().filter(|task| task.is_live());
         if service.canary().is_some_and(|canary| canary.phase == CanaryPhase::Waiting) {

@@ -107,7 +107,8 @@ impl ConvergenceTracker {
         if view.version < self.since {
             return Convergence::Pending(None);
         }
-        let (mut combined, mut dependents) = (Convergence::Converged, Convergence::Converged);
+        let mut combined = Convergence::Converged;
+        let mut dependents = Convergence::Converged;
         let mut has_failed_canary = false;
         for &id in ids {
             let status = self.check_service(view, id, now);

@@ -129,7 +129,8 @@ async fn converge(
     };
     let mut tracker =
         ConvergenceTracker::new(since, operation).with_finished_updates(before).with_nodes(&view.services, &nodes);
-    let (mut progress, mut reported) = (Progress::new(), BTreeMap::new());
+    let mut progress = Progress::new();
+    let mut reported = BTreeMap::new();
     let start = Instant::now();
     let outcome = loop {
         if show_progress {
@@ -332,7 +333,8 @@ mod tests {
 
     #[test]
     fn concurrent_change_by_another_user_supersedes_the_operation() {
-        let (web, db) = (ServiceId::from_random(1), ServiceId::from_random(2));
+        let web = ServiceId::from_random(1);
+        let db = ServiceId::from_random(2);
         let event = |id: ServiceId, by: &str, action: &str, changed: Option<&str>| AuditEvent {
             id: id.to_string(),
             name: "web".into(),

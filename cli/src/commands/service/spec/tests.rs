@@ -64,7 +64,8 @@ fn restart_health_and_update_flags_set_spec() {
                   --health-start-interval 5s";
     assert_sets(health, |service| {
         let [interval, timeout, start_period, start_interval] = [1, 2, 4, 5].map(seconds).map(Some);
-        let (test, retries) = (Some(HealthTest::Shell("true".into())), Some(3));
+        let test = Some(HealthTest::Shell("true".into()));
+        let retries = Some(3);
         service.container.healthcheck =
             Some(Healthcheck { test, interval, timeout, retries, start_period, start_interval });
     });
@@ -73,8 +74,10 @@ fn restart_health_and_update_flags_set_spec() {
             .map(|flag| format!("--{prefix}-{flag} "))
             .concat()
     };
-    let (delay, monitor, order, failure_action) =
-        (seconds(1), seconds(2), UpdateOrder::StartFirst, FailureAction::Continue);
+    let delay = seconds(1);
+    let monitor = seconds(2);
+    let order = UpdateOrder::StartFirst;
+    let failure_action = FailureAction::Continue;
     let config =
         || Some(UpdateConfig { delay, monitor, parallelism: 3, order, failure_action, ..UpdateConfig::default() });
     assert_sets(&flags("update"), |service| service.kind = ServiceKind::Swarm(config().unwrap()));

@@ -100,7 +100,8 @@ impl StageState {
 
     /// Evaluates an instruction as far as the rules need, and reports its findings.
     fn evaluate(&mut self, input: LintInput<'_>, current: &Instruction, report: &mut Report<'_>) {
-        let (escape, span) = (input.file.directives.escape, current.span);
+        let escape = input.file.directives.escape;
+        let span = current.span;
         let (keyword, rest) = lexer::split_keyword(&current.text);
         match &current.kind {
             Kind::Workdir(text) => self.working_dir(text, escape, span, report),
@@ -162,7 +163,9 @@ impl StageState {
     /// Applies an instruction to the state and returns the undefined variables that it uses. Expansion errors are left
     /// for the build to report.
     fn apply(&mut self, input: LintInput<'_>, kind: &Kind) -> BTreeSet<String> {
-        let (scope, config, escape) = (self.scope.clone(), self.config.clone(), input.file.directives.escape);
+        let scope = self.scope.clone();
+        let config = self.config.clone();
+        let escape = input.file.directives.escape;
         let given = &input.options.args;
         let mut unknown = undefined_variables(&|name| scope.value(&config, name), escape, |expander| match kind {
             Kind::Arg(args) => args.iter().filter(|arg| !given.contains_key(&arg.name)).for_each(|arg| {

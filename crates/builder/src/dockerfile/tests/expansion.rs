@@ -111,7 +111,8 @@ fn variable_growth_is_limited() {
     let lines = ["ARG B", "ENV B", "LABEL B", "VOLUME /", "WORKDIR b"].map(copies);
     for text in [doubling("ARG"), doubling("ENV"), replaced].iter().chain(&lines) {
         let file = Dockerfile::parse(&format!("FROM a\n{text}")).unwrap();
-        let (mut scope, mut config) = (Scope::default(), image::manifest::RunConfig::default());
+        let mut scope = Scope::default();
+        let mut config = image::manifest::RunConfig::default();
         let all = file.stages[0].instructions.iter().try_for_each(|instruction| match &instruction.kind {
             Kind::Arg(args) => scope.declare(args, &Default::default(), &Scope::default(), &config, '\\'),
             kind => {

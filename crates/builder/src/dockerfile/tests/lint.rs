@@ -7,7 +7,8 @@ use super::super::{Dockerfile, Finding, Graph, LintConfig, LintInput, Options, S
 
 fn options() -> Options {
     let platform = || Platform { os: "linux".into(), architecture: "amd64".into(), variant: None };
-    let (args, contexts) = (BTreeMap::new(), BTreeSet::new());
+    let args = BTreeMap::new();
+    let contexts = BTreeSet::new();
     Options { target: None, args, contexts, platform: platform(), host: platform() }
 }
 
@@ -17,7 +18,8 @@ fn lint_all(text: &str, bases: &[(usize, RunConfig)]) -> Result<Vec<String>, BTr
     let file = Dockerfile::parse(text).unwrap();
     let mut graph = Graph::plan(&file, &options).unwrap();
     (0..file.stages.len()).for_each(|stage| graph.add_stage(&file, &options, stage).unwrap());
-    let (checks, bases) = (file.directives.check.clone().unwrap_or_default(), bases.iter().cloned().collect());
+    let checks = file.directives.check.clone().unwrap_or_default();
+    let bases = bases.iter().cloned().collect();
     let found = lint(LintInput { file: &file, options: &options, graph: &graph, checks: &checks, bases: &bases })?;
     Ok(found.iter().map(ToString::to_string).collect())
 }

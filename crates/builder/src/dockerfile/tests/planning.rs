@@ -76,7 +76,8 @@ fn planning_errors_report_the_line() {
 
 /// Plans a Dockerfile whose last stage inherits the ONBUILD `trigger` from its base.
 fn triggered(text: &str, trigger: &str) -> Result<Graph, String> {
-    let (file, options) = (Dockerfile::parse(text).unwrap(), options(None, &[], &[]));
+    let file = Dockerfile::parse(text).unwrap();
+    let options = options(None, &[], &[]);
     let mut graph = Graph::plan(&file, &options).unwrap();
     let last = file.stages.len() - 1;
     let trigger = parse_trigger(trigger, file.stages[last].span).unwrap();
@@ -112,7 +113,8 @@ fn global_args_apply_when_redeclared_in_stage() {
         Dockerfile::parse("ARG A=1\nARG B=$A-2\nFROM a\nARG B\nARG C=c$B\nARG TARGETARCH\nARG D E=$D\n").unwrap();
     let options = options(None, &[("D", "given")], &[]);
     let graph = Graph::plan(&file, &options).unwrap();
-    let (mut scope, mut config) = (super::super::Scope::default(), RunConfig::default());
+    let mut scope = super::super::Scope::default();
+    let mut config = RunConfig::default();
     for instruction in &file.stages[0].instructions {
         if let super::super::Kind::Arg(args) = &instruction.kind {
             scope.declare(args, &options.args, &graph.global, &config, '\\').unwrap();

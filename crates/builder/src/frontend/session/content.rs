@@ -34,7 +34,8 @@ impl BlobStore for ClientImage {
 
     fn open(&self, digest: &Digest) -> Result<Box<dyn Read + Send>> {
         let mut file = spool(&self.client.fetcher.temp_dir)?;
-        let (metadata, request) = (vec![(STORE_KEY, self.store.clone())], Key { key: digest.to_string() });
+        let metadata = vec![(STORE_KEY, self.store.clone())];
+        let request = Key { key: digest.to_string() };
         self.client.fetcher.run(async {
             let mut chunks =
                 self.client.call::<Key, BlobChunk>(READ, metadata, stream::iter([request]).boxed()).await?;
@@ -110,7 +111,8 @@ async fn write_blob(client: &Client, store: &str, digest: Digest, mut blob: Box<
         }
     };
     let confirm = async {
-        let (metadata, writes) = (vec![(STORE_KEY, store.to_owned())], ReceiverStream::new(writes).boxed());
+        let metadata = vec![(STORE_KEY, store.to_owned())];
+        let writes = ReceiverStream::new(writes).boxed();
         let mut responses = client.call::<BlobWrite, ()>(WRITE, metadata, writes).await?;
         while responses.message().await?.is_some() {}
         Ok::<_, Error>(())

@@ -38,7 +38,8 @@ impl Directory {
 
     /// Fetches only the files at `paths` and the targets of symlinks among them. Blocks.
     pub fn read(&self, paths: &[String]) -> Result<BuildContext> {
-        let (client, metadata) = (&self.client, self.metadata("followpaths", paths));
+        let client = &self.client;
+        let metadata = self.metadata("followpaths", paths);
         client.fetcher.run(async {
             let mut transfer = Transfer::list(client, metadata).await?;
             let all: Vec<u32> = transfer.missing.keys().copied().collect();
@@ -112,11 +113,14 @@ impl Transfer {
         let (requests, ids) = unbounded();
         let ids = ids.map(|id| Packet { kind: PacketKind::Request.into(), id, ..Packet::default() }).boxed();
         let mut packets = client.call("/moby.filesync.v1.FileSync/DiffCopy", metadata, ids).await?;
-        let (mut files, mut missing, mut limits) = (Vec::new(), BTreeMap::new(), ContextLimits::default());
+        let mut files = Vec::new();
+        let mut missing = BTreeMap::new();
+        let mut limits = ContextLimits::default();
         let mut end = 0_u64;
         for id in 0_u32.. {
             let Some(stat) = next_packet(&mut packets, PacketKind::Stat).await?.stat else { break };
-            let (entry, offset) = (stat::to_entry(stat), end);
+            let entry = stat::to_entry(stat);
+            let offset = end;
             limits.consume(entry.as_ref().map_or(0, |entry| entry.heap_bytes()))?;
             let Some(entry) = entry else { continue };
             if let ContextKind::File(size @ 1..) = entry.kind {

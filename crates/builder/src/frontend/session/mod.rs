@@ -125,7 +125,8 @@ impl Keyring for Client {
         let (requests, receiver) = futures::channel::mpsc::unbounded();
         let _ = requests.unbounded_send(Chunk { data });
         self.fetcher.run(async {
-            let (method, metadata) = ("/moby.sshforward.v1.SSH/ForwardAgent", vec![("buildkit.ssh.id", id.to_owned())]);
+            let method = "/moby.sshforward.v1.SSH/ForwardAgent";
+            let metadata = vec![("buildkit.ssh.id", id.to_owned())];
             let mut responses = self.call::<Chunk, Chunk>(method, metadata, receiver.boxed()).await?;
             let mut received: Vec<u8> = Vec::new();
             while let Some(chunk) = responses.message().await?.filter(|_| received.len() <= SECRET_MAX) {

@@ -82,7 +82,9 @@ fn listing(files: &[TarFile]) -> (Vec<usize>, Vec<Stat>) {
     }
     let sorted: BTreeMap<_, _> =
         files.iter().enumerate().map(|(index, file)| (components(&file.entry.path), index)).collect();
-    let (mut indexes, mut stats, mut first_links) = (Vec::new(), Vec::<Stat>::new(), BTreeMap::new());
+    let mut indexes = Vec::new();
+    let mut stats = Vec::<Stat>::new();
+    let mut first_links = BTreeMap::new();
     for (path, index) in sorted.iter().filter(|(path, _)| !path.is_empty()) {
         let index = *match &files[*index].entry.kind {
             ContextKind::HardLink(target) => sorted.get(&components(target)).unwrap_or(index),

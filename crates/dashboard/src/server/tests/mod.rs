@@ -55,7 +55,8 @@ async fn link_in_browser_arguments_works_only_for_its_user() {
 #[tokio::test]
 async fn cookie_and_key_work_only_together() {
     let server = Server::start().await;
-    let (client, other) = (server.signed_in().await, server.signed_in().await);
+    let client = server.signed_in().await;
+    let other = server.signed_in().await;
     assert_eq!(client.status("GET", "/api/session").await, 200);
     for thief in [client.without("cookie"), client.without("x-orca-key"), other.with("cookie", client.header("cookie"))]
     {
@@ -98,7 +99,8 @@ async fn forwarded_port_works_and_has_its_own_cookie() {
 #[tokio::test]
 async fn other_origins_are_rejected_even_with_a_session() {
     let server = Server::start().await;
-    let (client, link) = (server.signed_in().await, server.links.create().unwrap());
+    let client = server.signed_in().await;
+    let link = server.links.create().unwrap();
     let https = format!("https://{}", server.address);
     let foreign =
         ["http://evil.test", "http://127.0.0.1:81", "null", &https].map(|origin| client.with("origin", origin));
@@ -121,7 +123,8 @@ async fn listening_beyond_loopback_requires_tls() {
 #[test]
 fn tls_allows_the_names_in_the_certificate() {
     let issued = rcgen::generate_simple_self_signed(["*.ops.test".to_owned(), "orca.test".to_owned()]).unwrap();
-    let (certificate, key) = (issued.cert.der().clone(), issued.signing_key.serialize_der().try_into().unwrap());
+    let certificate = issued.cert.der().clone();
+    let key = issued.signing_key.serialize_der().try_into().unwrap();
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let tls = Tls { config: Arc::new(config.with_single_cert(vec![certificate.clone()], key).unwrap()), certificate };
@@ -203,8 +206,10 @@ async fn subscriptions_and_messages_are_bounded() {
 #[tokio::test]
 async fn signing_out_closes_the_sockets_of_that_session() {
     let server = Server::start().await;
-    let (client, other) = (server.signed_in().await, server.signed_in().await);
-    let (mut socket, mut other_socket) = (client.live().await.unwrap(), other.live().await.unwrap());
+    let client = server.signed_in().await;
+    let other = server.signed_in().await;
+    let mut socket = client.live().await.unwrap();
+    let mut other_socket = other.live().await.unwrap();
     assert_eq!(client.status("POST", "/api/sign-out").await, 200);
     assert_eq!(client.status("GET", "/api/session").await, 401);
     let code = loop {

@@ -23,7 +23,8 @@ pub fn quorum(snapshot: &Snapshot) -> Option<Finding<'static>> {
     let mut missing: Vec<String> =
         snapshot.unreachable.iter().filter_map(|id| snapshot.node(*id)).map(Node::name).collect();
     missing.sort();
-    let (reachable, needed) = (total.saturating_sub(missing.len()), total / 2 + 1);
+    let reachable = total.saturating_sub(missing.len());
+    let needed = total / 2 + 1;
     let repair = format!("Start, unlock or reconnect {}.", missing.join(" and "));
     let (severity, title, advice) = match missing.len() {
         0 if total == 2 => {
@@ -90,7 +91,8 @@ fn was_rolled_back(snapshot: &Snapshot, service: &Service) -> bool {
     if !update.is_some_and(|it| it.state.is_rollback() && snapshot.now.since(it.started_at) < ROLLBACK_WARNING) {
         return false;
     }
-    let (id, started) = (service.id.to_string(), UpdateState::RollbackStarted.as_str());
+    let id = service.id.to_string();
+    let started = UpdateState::RollbackStarted.as_str();
     let is_start = |event: &AuditEvent| event.attributes.get("updatestate.new").is_some_and(|it| it == started);
     let last = snapshot.events().rfind(|event| event.id == id && (is_start(event) || !event.actor.is_empty()));
     last.is_some_and(|event| event.actor.is_empty())
@@ -98,7 +100,8 @@ fn was_rolled_back(snapshot: &Snapshot, service: &Service) -> bool {
 
 /// Reports the certificate of a route if it is missing, expires soon or cannot be renewed.
 pub fn certificate<'a>(host: &'a str, status: &CertificateStatus, now: Timestamp) -> Option<Finding<'a>> {
-    let (exists, has_failed) = (status.expires_at.is_set(), !status.error.is_empty());
+    let exists = status.expires_at.is_set();
+    let has_failed = !status.error.is_empty();
     let (severity, what) = match (exists, has_failed) {
         (false, true) => (Critical, "is missing".into()),
         (false, false) => (Info, "is being issued".into()),

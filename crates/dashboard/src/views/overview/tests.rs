@@ -28,7 +28,8 @@ fn healthy_cluster_has_no_problems() {
 
 #[test]
 fn lost_manager_is_listed_before_its_effects() {
-    let (mut snapshot, mut full) = (cluster(), node(3));
+    let mut snapshot = cluster();
+    let mut full = node(3);
     full.description.conditions.disk_pressure = true;
     snapshot.state.put_node(full);
     snapshot.state.put_node(Node { state: NodeState::Down, ..node(2) });
@@ -83,7 +84,8 @@ fn reports_a_rollback_unless_a_user_requested_it() {
 
 #[test]
 fn reports_a_failed_run_until_another_succeeds() {
-    let (mut snapshot, mut job) = (cluster(), service(2));
+    let mut snapshot = cluster();
+    let mut job = service(2);
     job.spec.mode = ServiceMode::GlobalJob;
     job.spec.schedule = Some(model::Schedule::new("@hourly"));
     for (state, expected) in [(RunState::Failed, vec!["The last run of web2 failed"]), (RunState::Succeeded, vec![])] {
@@ -95,7 +97,8 @@ fn reports_a_failed_run_until_another_succeeds() {
 
 #[test]
 fn reports_certificates_that_will_not_be_renewed_in_time() {
-    let (days, never) = (|days: u64| NOW.plus(Duration::from_secs(days * 24 * 3600)), Timestamp::NEVER);
+    let days = |days: u64| NOW.plus(Duration::from_secs(days * 24 * 3600));
+    let never = Timestamp::NEVER;
     for (expires_at, next_attempt, error, expected) in [
         (days(60), never, "", None),
         (days(6), days(4), "", None),

@@ -48,7 +48,8 @@ impl std::iter::Sum for Reserved {
 impl NodeSummary {
     /// Describes `node`, and adds up the reservations of its tasks.
     pub fn new(snapshot: &Snapshot, node: &Node) -> Self {
-        let (conditions, is_unreachable) = (snapshot.conditions(node), snapshot.unreachable.contains(&node.id));
+        let conditions = snapshot.conditions(node);
+        let is_unreachable = snapshot.unreachable.contains(&node.id);
         let is_active = |task: &&Task| task.is_live() && !task.status.state.is_terminal();
         let tasks: Vec<&Task> = snapshot.tasks_on(node.id).filter(is_active).collect();
         let reservations = tasks.iter().filter_map(|task| task.reservations());

@@ -35,7 +35,8 @@ struct Replicas {
 impl ServiceSummary {
     /// Describes `service`. The counts are those of `orca service ls`.
     pub fn new(snapshot: &Snapshot, service: &Service) -> Self {
-        let (spec, replicas) = (&service.spec, Replicas::count(snapshot, service));
+        let spec = &service.spec;
+        let replicas = Replicas::count(snapshot, service);
         let (health, status) = match service.is_scheduled() {
             _ if service.removing => (Health::Stopped, "removing"),
             true => schedule_health(service, &replicas),
@@ -145,7 +146,8 @@ mod tests {
 
     #[test]
     fn global_service_wants_one_task_per_node_during_an_update() {
-        let (mut snapshot, mut global) = (cluster(), service(1));
+        let mut snapshot = cluster();
+        let mut global = service(1);
         (global.spec.mode, global.spec_version) = (ServiceMode::Global, 2);
         for (number, node, spec_version) in [(1, 1, 1), (2, 2, 1), (3, 2, 2)] {
             let task = Task { pinned_node: Some(node_id(node)), spec_version, ..running_task(1, number) };

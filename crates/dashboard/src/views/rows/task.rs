@@ -42,7 +42,8 @@ pub struct TaskRow {
 impl TaskRow {
     /// Describes `task`. Its service and its node may have been removed.
     pub fn new(snapshot: &Snapshot, task: &Task) -> Self {
-        let (service, container) = (snapshot.service(task.service), task.status.container.as_ref());
+        let service = snapshot.service(task.service);
+        let container = task.status.container.as_ref();
         let (health, state) = task_health(snapshot, task);
         Self {
             id: task.id.to_string(),

@@ -37,7 +37,8 @@ struct Run {
 impl Schedule {
     /// Describes the schedule of `job`, if it has one.
     pub fn of(snapshot: &Snapshot, job: &Service) -> Option<Self> {
-        let (schedule, runs) = (job.spec.schedule.as_ref()?, &job.runs);
+        let schedule = job.spec.schedule.as_ref()?;
+        let runs = &job.runs;
         let tasks = task_by_run(snapshot, job);
         Some(Self {
             expression: schedule.to_string(),

@@ -47,7 +47,8 @@ fn rollout_counts_each_slot_once_its_replacement_is_ready() {
 #[test]
 fn rejected_canary_keeps_its_evidence_but_not_its_criteria() {
     let canary = |state, phase| {
-        let (mut snapshot, mut web) = (cluster(), updating());
+        let mut snapshot = cluster();
+        let mut web = updating();
         let mut status = CanaryStatus { phase, ..CanaryStatus::default() };
         status.evidence.canary.responses = [0, 3, 0, 0, 1];
         web.spec.kind =
@@ -85,7 +86,8 @@ fn ended_tasks_follow_the_task_that_replaced_them() {
 
 #[test]
 fn run_links_to_its_failed_task() {
-    let (mut snapshot, mut job) = (cluster(), service(1));
+    let mut snapshot = cluster();
+    let mut job = service(1);
     let schedule = json!({ "cron": "0 3 * * *", "timezone": "UTC", "overlap": "skip", "history": 5 });
     job.spec.schedule = serde_json::from_value(schedule).unwrap();
     job.runs.history = Vec::from([1, 2].map(|number| JobRun { number, ..JobRun::default() }));

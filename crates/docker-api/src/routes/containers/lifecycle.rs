@@ -47,14 +47,16 @@ fn stop_options(query: &Query) -> Result<StopOptions> {
 }
 
 pub async fn stop(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
-    let (options, container) = (stop_options(&query)?, inspect(&mut engine, &name).await?);
+    let options = stop_options(&query)?;
+    let container = inspect(&mut engine, &name).await?;
     // Also stop a container that is not running, because it may be about to start.
     lifecycle::stop(&mut engine, &container, &options).await?;
     Ok(changed(is_up(&container)))
 }
 
 pub async fn restart(mut engine: Engine, Name(name): Name, query: Query) -> Result<StatusCode> {
-    let (options, container) = (stop_options(&query)?, inspect(&mut engine, &name).await?);
+    let options = stop_options(&query)?;
+    let container = inspect(&mut engine, &name).await?;
     if !lifecycle::resume_schedule(&mut engine, &container).await? {
         lifecycle::restart(&mut engine, &container, &options).await.map_err(start_error)?;
     }

@@ -17,7 +17,8 @@ pub async fn remove(mut engine: Engine, Name(name): Name, query: Query) -> Resul
         engine.node.remove_link(RemoveLinkRequest { link: name }).await?;
         return Ok(StatusCode::NO_CONTENT);
     }
-    let (force, volumes) = (query.flag("force"), query.flag("v"));
+    let force = query.flag("force");
+    let volumes = query.flag("v");
     let container = containers::inspect(&mut engine, &name).await?;
     if !force {
         check_stopped(&container)?;

@@ -22,7 +22,8 @@ use crate::http::{ApiError, Engine, Query, Result, streaming};
 const SWARM_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn events(mut engine: Engine, Extension(feeds): Extension<Feeds>, query: Query) -> Result<Response> {
-    let (since, until) = (params::time(&query, "since")?, params::time(&query, "until")?);
+    let since = params::time(&query, "since")?;
+    let until = params::time(&query, "until")?;
     if since.zip(until).is_some_and(|(since, until)| since > until) {
         return Err(ApiError::bad_request("`since` time cannot be after `until` time"));
     }

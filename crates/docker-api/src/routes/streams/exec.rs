@@ -28,7 +28,8 @@ pub async fn create(
     let request = request(container.id.clone(), &config)?;
     let id = engine.node.create_exec(request.clone()).await?.into_inner().id;
     let user = request.user.clone().or(container.spec.and_then(|spec| spec.user)).unwrap_or_default();
-    let (entrypoint, arguments) = (entrypoint.clone(), arguments.to_vec());
+    let entrypoint = entrypoint.clone();
+    let arguments = arguments.to_vec();
     let state = ExecInspect {
         id: id.clone(),
         process_config: ProcessConfig { tty: config.tty, entrypoint, arguments, privileged: config.privileged, user },

@@ -10,7 +10,8 @@ use futures::StreamExt;
 use crate::http::{ApiError, ApiVersion, Engine, Json, Name, Query, Result, json_lines};
 
 pub async fn stats(engine: Engine, Name(name): Name, version: ApiVersion, query: Query) -> Result<Response> {
-    let (is_stream, is_one_shot) = (query.flag_or("stream", true), query.flag("one-shot") && version >= ApiVersion(41));
+    let is_stream = query.flag_or("stream", true);
+    let is_one_shot = query.flag("one-shot") && version >= ApiVersion(41);
     if is_stream && is_one_shot {
         return Err(ApiError::bad_request("cannot have stream=true and one-shot=true"));
     }

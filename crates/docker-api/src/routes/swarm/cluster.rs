@@ -25,7 +25,8 @@ pub async fn update(mut engine: Engine, query: Query, Json(given): Json<SwarmSpe
     if state::expected_version(&query, "swarm")? != cluster.meta.version {
         return Err(state::out_of_sequence());
     }
-    let (spec, external) = (cluster_spec(&given, cluster.spec)?, external_ca(&given.ca_config)?);
+    let spec = cluster_spec(&given, cluster.spec)?;
+    let external = external_ca(&given.ca_config)?;
     if spec != cluster.spec {
         let request = UpdateClusterRequest { spec: Some(spec.into()), ..UpdateClusterRequest::default() };
         engine.control.update_cluster(request).await.map_err(rejected)?;

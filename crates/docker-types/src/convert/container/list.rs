@@ -29,7 +29,8 @@ pub fn container_summaries(containers: Vec<Container>, now: Timestamp) -> Vec<Co
 
 /// Builds one entry of a list. `now` determines the durations in `Status`.
 pub fn container_summary(container: Container, now: Timestamp) -> ContainerSummary {
-    let (mut settings, network_mode) = (network_settings(&container), network_mode(&container));
+    let mut settings = network_settings(&container);
+    let network_mode = network_mode(&container);
     for endpoint in settings.networks.0.values_mut() {
         (endpoint.links, endpoint.aliases, endpoint.dns_names) = (None, None, None);
     }

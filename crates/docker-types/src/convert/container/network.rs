@@ -178,7 +178,8 @@ fn bindings(container: &Container) -> PortMap {
 
 /// Returns the port bindings as the user requested them. `HostIp` is empty if no address was given.
 pub fn requested_bindings(container: &Container) -> PortMap {
-    let (mut bindings, any) = (PortMap::default(), model::PortRange::EPHEMERAL);
+    let mut bindings = PortMap::default();
+    let any = model::PortRange::EPHEMERAL;
     for port in &container.ports {
         let number = match (&port.choose_from, port.published) {
             (Some(range), _) if (range.first, range.last) == (any.first.into(), any.last.into()) => String::new(),

@@ -44,9 +44,11 @@ pub fn container_create(
     body: ContainerCreate,
     warnings: &mut Vec<String>,
 ) -> Result<CreateContainerRequest, ValueError> {
-    let (attach, network) = (attach_config(&body)?, network::mode(&body, warnings)?);
+    let attach = attach_config(&body)?;
+    let network = network::mode(&body, warnings)?;
     let ports = network::published(&body.host_config.port_bindings)?;
-    let (auto_remove, publish_all) = (body.host_config.auto_remove, body.host_config.publish_all_ports);
+    let auto_remove = body.host_config.auto_remove;
+    let publish_all = body.host_config.publish_all_ports;
     let spec = spec::spec(body, warnings)?;
     if auto_remove && spec.restart.condition != RestartCondition::No {
         return Err("can't create 'AutoRemove' container with restart policy".into());

@@ -57,7 +57,8 @@ pub fn mode(body: &ContainerCreate, warnings: &mut Vec<String>) -> Result<Networ
 
 /// Converts `PortBindings`. As in Docker, a port with an empty list of bindings is published on any free port.
 pub fn published(bindings: &PortMap) -> Result<Vec<PortSpec>, ValueError> {
-    let (mut ports, any) = (Vec::new(), vec![Default::default()]);
+    let mut ports = Vec::new();
+    let any = vec![Default::default()];
     for (port, bindings) in &bindings.0 {
         for binding in bindings.as_ref().filter(|bindings| !bindings.is_empty()).unwrap_or(&any) {
             let text = format!("[{}]:{}:{port}", binding.host_ip, binding.host_port);

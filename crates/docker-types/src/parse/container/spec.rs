@@ -27,7 +27,8 @@ pub fn spec(body: ContainerCreate, warnings: &mut Vec<String>) -> Result<Contain
     // Docker ignores Podman's modes, such as `keep-id`.
     let userns = optional("user namespace mode", &host.userns_mode);
     warnings.extend(resources::discarded(&[("Cgroup", !host.cgroup.is_empty()), ("UsernsMode", userns.is_err())]));
-    let (security, given) = (security(&host, warnings)?, host.resources);
+    let security = security(&host, warnings)?;
+    let given = host.resources;
     let reservations = Reservations { memory: given.memory_reservation, ..Reservations::default() };
     let extra_hosts = host.extra_hosts.iter().flatten().map(|entry| extra_host(entry));
 

@@ -113,7 +113,9 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
     }
     let limits = Limits { entries: u64::MAX, bytes: u64::MAX };
     let mut tar = TarReader::new(Hashed(head.as_slice().chain(source), Hasher::new()), limits);
-    let (root, mut budget, mut buffer) = (open_root(root)?, DiskBudget::default(), vec![0; HOLE]);
+    let root = open_root(root)?;
+    let mut budget = DiskBudget::default();
+    let mut buffer = vec![0; HOLE];
     let disk = Content::open(&root, b"the files", OFlags::RDONLY)?;
     while let Some(mut entry) = tar.next_entry()? {
         disk.reserve(4096, &mut budget)?;
@@ -144,7 +146,8 @@ pub fn import(source: impl Read, root: &Path) -> Result<()> {
             set_metadata(node, &entry)?;
         }
     }
-    let (has_entries, mut source) = (tar.entries() > 0, tar.into_inner());
+    let has_entries = tar.entries() > 0;
+    let mut source = tar.into_inner();
     if next(&mut source, 1)? != [0; BLOCK] {
         return Err(Error::archive("it is truncated or corrupt: its end-of-archive marker is missing"));
     }

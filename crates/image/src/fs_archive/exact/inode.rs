@@ -74,7 +74,9 @@ pub(super) fn set_metadata(mut node: Node, entry: &Entry) -> Result<bool> {
     let failed = |error: Errno| write_error(entry, error);
     node.stat = rustix::fs::fstat(&node.fd).map_err(failed)?;
     let Some(old) = describe(&node, &entry.path).map_err(failed)?.filter(|old| old != entry) else { return Ok(false) };
-    let (uid, gid, path) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid), node.proc_path());
+    let uid = Uid::from_raw(entry.uid);
+    let gid = Gid::from_raw(entry.gid);
+    let path = node.proc_path();
     rustix::fs::chownat(&node.fd, c"", Some(uid), Some(gid), AtFlags::EMPTY_PATH).map_err(failed)?;
     if node.kind() != FileType::Symlink {
         // A new file may have inherited an ACL from its directory.

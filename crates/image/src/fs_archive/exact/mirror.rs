@@ -25,7 +25,8 @@ use crate::snapshot::{c_string, remove_at};
 /// # Errors
 /// Returns [`Error::DiskFull`] or [`Error::Io`], or fails if the tree exceeds a limit.
 pub fn copy(from: &Path, to: &Path) -> Result<()> {
-    let (mut mirror, mut buffer) = (Mirror::new(to)?, vec![0; CHUNK]);
+    let mut mirror = Mirror::new(to)?;
+    let mut buffer = vec![0; CHUNK];
     walk(
         from,
         |_| true,

@@ -61,8 +61,11 @@ impl Receiver {
             self.disk = Some(File::open(&self.root).map_err(|error| Error::io("open", self.root.display(), error))?);
         }
 
-        let (known, was_flushed) = (std::mem::take(&mut self.verified), std::mem::take(&mut self.is_flushed));
-        let (mut mirror, mut buffer, mut pass) = (Mirror::new(&self.root)?, vec![0; CHUNK], Pass::default());
+        let known = std::mem::take(&mut self.verified);
+        let was_flushed = std::mem::take(&mut self.is_flushed);
+        let mut mirror = Mirror::new(&self.root)?;
+        let mut buffer = vec![0; CHUNK];
+        let mut pass = Pass::default();
         while connection.has_item()? {
             let mut files = Vec::new();
             while connection.has_item()? {
@@ -124,7 +127,8 @@ struct Incoming {
 
 impl Incoming {
     fn new(entry: Entry, node: Node, size: u64, stamp: Option<Stamp>, known: &HashSet<Stamp>) -> Result<Self> {
-        let (content, old_size) = (Content::open(&node, &entry.path, OFlags::RDWR)?, node.stat.st_size.cast_unsigned());
+        let content = Content::open(&node, &entry.path, OFlags::RDWR)?;
+        let old_size = node.stat.st_size.cast_unsigned();
         let differs = old_size != size;
         if differs {
             content.set_len(size)?;
@@ -136,14 +140,16 @@ impl Incoming {
 
     /// Reads the offset and length of a chunk, which must lie between `from` and the end of the file.
     fn next_chunk(&self, connection: &mut Connection<impl Read + Write>, from: u64) -> Result<(u64, usize)> {
-        let (offset, length) = (connection.number()?, connection.below(CHUNK as u32 + 1)?);
+        let offset = connection.number()?;
+        let length = connection.below(CHUNK as u32 + 1)?;
         let is_valid = length > 0 && offset >= from && offset.saturating_add(length.into()) <= self.size;
         if is_valid { Ok((offset, length as usize)) } else { Err(malformed("a chunk is outside its file")) }
     }
 
     /// Finds the ranges that differ from the sender's digests, and reproduces the holes between its chunks.
     fn compare(&mut self, connection: &mut Connection<impl Read + Write>, buffer: &mut [u8]) -> Result<()> {
-        let (mut end, mut expected) = (0, [0; SHA256_OUTPUT_LEN]);
+        let mut end = 0;
+        let mut expected = [0; SHA256_OUTPUT_LEN];
         while connection.has_item()? {
             let (offset, length) = self.next_chunk(connection, end)?;
             connection.fill(&mut expected)?;
@@ -169,7 +175,8 @@ impl Incoming {
         buffer: &mut [u8],
         budget: &mut DiskBudget,
     ) -> Result<()> {
-        let (mut end, mut written_back) = (0, 0);
+        let mut end = 0;
+        let mut written_back = 0;
         while connection.has_item()? {
             let (offset, length) = self.next_chunk(connection, end)?;
             connection.fill(&mut buffer[..length])?;

@@ -111,7 +111,8 @@ fn damaged_archive_is_rejected() {
 
 #[test]
 fn interrupted_transfer_resumes_and_verification_repairs_damage() {
-    let (source, copy) = (sample(), tempdir().unwrap());
+    let source = sample();
+    let copy = tempdir().unwrap();
     pass(source.path(), &mut Receiver::new(copy.path().into()), 900_000).unwrap_err();
     let mut receiver = Receiver::new(copy.path().into());
     assert!(pass(source.path(), &mut receiver, 400_000).unwrap() > 300);
@@ -122,7 +123,8 @@ fn interrupted_transfer_resumes_and_verification_repairs_damage() {
 
 #[test]
 fn change_that_keeps_the_size_and_mtime_of_a_verified_file_is_copied() {
-    let (source, copy) = (sample(), tempdir().unwrap());
+    let source = sample();
+    let copy = tempdir().unwrap();
     // Recently changed files are always compared.
     std::thread::sleep(std::time::Duration::from_millis(2100));
     let mut receiver = Receiver::new(copy.path().into());
@@ -136,7 +138,8 @@ fn change_that_keeps_the_size_and_mtime_of_a_verified_file_is_copied() {
 fn hostile_entries_cannot_leave_the_destination() {
     let outside = tempdir().unwrap();
     shell(outside.path(), "mkdir copy; echo secret >file");
-    let (copy, owner) = (outside.path().join("copy"), fs::metadata(outside.path()).unwrap());
+    let copy = outside.path().join("copy");
+    let owner = fs::metadata(outside.path()).unwrap();
     let entry = |path: &str, kind| Entry {
         path: path.into(),
         kind,
@@ -157,7 +160,8 @@ fn hostile_entries_cannot_leave_the_destination() {
         entry("", Kind::Symlink("..".into())),
     ];
     for attack in attacks {
-        let (mut sent, mut tar) = (Vec::new(), TarWriter::new(Vec::new()));
+        let mut sent = Vec::new();
+        let mut tar = TarWriter::new(Vec::new());
         let mut sender = Connection::new(Halves(io::empty(), &mut sent));
         sender.put_item(&[]).unwrap();
         for entry in [&entry("", Kind::Directory), &entry("link", Kind::Symlink("..".into())), &attack] {

@@ -172,10 +172,13 @@ impl<S: Read + Write> Connection<S> {
             6 => Kind::BlockDevice(self.below(u32::MAX)?, self.below(u32::MAX)?),
             _ => return Err(malformed("unknown file type")),
         };
-        let (path, mode) = (self.bytes(PATH_LIMIT)?, self.below(0o10000)?);
-        let (uid, gid) = (self.below(u32::MAX)?, self.below(u32::MAX)?);
+        let path = self.bytes(PATH_LIMIT)?;
+        let mode = self.below(0o10000)?;
+        let uid = self.below(u32::MAX)?;
+        let gid = self.below(u32::MAX)?;
         let mtime = (self.number()?.cast_signed(), self.below(1_000_000_000)?);
-        let (mut xattrs, mut room) = (Vec::new(), XATTRS_MAX);
+        let mut xattrs = Vec::new();
+        let mut room = XATTRS_MAX;
         while self.has_item()? {
             let xattr = (self.bytes(room)?, self.bytes(room)?);
             room = room.checked_sub(xattr_size(&xattr)).ok_or_else(|| malformed("too many extended attributes"))?;

@@ -20,7 +20,9 @@ impl Store {
     /// see only the first image. The caller must hold leases on the layers.
     pub fn save_built(&self, images: &[Image], names: &[Reference], writer: impl Write) -> Result<Digest> {
         let tags: BTreeSet<String> = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect();
-        let (mut blobs, mut saved, mut leases) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut blobs = BTreeMap::new();
+        let mut saved = Vec::new();
+        let mut leases = Vec::new();
         let mut add_blob = |media_type: &str, bytes: &[u8]| {
             let descriptor = Descriptor::new(media_type, Digest::sha256(bytes), bytes.len() as u64);
             leases.push(self.lease([descriptor.digest]));
@@ -75,7 +77,8 @@ mod tests {
                 ImageConfig { os: "linux".into(), architecture: architecture.into(), ..ImageConfig::default() };
             images.push(Store::assemble(&config, &[layer]).unwrap());
         }
-        let (names, mut archive) = (["app:1".parse().unwrap()], Vec::new());
+        let names = ["app:1".parse().unwrap()];
+        let mut archive = Vec::new();
         let digest = store.save_built(&images, &names, &mut archive).unwrap();
         let index = Index::parse("the index", &store.document(&digest).unwrap()).unwrap();
         assert_eq!(index.manifests.len(), 2);

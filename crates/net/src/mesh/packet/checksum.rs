@@ -21,7 +21,9 @@ fn sum_vectors(vectors: &[[u8; 32]]) -> u64 {
         _mm256_add_epi64, _mm256_and_si256, _mm256_extract_epi64, _mm256_loadu_si256, _mm256_set1_epi64x,
         _mm256_srli_epi64,
     };
-    let (half, mut low, mut high) = (_mm256_set1_epi64x(0xffff_ffff), _mm256_set1_epi64x(0), _mm256_set1_epi64x(0));
+    let half = _mm256_set1_epi64x(0xffff_ffff);
+    let mut low = _mm256_set1_epi64x(0);
+    let mut high = _mm256_set1_epi64x(0);
     for vector in vectors {
         // SAFETY: the load reads exactly the 32 bytes of `vector` and does not require alignment.
         let words = unsafe { _mm256_loadu_si256(vector.as_ptr().cast()) };
@@ -36,7 +38,8 @@ fn sum_vectors(vectors: &[[u8; 32]]) -> u64 {
 fn sum_words(bytes: &[u8], start: u64) -> u64 {
     // Add four 128-bit words per iteration, because a build optimized for size does not vectorize this loop.
     let (blocks, rest) = bytes.as_chunks::<64>();
-    let (mut wide, mut carries) = (0u128, 0u64);
+    let mut wide = 0u128;
+    let mut carries = 0u64;
     for block in blocks {
         for word in block.as_chunks::<16>().0 {
             let (next, carry) = wide.overflowing_add(u128::from_ne_bytes(*word));

@@ -15,7 +15,8 @@ const IPV6: [u8; 2] = [0x86, 0xdd];
 pub fn strip_ethernet(buffer: &mut [u8], length: usize) -> Option<ConntrackZone> {
     let head = *buffer.get(..length)?.first_chunk::<{ VNET_HEADER_LEN + ETHERNET_HEADER_LEN }>()?;
     let mut offload = Offload::read(&head)?;
-    let (to, kind) = (head.get(VNET_HEADER_LEN..VNET_HEADER_LEN + 6)?, head.get(VNET_HEADER_LEN + 12..)?);
+    let to = head.get(VNET_HEADER_LEN..VNET_HEADER_LEN + 6)?;
+    let kind = head.get(VNET_HEADER_LEN + 12..)?;
     let zone = ConntrackZone::from_mac(to.try_into().ok()?)?;
     if kind != IPV4 && kind != IPV6 {
         return None;

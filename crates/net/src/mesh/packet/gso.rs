@@ -68,7 +68,8 @@ fn with_padding(packet: &mut [u8], start: usize, length: usize, mtu: usize, each
 
 /// Completes a partial checksum. The kernel has stored only the pseudo-header sum in the checksum field.
 fn complete_checksum(packet: &mut [u8], offload: Offload) -> Result<(), Malformed> {
-    let (start, offset) = (usize::from(offload.checksum_start), usize::from(offload.checksum_offset));
+    let start = usize::from(offload.checksum_start);
+    let offset = usize::from(offload.checksum_offset);
     let sum = checksum::sum(packet.get(start..).ok_or(Malformed)?, 0);
     let checksum_field = packet.get_mut(start + offset..start + offset + 2).ok_or(Malformed)?;
     checksum_field.copy_from_slice(&checksum::finish(sum, offset == UDP_CHECKSUM));

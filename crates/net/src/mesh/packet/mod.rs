@@ -59,8 +59,10 @@ impl Offload {
     fn read(bytes: &[u8]) -> Option<Self> {
         let [flags, kind, h0, h1, s0, s1, c0, c1, o0, o1] = *bytes.first_chunk::<VNET_HEADER_LEN>()?;
         let number = u16::from_ne_bytes;
-        let (header_length, size) = (number([h0, h1]), number([s0, s1]));
-        let (checksum_start, checksum_offset) = (number([c0, c1]), number([o0, o1]));
+        let header_length = number([h0, h1]);
+        let size = number([s0, s1]);
+        let checksum_start = number([c0, c1]);
+        let checksum_offset = number([o0, o1]);
         Some(Self { flags, kind: kind & !GSO_ECN, header_length, size, checksum_start, checksum_offset })
     }
 

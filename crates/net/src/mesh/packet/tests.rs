@@ -181,7 +181,8 @@ fn partial_checksums_are_completed() {
         let protocol = if udp { UDP } else { TCP };
         let pseudo = checksum::fold(checksum::pseudo_header(&expected[12..20], protocol, expected.len() - 20));
         partial[20 + offset..22 + offset].copy_from_slice(&pseudo.to_ne_bytes());
-        let (checksum_start, checksum_offset) = (20, offset as u16);
+        let checksum_start = 20;
+        let checksum_offset = offset as u16;
         let offload = Offload { flags: NEEDS_CHECKSUM, checksum_start, checksum_offset, ..Offload::default() };
         let written = [&offload.write()[..], &partial].concat();
         assert_eq!(segments(&written, 1420).unwrap(), [expected]);
@@ -191,7 +192,8 @@ fn partial_checksums_are_completed() {
 #[test]
 fn coalescer_memory_does_not_grow_across_batches() {
     let datagram = packet(false, true, 0, 0, b"one");
-    let (length, buffer) = (datagram.len(), datagram.repeat(2));
+    let length = datagram.len();
+    let buffer = datagram.repeat(2);
     let mut coalescer = Coalescer::new(true);
     for together in [1, 2].repeat(100) {
         (0..together).for_each(|at| coalescer.push(&buffer, at * length..(at + 1) * length));

@@ -65,10 +65,12 @@ async fn pull(settings: Settings, RemoteRef { reference, credentials }: RemoteRe
 /// Reproduces Docker Hub's setup: the token service and the blob storage are on different origins than the registry.
 #[tokio::test(flavor = "multi_thread")]
 async fn token_service_gets_the_password_and_blob_storage_gets_nothing() {
-    let (image, tokens) = (image(), token_service());
+    let image = image();
+    let tokens = token_service();
     let stored = Arc::clone(&image);
     let storage = Server::start(move |request| content(&stored, request));
-    let (realm, blobs) = (tokens.address, storage.address);
+    let realm = tokens.address;
+    let blobs = storage.address;
     let registry = Server::start(move |request| match request.authorization.as_deref() {
         Some("Bearer TOKEN") if request.target.contains("/blobs/") => redirect(blobs, request),
         Some("Bearer TOKEN") => content(&image, request),
@@ -91,7 +93,8 @@ async fn challenge_from_redirect_target_is_ignored() {
     let registry = Server::start(move |request| redirect(to, request));
     let registries = Registries::new(settings());
     for credentials in [password(), Credentials::IdentityToken("CANARY".into())] {
-        let (place, digest) = (place(&registry, credentials.clone()), Digest::sha256(b""));
+        let place = place(&registry, credentials.clone());
+        let digest = Digest::sha256(b"");
         let repository = registries.repository_client(&place).unwrap();
         let errors = [
             repository.manifest("1").await.err(),
@@ -135,7 +138,8 @@ async fn https_registry_cannot_use_plain_http_token_service() {
         let insecure = vec![InsecureRegistry::parse("10.0.0.1").unwrap()];
         let http = HttpClient::new(Arc::new(Settings { insecure, ..settings() }));
         let value = format!("Bearer realm=\"http://{realm}/token\"").parse().unwrap();
-        let (headers, url) = (HeaderMap::from_iter([(WWW_AUTHENTICATE, value)]), Url::parse(registry).unwrap());
+        let headers = HeaderMap::from_iter([(WWW_AUTHENTICATE, value)]);
+        let url = Url::parse(registry).unwrap();
         Auth::new(Some(password())).authorize(&http, &url, &headers, "").await
     };
     let error = answer("https://10.0.0.2/v2/", tokens.address.to_string()).await.unwrap_err();
@@ -182,14 +186,16 @@ async fn link_header_to_another_host_is_not_followed() {
 /// Regression test for containerd CVE-2020-15157.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_layer_urls_are_not_contacted() {
-    let (thief, plain) = (token_service(), image());
+    let thief = token_service();
+    let plain = image();
     let mut manifest: serde_json::Value = serde_json::from_slice(&plain.manifest).unwrap();
     manifest["layers"][0]["urls"] = serde_json::json!([format!("http://{}/layer", thief.address)]);
     let layer = Digest::sha256(&plain.layer).to_string();
     let manifest = manifest.to_string().into_bytes();
     let image = Arc::new(Image { manifest, config: plain.config.clone(), layer: plain.layer.clone() });
     for has_layer in [true, false] {
-        let (image, layer) = (Arc::clone(&image), layer.clone());
+        let image = Arc::clone(&image);
+        let layer = layer.clone();
         let registry = private(move |request| match has_layer || !request.target.ends_with(&layer) {
             true => content(&image, request),
             false => json(404, r#"{"message":"no such layer"}"#),
@@ -206,7 +212,8 @@ async fn foreign_layer_urls_are_not_contacted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mirror_and_its_token_service_get_no_upstream_credentials() {
-    let (image, tokens) = (image(), token_service());
+    let image = image();
+    let tokens = token_service();
     let realm = tokens.address;
     let mirror = Server::start(move |request| match request.authorization.as_deref() {
         Some("Bearer TOKEN") => content(&image, request),
@@ -230,7 +237,8 @@ async fn copy_between_registries_shares_no_credentials_and_mounts_nothing() {
         _ => json(201, ""),
     });
     let to = RemoteRef { credentials: None, ..place(&target, password()) };
-    let (from, to) = (CopyEndpoint::Registry(place(&source, password())), CopyEndpoint::Registry(to));
+    let from = CopyEndpoint::Registry(place(&source, password()));
+    let to = CopyEndpoint::Registry(to);
     Registries::new(settings()).copy(&from, &to, None).await.unwrap();
     assert_anonymous(&target);
     assert!(target.requests().iter().all(|request| !request.target.contains("mount=")));

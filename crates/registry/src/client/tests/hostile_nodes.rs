@@ -32,7 +32,8 @@ fn node(address: SocketAddr, image: &Image, minimum: Option<MinimumRate>) -> Arc
 async fn pull(nodes: &[Arc<Repository>], image: &Image) -> Result<Vec<String>> {
     let dir = tempfile::tempdir().unwrap();
     let store = Arc::new(Store::open(dir.path()).unwrap());
-    let (reference, platform) = (name(image), Platform::host());
+    let reference = name(image);
+    let platform = Platform::host();
     let request = PullRequest { reference, all_tags: false, platform, credentials: None, now: 1 };
     Registries::new(settings()).pull_from(nodes, &[], &store, &Unpacker::InProcess, &request, &reporter()).await?;
     Ok(store.list()?.into_iter().flat_map(|image| image.repo_tags).collect())
@@ -40,7 +41,8 @@ async fn pull(nodes: &[Arc<Repository>], image: &Image) -> Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn download_by_digest_is_verified_and_creates_no_tag() {
-    let (wanted, served) = (image(), image());
+    let wanted = image();
+    let served = image();
     let server = Server::start(move |request| content(&served, request));
     assert_eq!(pull(&[node(server.address, &wanted, None)], &wanted).await.unwrap(), Vec::<String>::new());
     let other = Image { manifest: b"{}".to_vec(), config: Vec::new(), layer: Vec::new() };
@@ -50,7 +52,8 @@ async fn download_by_digest_is_verified_and_creates_no_tag() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_layer_is_rejected() {
-    let (wanted, served) = (image(), image());
+    let wanted = image();
+    let served = image();
     let layer = Digest::sha256(&served.layer).to_string();
     let server = Server::start(move |request| match request.target.contains(&layer) {
         true => response(200, "Content-Type: application/octet-stream", &served.layer.repeat(20)),
@@ -78,7 +81,8 @@ async fn document_with_both_manifests_and_layers_is_rejected_for_any_content_typ
 
 #[tokio::test(flavor = "multi_thread")]
 async fn redirect_challenge_and_retry_after_from_node_are_ignored() {
-    let (image, internal) = (image(), Server::start(|_| json(200, r#"{"token":"internal"}"#)));
+    let image = image();
+    let internal = Server::start(|_| json(200, r#"{"token":"internal"}"#));
     for (expected, header) in [
         (307, format!("Location: http://{}/", internal.address)),
         (401, format!("WWW-Authenticate: Bearer realm=\"http://{}/\"", internal.address)),

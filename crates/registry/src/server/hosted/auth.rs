@@ -61,7 +61,9 @@ impl Authenticator {
         request: &mut Request<B>,
         is_tls: bool,
     ) -> std::result::Result<Principal, HttpResponse> {
-        let (method, uri, headers) = (request.method(), request.uri(), request.headers());
+        let method = request.method();
+        let uri = request.uri();
+        let headers = request.headers();
         if uri.path() == TOKEN_PATH {
             return Err(self.issue_token(method, uri, headers).await);
         }
@@ -207,7 +209,8 @@ mod tests {
         let hash = bcrypt::hash_with_salt("secret", 4, [7; 16]).unwrap().to_string();
         std::fs::write(&path, format!("ana:{hash}\n")).unwrap();
         let auth = |public| Authenticator::new(Users::read(&path).unwrap(), public).unwrap();
-        let (private, open) = (auth(false), auth(true));
+        let private = auth(false);
+        let open = auth(true);
         let rejection = send(&private, "PUT", "/v2/a/b/manifests/1", "").await.unwrap_err();
         assert_eq!(
             rejection.headers()[header::WWW_AUTHENTICATE],

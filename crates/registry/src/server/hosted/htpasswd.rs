@@ -68,7 +68,8 @@ impl Users {
         }
         // The semaphore is never closed.
         let permit = self.hash_permits.clone().acquire_owned().await;
-        let (hashes, name) = (Arc::clone(&self.hashes), user.clone());
+        let hashes = Arc::clone(&self.hashes);
+        let name = user.clone();
         let verified = tokio::task::spawn_blocking(move || {
             // Hold the permit on this thread, because hashing continues even if the client disconnects.
             let _turn = permit;

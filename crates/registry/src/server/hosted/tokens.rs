@@ -100,7 +100,8 @@ mod tests {
 
     #[test]
     fn token_is_limited_by_expiry_scope_and_signature() {
-        let (tokens, now) = (TokenIssuer::new().unwrap(), UNIX_EPOCH + Duration::from_secs(1000));
+        let tokens = TokenIssuer::new().unwrap();
+        let now = UNIX_EPOCH + Duration::from_secs(1000);
         let access = Access::parse("repository:team/app:pull,push,own", &["pull"]).unwrap();
         let token = tokens.issue("ana", vec![access], now).unwrap();
         let claims = tokens.verify(&token, now + TOKEN_LIFETIME - Duration::from_secs(1)).unwrap();

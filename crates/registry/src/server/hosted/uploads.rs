@@ -80,8 +80,9 @@ impl Registry {
         headers: &HeaderMap,
         body: Incoming,
     ) -> Result<HttpResponse, HttpResponse> {
-        let (content, gc_lock, repository) =
-            (Arc::clone(&self.content), Arc::clone(&self.gc_lock), self.repository(name));
+        let content = Arc::clone(&self.content);
+        let gc_lock = Arc::clone(&self.gc_lock);
+        let repository = self.repository(name);
         let commit = move |blob| {
             let _shared = gc_lock.read();
             content.publish(blob)?;

@@ -77,7 +77,8 @@ mod tests {
 
     /// Runs `program` on the 32-bit words of a `struct seccomp_data`.
     fn evaluate(program: &[sock_filter], data: &[u32]) -> u32 {
-        let (mut position, mut value) = (0, 0);
+        let mut position = 0;
+        let mut value = 0;
         loop {
             let sock_filter { code, jt, jf, k } = program[position];
             let branch = |taken: bool| usize::from(if taken { jt } else { jf });

@@ -86,7 +86,8 @@ fn static_ip_in_another_nodes_block_needs_that_nodes_approval() {
     let address = front(&world).leases[&node(2)][0].nth(5).unwrap();
     assert_eq!(claim_address(&mut world, 1, address, 1), Some(Open));
     let answer = |world: &TestCluster, status| vec![AddressClaim { status, ..claim_of(world, 1).unwrap() }];
-    let (yes, no) = (answer(&world, Granted), answer(&world, Taken("container x".into())));
+    let yes = answer(&world, Granted);
+    let no = answer(&world, Taken("container x".into()));
     for (number, response, is) in [(1, &yes, false), (3, &yes, false), (2, &yes, true), (2, &no, true)] {
         report_claims(&mut world, number, response.clone());
         assert_eq!(is_routed(&world, address), is, "{number}: {response:?}");

@@ -60,8 +60,8 @@ fn other_managers_are_removed_and_blocked_but_workers_stay() {
     invariants::check(&state).unwrap();
     // The block never expires. Managers issue their own certificates, so the removed ones could re-form the old cluster
     // and revert the log.
-    let (mut later, remove) =
-        (state.clone(), Command::RemoveNode { node: NodeId::from_random(4), force: true, volumes: Default::default() });
+    let mut later = state.clone();
+    let remove = Command::RemoveNode { node: NodeId::from_random(4), force: true, volumes: Default::default() };
     apply(&mut later, &Entry::new(Timestamp(i64::MAX - 1), vec![remove])).unwrap();
     assert_eq!(later.cluster.unwrap().removed.len(), 3);
     // Forcing a new cluster again loses nothing more. A removed manager can later become the seed manager.
@@ -76,7 +76,9 @@ fn other_managers_are_removed_and_blocked_but_workers_stay() {
 /// again.
 #[test]
 fn removed_node_is_blocked_until_its_certificates_expire() {
-    let (mut state, hour, day) = (state(), Duration::from_secs(3600), Duration::from_secs(86_400));
+    let mut state = state();
+    let hour = Duration::from_secs(3600);
+    let day = Duration::from_secs(86_400);
     let spec = |certificate_expiry| ClusterSpec { certificate_expiry, ..ClusterSpec::default() };
     let remove =
         |number| Command::RemoveNode { node: NodeId::from_random(number), force: true, volumes: Default::default() };

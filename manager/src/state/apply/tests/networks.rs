@@ -13,8 +13,12 @@ fn cluster() -> TestCluster {
 pub(super) fn cluster_of(nodes: u128) -> TestCluster {
     let mut world = TestCluster::new(nodes);
     let none = SecretData::default;
-    let (ca_key, worker_secret, manager_secret, unlock_key) = (none(), none(), none(), none());
-    let (ca, signer) = ("ca".into(), String::new());
+    let ca_key = none();
+    let worker_secret = none();
+    let manager_secret = none();
+    let unlock_key = none();
+    let ca = "ca".into();
+    let signer = String::new();
     let identity = RootCa { ca, ca_key, signer, worker_secret, manager_secret, unlock_key, next: None };
     world.state.cluster_mut().identity = Some(identity);
     for number in 1..=nodes {
@@ -28,7 +32,8 @@ pub(super) fn shared(name: &str, subnets: &[&str]) -> NetworkSpec {
 }
 
 pub(super) fn create(world: &mut TestCluster, spec: NetworkSpec) -> Result<NetworkId, ApplyError> {
-    let (name, ids) = (spec.name.clone(), crate::state::IdSource::new(world.ids.next_id()));
+    let name = spec.name.clone();
+    let ids = crate::state::IdSource::new(world.ids.next_id());
     world.try_apply([Command::CreateNetwork { spec: Box::new(spec), ids }])?;
     Ok(world.state.network_named(&name).unwrap().id)
 }

@@ -33,7 +33,8 @@ fn removing_object_fails_if_a_service_started_using_it() {
     let mut app = stack([]);
     app.secrets = vec![secret("shop_key", "x")];
     world.up(app.clone()).unwrap();
-    let (network, key) = (world.state.network_named(NET).unwrap(), world.state.secret_named("shop_key").unwrap());
+    let network = world.state.network_named(NET).unwrap();
+    let key = world.state.secret_named("shop_key").unwrap();
     let removals = [
         Command::RemoveNetwork { network: network.id, expected_version: network.meta.version },
         Command::RemoveSecret { secret: key.id, expected_version: key.meta.version },
@@ -78,7 +79,8 @@ fn duplicate_wireguard_key_is_rejected() {
         world.state.nodes.modify(node(id), |it| it.key = vec![1]);
     }
     let register = |id, key| {
-        let (key, address) = (MeshKey::new([key; 32]), [192, 0, 2, 1].into());
+        let key = MeshKey::new([key; 32]);
+        let address = [192, 0, 2, 1].into();
         let mesh = Some(WireGuardEndpoint { key, address, port: 2378, images: None, mtu: None, stale_since: None });
         let description = NodeDescription { hostname: format!("host{id}"), mesh, ..description() };
         Command::RegisterNode { node: node(id), description }

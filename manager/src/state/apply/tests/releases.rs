@@ -13,7 +13,8 @@ fn app(version: &str) -> Stack {
     web.container.image = version.into();
     web.container.configs = vec![config_file("shop_conf")];
     web.container.secrets = vec![secret_file("shop_key")];
-    let (configs, secrets) = (vec![config("shop_conf", version)], vec![secret("shop_key", version)]);
+    let configs = vec![config("shop_conf", version)];
+    let secrets = vec![secret("shop_key", version)];
     Stack { configs, secrets, ..stack([web]) }
 }
 

@@ -67,7 +67,8 @@ fn rollback_cannot_take_a_host_back() {
     world.up(stack([routed("web", "b.test:1")])).unwrap();
     world.up(blog("a.test:1")).unwrap();
     assert_rejected(world.try_apply([rollback()]), "belongs to stack blog");
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let service = world.service("web").id;
+    let expected_version = world.service("web").meta.version;
     let command = Command::RollbackService { service, failed: None, expected_version };
     assert_rejected(world.try_apply([command]), "belongs to stack blog");
 }
@@ -107,7 +108,8 @@ fn route_secret_is_kept_rotated_and_available_for_a_rollback() {
     assert_rejected(world.up(shop("ann:plain")), "htpasswd");
     world.up(shop(&users("ann"))).unwrap();
     world.finish();
-    let (task, stored) = (world.task("web").id, world.state.secret_named("users").unwrap());
+    let task = world.task("web").id;
+    let stored = world.state.secret_named("users").unwrap();
     let removal = Command::WithdrawSecret { secret: stored.id, expected_version: stored.meta.version };
     assert_rejected(world.try_apply([removal]), "shop-web");
 

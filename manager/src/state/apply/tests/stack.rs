@@ -80,7 +80,8 @@ fn change_skipped_by_no_recreate_applies_on_next_deploy() {
 #[test]
 fn changed_secret_or_config_recreates_its_users() {
     let app = |value: &str| {
-        let (mut web, mut api) = (service("web"), service("api"));
+        let mut web = service("web");
+        let mut api = service("api");
         web.container.secrets = vec![secret_file("shop_key")];
         api.container.configs = vec![config_file("shop_conf")];
         Stack {
@@ -147,7 +148,8 @@ fn start_stopped_restarts_stopped_and_exited_tasks() {
     let mut world = TestCluster::new(1);
     world.up(stack([service("web"), service("job")])).unwrap();
     world.converge();
-    let (web, job) = (world.task("web"), world.task("job"));
+    let web = world.task("web");
+    let job = world.task("job");
     let ids = world.ids;
     world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Stop, ids }]);
     world.exit(&job, TaskState::Complete, 0);
@@ -189,7 +191,9 @@ fn pre_start_steps_run_once_and_are_removed_with_service() {
 #[test]
 fn dependents_with_restart_flag_restart_when_dependency_is_recreated() {
     let app = |make_spec: fn(&str) -> ServiceSpec, image: &str| {
-        let (mut db, mut web, mut api) = (make_spec("db"), make_spec("web"), make_spec("api"));
+        let mut db = make_spec("db");
+        let mut web = make_spec("web");
+        let mut api = make_spec("api");
         db.container.image = image.into();
         let started = dependency(DependencyCondition::ServiceStarted);
         web.depends_on.insert("db".into(), model::Dependency { restart: true, ..started });
@@ -314,7 +318,8 @@ fn no_recreate_keeps_networks_secrets_and_configs() {
 #[test]
 fn no_start_creates_tasks_that_stay_stopped_until_started() {
     let app = |image: &str| {
-        let (mut web, mut db) = (service("web"), service("db"));
+        let mut web = service("web");
+        let mut db = service("db");
         db.container.image = image.into();
         web.depends_on.insert("db".into(), dependency(DependencyCondition::ServiceStarted));
         web.ports = vec![port(Some(8080))];
@@ -325,7 +330,8 @@ fn no_start_creates_tasks_that_stay_stopped_until_started() {
     world.reconcile();
     assert!(world.task("web").intent.stopped && world.task("db").intent.stopped);
     assert_eq!(world.service("web").endpoint.ports, [], "ports are not published before the service starts");
-    let (ids, web) = (world.ids, world.task("web"));
+    let ids = world.ids;
+    let web = world.task("web");
     world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids }]);
     world.reconcile();
     assert!(!world.service("web").create_only && world.service("db").create_only, "each service is started separately");

@@ -30,7 +30,8 @@ fn deploy_adopts_only_objects_with_its_own_label() {
 fn removing_the_last_service_keeps_the_network_until_the_stack_is_removed() {
     let mut world = cluster_of(1);
     world.up(shop()).unwrap();
-    let (service, expected_version) = (world.service("web").id, world.service("web").meta.version);
+    let service = world.service("web").id;
+    let expected_version = world.service("web").meta.version;
     world.apply([Command::WithdrawService { service, expected_version }]);
     world.converge();
     assert!(world.state.services.is_empty() && world.state.network_named(NET).is_some());
@@ -58,7 +59,8 @@ fn secret_update_changes_only_labels() {
     world.apply([Command::CreateSecret { spec: spec("key", "x", "a"), ids: IdSource::new(1) }]);
     for (name, data, is_valid) in [("key", "y", false), ("other", "x", false), ("key", "x", true), ("key", "", true)] {
         let stored = world.state.secret_named("key").unwrap();
-        let (secret, expected_version) = (stored.id, stored.meta.version);
+        let secret = stored.id;
+        let expected_version = stored.meta.version;
         let update = Command::UpdateSecret { secret, spec: spec(name, data, "b"), expected_version };
         assert_eq!(world.try_apply([update]).is_ok(), is_valid, "{name} {data}");
     }

@@ -13,7 +13,8 @@ fn running() -> TestCluster {
 }
 
 fn request_action(world: &mut TestCluster, action: IntentAction) {
-    let (task, ids) = (world.task("web").id, IdSource::new(world.ids.next_id()));
+    let task = world.task("web").id;
+    let ids = IdSource::new(world.ids.next_id());
     world.apply([Command::SetIntent { tasks: vec![task], action, ids }]);
 }
 

@@ -99,7 +99,8 @@ fn service_spec() -> ServiceSpec {
 }
 
 fn port() -> PortSpec {
-    let (protocol, mode) = (Protocol::Tcp, PublishMode::Ingress);
+    let protocol = Protocol::Tcp;
+    let mode = PublishMode::Ingress;
     PortSpec {
         host_ip: Some([127, 0, 0, 1].into()),
         published: Some(8080),
@@ -209,7 +210,8 @@ pub fn state() -> State {
         State { version: 21, cluster: Some(Cluster::new(CLUSTER, meta(), vec![pool]).into()), ..State::default() };
     let node = Node::new(NODE, meta(), description(), NodeState::Ready);
     state.nodes.insert(NODE, node);
-    let (id, meta) = (SERVICE, meta());
+    let id = SERVICE;
+    let meta = meta();
     state.put_service(Service {
         spec_version: 14,
         removing: true,
@@ -220,7 +222,8 @@ pub fn state() -> State {
     });
     state.put_task(task());
     let leases = [(NODE, vec![subnet("10.4.0.64/26")])].into();
-    let (id, subnets) = (NETWORK, vec![subnet("10.4.0.0/24")]);
+    let id = NETWORK;
+    let subnets = vec![subnet("10.4.0.0/24")];
     state.put_network(Network { id, meta, spec: network_spec(), subnets, leases, claims: Vec::new() });
     state.put_secret(Secret { id: SECRET, meta, spec: secret_spec(), superseded: false });
     state.put_config(Config { id: CONFIG, meta, spec: config_spec(), superseded: false });
@@ -267,7 +270,8 @@ pub fn cluster_commands() -> Vec<Command> {
         availability: Availability::Pause,
         data_path_port: model::MESH_PORT,
     };
-    let (role, availability) = (NodeRole::Manager, Availability::Drain);
+    let role = NodeRole::Manager;
+    let availability = Availability::Drain;
     vec![
         Command::InitSwarm(Box::new(open)),
         Command::UpdateCluster { spec: cluster_spec() },
@@ -288,7 +292,8 @@ pub fn recovery_commands() -> Vec<Command> {
 
 /// Returns the commands for CA rotation.
 pub fn rotation_commands() -> Vec<Command> {
-    let (ca_key, signer) = (SecretData::new(b"key".to_vec()), String::new());
+    let ca_key = SecretData::new(b"key".to_vec());
+    let signer = String::new();
     let next = RootRotation { ca: "ca".into(), ca_key, cross: "crossed".into(), signer };
     let description = NodeDescription { authority: vec![7; 32], ..description() };
     vec![Command::RotateCa(next), Command::RegisterNode { node: NODE, description }, Command::FinishRotation]
@@ -342,7 +347,8 @@ pub fn cluster_state() -> State {
     };
     state.cluster = Some(cluster.into());
     let node = Node::new(NODE, meta(), description(), NodeState::Down);
-    let (key, address) = (vec![4, 5, 6], "10.0.0.1".to_owned());
+    let key = vec![4, 5, 6];
+    let address = "10.0.0.1".to_owned();
     state.nodes.insert(NODE, Node { spec: node_spec(), key, manager: Some(member()), address, ..node });
     state
 }
@@ -426,7 +432,8 @@ fn update_status() -> UpdateStatus {
 
 /// Returns the commands for standalone services.
 pub fn service_commands() -> Vec<Command> {
-    let (spec, expected_version) = (rolling_spec(), 20);
+    let spec = rolling_spec();
+    let expected_version = 20;
     let global = ServiceSpec { mode: ServiceMode::Global, ..spec.clone() };
     let failed = Some("it ended with code 1".to_owned());
     vec![
@@ -481,7 +488,8 @@ pub fn service_state() -> State {
     let spec = ServiceSpec { mode: ServiceMode::GlobalJob, ..rolling_spec() };
     let previous = Revision::new(rolling_spec(), 13);
     let service = state.services.get(&SERVICE).cloned().unwrap();
-    let (previous, update) = (Some(Box::new(previous)), Some(update_status()));
+    let previous = Some(Box::new(previous));
+    let update = Some(update_status());
     state.put_service(Service { spec, previous, update, ..service });
     state.put_task(Task { pinned_node: Some(NODE), ..task() });
     state.nodes.modify(NODE, |node| {

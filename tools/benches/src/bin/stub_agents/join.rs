@@ -69,7 +69,8 @@ async fn request_certificate(
     token: &JoinToken,
     request: &IssueNodeCertificateRequest,
 ) -> Result<IssueNodeCertificateResponse, BoxError> {
-    let (tls, start) = (Arc::new(api::tls::pinned_client(token.digest)?), Instant::now());
+    let tls = Arc::new(api::tls::pinned_client(token.digest)?);
+    let start = Instant::now();
     loop {
         let response = match api::remote::connect_manager(manager, tls.clone(), CONNECT_TIMEOUT).await {
             Ok(channel) => MembershipClient::new(channel).issue_node_certificate(request.clone()).await,

@@ -48,7 +48,9 @@ async fn run() -> Result<(), BoxError> {
     let [manager, first, count] = arguments.as_slice() else {
         return Err("usage: stub_agents MANAGER FIRST COUNT, with a worker join token on stdin".into());
     };
-    let (manager, first, count): (SocketAddr, u16, u16) = (manager.parse()?, first.parse()?, count.parse()?);
+    let manager: SocketAddr = manager.parse()?;
+    let first: u16 = first.parse()?;
+    let count: u16 = count.parse()?;
     let numbers = first..first.checked_add(count).ok_or("FIRST + COUNT must be below 65,536")?;
     raise_file_limit(count)?;
     let mut input = BufReader::new(tokio::io::stdin()).lines();

@@ -45,7 +45,8 @@ pub async fn start(member: Member, counters: SharedCounters) {
     let tasks = Arc::new(Mutex::new(Tasks::new(counters.clone())));
     let (_, services) = watch::channel(Some(Routes::new(NodeApi(tasks.clone()))));
     let (starting, started) = oneshot::channel();
-    let (backoff, tunnel) = (Backoff::default(), ReverseTunnel::new(services));
+    let backoff = Backoff::default();
+    let tunnel = ReverseTunnel::new(services);
     tokio::spawn(
         Stub { member, tasks, tables: TableDigests::default(), backoff, tunnel, counters, starting: Some(starting) }
             .run(),

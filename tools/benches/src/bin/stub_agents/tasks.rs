@@ -45,7 +45,8 @@ impl Tasks {
 
     /// Moves each task one state towards its desired state, and returns the statuses that changed.
     pub fn step(&mut self) -> Vec<TaskReport> {
-        let (now, mut reports) = (agent::clock::wall(), Vec::new());
+        let now = agent::clock::wall();
+        let mut reports = Vec::new();
         for task in self.assigned.tasks.values() {
             let current = self.statuses.get(&task.id).unwrap_or(&task.status);
             let Some(next) = self.next_status(task, current, now) else { continue };
