@@ -83,7 +83,8 @@ mod tests {
         let until = clock::now().monotonic + Duration::from_secs(600);
         lease.renew(until);
         lease.wait_for_change(false).await;
-        assert!(lease.is_held() && Lease::load(file.clone()).is_held());
+        assert!(lease.is_held());
+        assert!(Lease::load(file.clone()).is_held());
         // A late renewal does not shorten the lease.
         lease.renew(until - Duration::from_secs(600));
         assert!(lease.is_held());

@@ -290,6 +290,8 @@ mod tests {
     #[test]
     fn host_counters_are_nonzero() {
         let host = Reader::default().host();
-        assert!(host.cpu > 0 && host.cpus > 0 && host.memory > 0);
+        assert!(host.cpu > 0);
+        assert!(host.cpus > 0);
+        assert!(host.memory > 0);
     }
 }

@@ -386,7 +386,8 @@ async fn inherited_volumes(agent: &Agent) {
         let second = second.await.unwrap().id;
         if concurrently {
             let both = tokio::join!(containers.remove(first, false, true), containers.remove(second, false, true));
-            assert!(both.0.is_ok() && both.1.is_ok());
+            assert!(both.0.is_ok());
+            assert!(both.1.is_ok());
         } else {
             containers.remove(first, false, true).await.unwrap();
             assert_eq!(volumes().len(), 1);

@@ -31,7 +31,8 @@ fn prompt_starts_cluster_injects_faults_and_cleans_up() {
     let sockets: Vec<&str> = stdout.lines().filter_map(|line| line.split("ORCA_HOST=unix://").nth(1)).collect();
     assert_eq!(sockets.len(), 5, "{stdout}");
     let ids = stdout.lines().filter(|line| line.trim_start_matches("> ").len() == 25).count();
-    assert!(ids == 5 && stdout.contains("back:ready"), "{stdout}{stderr}");
+    assert!(ids == 5, "{stdout}{stderr}");
+    assert!(stdout.contains("back:ready"), "{stdout}{stderr}");
     assert!(stderr.contains("unknown host command fly"), "{stderr}");
     // The cluster's directory is removed, and none of its processes remain.
     let dir = Path::new(sockets[0]).ancestors().nth(3).unwrap();

@@ -379,9 +379,12 @@ mod tests {
     fn only_external_signals_are_forwarded() {
         let [piped, shown] = [false, true].map(|tty| forwarded_signals(tty).collect::<Vec<_>>());
         for number in [libc::SIGINT, libc::SIGTERM, libc::SIGUSR1, libc::SIGALRM, libc::SIGRTMIN() + 3] {
-            assert!(piped.contains(&number) && shown.contains(&number), "{number}");
+            assert!(piped.contains(&number), "{number}");
+            assert!(shown.contains(&number), "{number}");
         }
-        assert!(piped.contains(&libc::SIGHUP) && !shown.contains(&libc::SIGHUP));
-        assert!(!piped.contains(&libc::SIGCHLD) && !piped.contains(&libc::SIGWINCH));
+        assert!(piped.contains(&libc::SIGHUP));
+        assert!(!shown.contains(&libc::SIGHUP));
+        assert!(!piped.contains(&libc::SIGCHLD));
+        assert!(!piped.contains(&libc::SIGWINCH));
     }
 }

@@ -202,7 +202,8 @@ configs: {c: {content: x}, d: {file: x}}
             .map(|reference| (reference, format!("new-{}", reference.path.len())))
             .collect();
         let text = rewrite_references("compose.yml", TEXT, &names).unwrap();
-        assert!(text.contains("[new-9, {path: 'new-7', required: false}]") && text.contains("file: new-10}"), "{text}");
+        assert!(text.contains("[new-9, {path: 'new-7', required: false}]"), "{text}");
+        assert!(text.contains("file: new-10}"), "{text}");
         assert!(text.contains("file: oci://host/y}"), "{text}");
         assert_eq!(summarize("compose.yml", text.as_bytes()).unwrap().env_files[2].path, "new-7");
     }
@@ -218,6 +219,7 @@ configs: {c: {content: x}, d: {file: x}}
         let text = "services: {a: {env_file: \"\\x61.env\"}}";
         let found = summarize("c.yml", text.as_bytes()).unwrap();
         let error = rewrite_references("c.yml", text, &[(&found.env_files[0], "b".into())]).unwrap_err().to_string();
-        assert!(error.contains("c.yml:1:26") && error.contains("without escapes"), "{error}");
+        assert!(error.contains("c.yml:1:26"), "{error}");
+        assert!(error.contains("without escapes"), "{error}");
     }
 }

@@ -98,13 +98,15 @@ networks:
 fn normalization_and_path_and_env_resolution_can_be_disabled() {
     let text = |change: &dyn Fn(&mut LoadOptions)| load(&options(change), &app()).unwrap().project.config_yaml();
     let bare = text(&|options| options.no_normalize = true);
-    assert!(!bare.contains("default") && !bare.contains("dockerfile"), "{bare}");
+    assert!(!bare.contains("default"), "{bare}");
+    assert!(!bare.contains("dockerfile"), "{bare}");
     let relative = text(&|options| options.no_path_resolution = true);
     for expected in ["context: ./web", "source: ./data", "source: base/init", "FROM_FILE"] {
         assert!(relative.contains(expected), "{relative}");
     }
     let unread = text(&|options| options.no_env_resolution = true);
-    assert!(unread.contains("path: /shop/web.env") && !unread.contains("FROM_FILE"), "{unread}");
+    assert!(unread.contains("path: /shop/web.env"), "{unread}");
+    assert!(!unread.contains("FROM_FILE"), "{unread}");
 }
 
 #[test]
@@ -176,9 +178,11 @@ fn normalization_edge_cases_match_compose_go() {
         "the number 8080 and the string must not be deduplicated: {ports}"
     );
     let replicas = one("services: {a: {image: x, scale: 2, deploy: {mode: replicated}}}");
-    assert!(replicas.contains("replicas: 2") && replicas.contains("scale: 2"), "{replicas}");
+    assert!(replicas.contains("replicas: 2"), "{replicas}");
+    assert!(replicas.contains("scale: 2"), "{replicas}");
     let unnamed = one("services: {a: {image: x, networks: [n, m]}}\nnetworks: {n: {name: ''}, m: {}}");
-    assert!(unnamed.contains("name: shop_m") && !unnamed.contains("shop_n"), "{unnamed}");
+    assert!(unnamed.contains("name: shop_m"), "{unnamed}");
+    assert!(!unnamed.contains("shop_n"), "{unnamed}");
 }
 
 #[test]
@@ -275,7 +279,8 @@ fn errors_include_position_and_hint() {
         ),
     ] {
         let found = messages(text);
-        assert!(found.contains(expected) && found.contains("/shop/compose.yaml:"), "{text}:\n{found}");
+        assert!(found.contains(expected), "{text}:\n{found}");
+        assert!(found.contains("/shop/compose.yaml:"), "{text}:\n{found}");
         assert_eq!(found.lines().count(), 1, "{found}");
     }
     let both = messages("services: {a: {image: x, network_mode: 'service:b'}}");

@@ -287,7 +287,8 @@ mod tests {
         let append = "/orca.swarm.v1.Raft/Append";
         let manager = peer(NodeRole::Manager);
         let mut state = state(NodeRole::Worker);
-        assert!(may_be_new_manager(&state, &manager, append) && !is_from_known_leader(&state, &manager, append));
+        assert!(may_be_new_manager(&state, &manager, append));
+        assert!(!is_from_known_leader(&state, &manager, append));
         assert!(!may_be_new_manager(&state, &manager, JOIN_RAFT));
         assert!(!may_be_new_manager(&state, &peer(NodeRole::Worker), append));
         assert!(!may_be_new_manager(&state, &Peer { cluster: ClusterId::from_random(8), ..manager.clone() }, append));
@@ -320,23 +321,22 @@ mod tests {
             assert!(may(path, node(NodeRole::Manager)), "{path}");
         }
         for path in ["/orca.node.v1.Node/ListContainers", "/orca.swarm.v1.Swarm/Leave", "/x"] {
-            assert!(!may(path, node(NodeRole::Manager)) && !may(path, Caller::Anonymous), "{path}");
+            assert!(!may(path, node(NodeRole::Manager)), "{path}");
+            assert!(!may(path, Caller::Anonymous), "{path}");
         }
         assert!(!may("/orca.swarm.v1.Raft/Vote", Caller::Local));
-        assert!(may(TUNNEL, node(NodeRole::Worker)) && !may(TUNNEL, Caller::Anonymous));
+        assert!(may(TUNNEL, node(NodeRole::Worker)));
+        assert!(!may(TUNNEL, Caller::Anonymous));
     }
 
     #[test]
     fn node_proxy_is_limited_to_managers_and_allowed_rpcs() {
         let exec = "/orca.node.v1.Node/Exec";
         let node = |role| Caller::Node { node: NODE, role };
-        assert!(
-            check_node_proxy(exec, Caller::Local).is_ok() && check_node_proxy(exec, node(NodeRole::Manager)).is_ok()
-        );
-        assert!(
-            check_node_proxy(exec, node(NodeRole::Worker)).is_err()
-                && check_node_proxy(exec, Caller::Anonymous).is_err()
-        );
+        assert!(check_node_proxy(exec, Caller::Local).is_ok());
+        assert!(check_node_proxy(exec, node(NodeRole::Manager)).is_ok());
+        assert!(check_node_proxy(exec, node(NodeRole::Worker)).is_err());
+        assert!(check_node_proxy(exec, Caller::Anonymous).is_err());
         for path in ["/orca.node.v1.Node/Reset", "/orca.swarm.v1.Swarm/Leave", ISSUE_CERTIFICATE] {
             assert!(check_node_proxy(path, Caller::Local).is_err(), "{path}");
         }

@@ -300,10 +300,8 @@ mod tests {
         let large = with_external_ca((0..3 * CHUNK_SIZE).map(|byte| byte as u8).collect());
         let bytes = backup_bytes(&large, 1);
         let backup = open(bytes.as_slice(), &UnlockKey::new([1; 32])).unwrap();
-        assert!(
-            backup.state == large
-                && backup.external_ca_identity.is_some_and(|client_identity| client_identity.key == "KEY")
-        );
+        assert!(backup.state == large);
+        assert!(backup.external_ca_identity.is_some_and(|client_identity| client_identity.key == "KEY"));
     }
 
     #[test]

@@ -447,7 +447,8 @@ mod tests {
         assert!(index_of(&steps, "shop-init-1 Exited") < index_of(&steps, "shop-web-2 Started"));
         let create_only = world.apply_command(shop(), |apply| apply.no_start = true);
         let steps = planned_steps(&world, create_only);
-        assert!(steps.iter().all(|step| step.ends_with("Created")) && steps.len() == 5, "{steps:?}");
+        assert!(steps.iter().all(|step| step.ends_with("Created")), "{steps:?}");
+        assert!(steps.len() == 5, "{steps:?}");
     }
 
     fn task_changes(world: &TestCluster, command: Command) -> Vec<TaskChange> {
@@ -556,7 +557,8 @@ mod tests {
         assert_eq!(planned_steps(&world, start), ["shop-web-1 Started"], "the existing container is reused");
         let steps = planned_steps(&world, Command::RemoveStack { stack: STACK.into(), services: Vec::new() });
         let expected = ["shop-db-1 Stopped", "shop-db-1 Removed", "shop-web-1 Removed", "shop_default Removed"];
-        assert!(expected.iter().all(|step| index_of(&steps, step) < 4) && steps.len() == 4, "{steps:?}");
+        assert!(expected.iter().all(|step| index_of(&steps, step) < 4), "{steps:?}");
+        assert!(steps.len() == 4, "{steps:?}");
         assert!(
             dry_run(
                 &world.state,

@@ -283,7 +283,8 @@ mod tests {
         let leader =
             RaftStatus { is_leader: true, has_leader: true, voters: 3, unreachable: 1, ..RaftStatus::default() };
         let text = model::exposition(&raft_metrics(&leader));
-        assert!(text.contains("orca_raft_unreachable_members 1\n") && text.contains("orca_raft_leader 1\n"), "{text}");
+        assert!(text.contains("orca_raft_unreachable_members 1\n"), "{text}");
+        assert!(text.contains("orca_raft_leader 1\n"), "{text}");
         assert!(text.contains("orca_raft_members{kind=\"voter\"} 3\n"), "{text}");
         let follower = RaftStatus { is_leader: false, ..leader };
         assert!(!model::exposition(&raft_metrics(&follower)).contains("unreachable"), "{text}");

@@ -258,7 +258,8 @@ fn validation_errors_name_the_option() {
     assert!(rejected(|spec| spec.resources.limits.memory_swap = Some(1 << 30)).contains("memory_swap"));
     let files = |spec: &mut ContainerSpec| spec.ulimits = [("files".into(), Ulimit { soft: 1, hard: 1 })].into();
     let nofile = |spec: &mut ContainerSpec| spec.ulimits = [("nofile".into(), Ulimit { soft: 2, hard: 1 })].into();
-    assert!(rejected(files).contains("files") && rejected(nofile).contains("nofile"));
+    assert!(rejected(files).contains("files"));
+    assert!(rejected(nofile).contains("nofile"));
     assert!(rejected(|spec| spec.cap_add.push("CAP_FLY".into())).contains("CAP_FLY"));
     assert!(rejected(|spec| spec.stop_signal = Some("SIGNOPE".into())).contains("SIGNOPE"));
 }

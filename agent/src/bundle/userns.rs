@@ -285,7 +285,8 @@ mod tests {
             ("", "expected default"),
         ] {
             let error = remap(wanted, FROM).unwrap_err().to_string();
-            assert!(error.contains(why) && error.contains("--userns-remap"), "{wanted}: {error}");
+            assert!(error.contains(why), "{wanted}: {error}");
+            assert!(error.contains("--userns-remap"), "{wanted}: {error}");
         }
         let subuid = "alice:4294967295:2\n";
         assert!(remap("alice", IdFiles { subuid, ..FROM }).unwrap_err().to_string().contains("exceeds the maximum ID"));

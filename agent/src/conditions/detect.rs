@@ -170,8 +170,10 @@ mod tests {
 
     #[test]
     fn disk_pressure_needs_a_low_share_and_a_low_amount() {
-        assert!(!disk(50 << 30, 1 << 40).is_low(true) && !disk(40 << 20, 96 << 20).is_low(true));
-        assert!(disk(4 << 30, 1 << 40).is_low(false) && disk(5 << 20, 96 << 20).is_low(false));
+        assert!(!disk(50 << 30, 1 << 40).is_low(true));
+        assert!(!disk(40 << 20, 96 << 20).is_low(true));
+        assert!(disk(4 << 30, 1 << 40).is_low(false));
+        assert!(disk(5 << 20, 96 << 20).is_low(false));
         assert!(!disk(0, 0).is_low(true));
         assert!(Disk { inodes: Capacity { free: 10, total: 1000 }, ..disk(100, 100) }.is_low(false));
     }

@@ -87,8 +87,11 @@ mod tests {
         let mut planted = volume(BTreeMap::new());
         confine_volume("a", &mut planted, None).unwrap();
         let may_mount = |stack, declared| check_creator(&of(stack), &volume(declared), Some(planted.clone())).is_ok();
-        assert!(!may_mount("a_b", of("a_b")) && !may_mount("a_b", BTreeMap::new()) && !may_mount("x", of("x")));
-        assert!(may_mount("a", of("a")) && may_mount("backup", BTreeMap::new()));
+        assert!(!may_mount("a_b", of("a_b")));
+        assert!(!may_mount("a_b", BTreeMap::new()));
+        assert!(!may_mount("x", of("x")));
+        assert!(may_mount("a", of("a")));
+        assert!(may_mount("backup", BTreeMap::new()));
         check_creator(&of("a_b"), &volume(of("a_b")), Some(volume(of("a")))).expect("an admin created the volume");
     }
 

@@ -281,7 +281,9 @@ async fn assignments_are_persisted_with_secrets_encrypted() {
     let (db, contents) = Db::open(&path).unwrap();
     let stored = contents.assigned.unwrap();
     assert_eq!(stored.tasks, [(one.id, plain(&one).into())].into());
-    assert!(stored.secrets.is_empty() && stored.configs.is_empty() && startable_assignments(&stored).tasks.is_empty());
+    assert!(stored.secrets.is_empty());
+    assert!(stored.configs.is_empty());
+    assert!(startable_assignments(&stored).tasks.is_empty());
     assert!(stored.hosts.is_empty());
     // Empty assignments are different from no stored assignments.
     db.save_assigned(&Assignments::default(), true);

@@ -164,7 +164,8 @@ mod tests {
         let targets: Vec<_> = found.iter().map(|device| device.target.as_str()).collect();
         assert_eq!(targets, ["/dev/group/a", "/dev/group/deeper/b"]);
         let all = devices(&ContainerSpec { privileged: true, ..ContainerSpec::default() }).unwrap();
-        assert!(all.iter().any(|device| device.target == "/dev/kmsg") && !all.iter().any(|d| d.target == "/dev/ptmx"));
+        assert!(all.iter().any(|device| device.target == "/dev/kmsg"));
+        assert!(!all.iter().any(|d| d.target == "/dev/ptmx"));
     }
 
     #[test]

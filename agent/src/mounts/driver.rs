@@ -195,7 +195,8 @@ mod tests {
             &[("color", "red")],
         ] {
             let error = of(invalid).unwrap_err().to_string();
-            assert!(error.contains("data") && !error.contains("hunter2"), "{invalid:?}: {error}");
+            assert!(error.contains("data"), "{invalid:?}: {error}");
+            assert!(!error.contains("hunter2"), "{invalid:?}: {error}");
         }
     }
 }

@@ -194,7 +194,8 @@ mod tests {
             (r#"{{secret "key" | len | secret}}"#, "expected string"),
         ] {
             let error = render_text(text).unwrap_err();
-            assert!(error.contains(reason) && error.contains("config shop_conf"), "{text}: {error}");
+            assert!(error.contains(reason), "{text}: {error}");
+            assert!(error.contains("config shop_conf"), "{text}: {error}");
             assert!(!error.contains("hunter2"), "{error}");
         }
         let context = TemplateContext::default();

@@ -266,7 +266,8 @@ mod tests {
         assert!(matches!(restart(&dir).source("data", "task"), Err(Error::VolumeMoving(_))));
         volumes.set_moves(moving.source, &[moving.next(MovePhase::Copying)]);
         volumes.source("data", "task").unwrap();
-        assert!(volumes.release(&moving).is_err() && volumes.verify(&moving.volumes).is_ok());
+        assert!(volumes.release(&moving).is_err());
+        assert!(volumes.verify(&moving.volumes).is_ok());
         volumes.fence("data", moving.id, || true).unwrap();
         (0..2).for_each(|_| restart(&dir).release(&moving).unwrap());
         assert!(volumes.verify(&moving.volumes).is_err());
@@ -279,7 +280,8 @@ mod tests {
         let labels = br#"{"data":{"tier":"db"}}"#;
         let data = restart(&dir).incoming_dir(moving.id, "data").unwrap().join(DATA);
         std::os::unix::fs::symlink("/", &data).unwrap();
-        assert!(restart(&dir).mark_verified(&moving, labels).is_err() && restart(&dir).activate(&moving).is_err());
+        assert!(restart(&dir).mark_verified(&moving, labels).is_err());
+        assert!(restart(&dir).activate(&moving).is_err());
         fs::remove_file(&data).and_then(|()| fs::create_dir(&data)).unwrap();
         restart(&dir).mark_verified(&moving, labels).unwrap();
         assert!(restart(&dir).ids().is_empty());
@@ -291,7 +293,8 @@ mod tests {
             assert_eq!(volumes.get("data").unwrap().spec.labels["tier"], "db");
         }
         restart(&dir).discard_incoming(|_| false).unwrap();
-        assert!(!restart(&dir).incoming_root(moving.id).exists() && restart(&dir).awaits_task("data"));
+        assert!(!restart(&dir).incoming_root(moving.id).exists());
+        assert!(restart(&dir).awaits_task("data"));
         restart(&dir).activate(&moving).unwrap();
     }
 }

@@ -367,7 +367,8 @@ mod tests {
             let all = [data].into_iter().chain(volumes.snapshots("data").into_iter().map(|it| it.data));
             let contents: Vec<_> = all.map(|data| fs::read_to_string(data.join("file")).unwrap()).collect();
             assert_eq!(contents, if steps > 1 { &["new", "old"][..] } else { &["old"] });
-            assert!(!swap.exists() && !staging.path.exists());
+            assert!(!swap.exists());
+            assert!(!staging.path.exists());
         }
     }
 }

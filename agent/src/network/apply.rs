@@ -500,9 +500,7 @@ mod tests {
     fn failed_apply_is_retried_on_next_poll() {
         assert!(is_drift_check_due(true, POLL_INTERVAL, || false));
         assert!(!is_drift_check_due(false, POLL_INTERVAL, || false));
-        assert!(
-            is_drift_check_due(false, POLL_INTERVAL, || true)
-                && is_drift_check_due(false, DRIFT_CHECK_INTERVAL, || false)
-        );
+        assert!(is_drift_check_due(false, POLL_INTERVAL, || true));
+        assert!(is_drift_check_due(false, DRIFT_CHECK_INTERVAL, || false));
     }
 }

@@ -207,6 +207,7 @@ mod tests {
         let reported = outermost(all);
         assert_eq!(reported.len(), MAX_REPORTED_SUBNETS);
         assert_eq!(reported[&subnet("10.4.0.0/24")], "device eth0");
-        assert!(reported.contains_key(&subnet("172.30.0.0/16")) && !reported.contains_key(&subnet("10.4.0.7/32")));
+        assert!(reported.contains_key(&subnet("172.30.0.0/16")));
+        assert!(!reported.contains_key(&subnet("10.4.0.7/32")));
     }
 }

@@ -123,8 +123,11 @@ mod tests {
                 all
             });
             let [coming, now] = [&coming, &ready].map(|sandboxes| Inputs { sandboxes, ..*before });
-            assert!(is_incremental(before, &now) && is_incremental(before, &coming) && is_incremental(&coming, &now));
-            assert!(!is_incremental(&now, before) && !is_incremental(&now, &coming));
+            assert!(is_incremental(before, &now));
+            assert!(is_incremental(before, &coming));
+            assert!(is_incremental(&coming, &now));
+            assert!(!is_incremental(&now, before));
+            assert!(!is_incremental(&now, &coming));
             assert!(!is_incremental(before, &Inputs { mtu: 1300, ..now }));
             assert!(!is_incremental(before, &Inputs { assigned: &model::Assignments::default(), ..now }));
         });

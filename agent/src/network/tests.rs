@@ -279,7 +279,8 @@ fn ingress_ports_reach_remote_tasks_through_mesh() {
     let plan = evaluate(&drains);
     assert_eq!(backends(&plan, 80), Some(vec![]));
     assert_eq!(plan.mesh.unwrap().ingress.remote_backends.len(), 2);
-    assert!(plan.running.contains(&address(1, 66).into()) && plan.draining.contains(&address(1, 66).into()));
+    assert!(plan.running.contains(&address(1, 66).into()));
+    assert!(plan.draining.contains(&address(1, 66).into()));
     // An address from a lost node counts as lost only if no running task has it again.
     let orphaned = [66, 99].map(|last| address(1, last).into());
     drains.endpoints.values_mut().for_each(|endpoint| endpoint.orphaned_addresses = orphaned.into());
@@ -501,7 +502,8 @@ fn only_the_network_overlapping_a_local_one_is_excluded() {
         );
         let why = "cannot create network net2 on this node: its subnet 10.2.0.0/24 overlaps with 10.2.0.128/25, which the node already uses (network front)";
         let stranded: Vec<String> = containers_on_excluded_networks(&inputs).into_values().collect();
-        assert!(stranded.len() == 1 && stranded[0].starts_with(why), "{stranded:?}");
+        assert!(stranded.len() == 1, "{stranded:?}");
+        assert!(stranded[0].starts_with(why), "{stranded:?}");
     });
 }
 
@@ -519,10 +521,8 @@ fn vip_and_port_conflicts_leave_rest_of_service_working() {
         assert!(containers.is_empty(), "{containers:?}");
         let expected =
             ["service shop-web resolves to its task addresses", "8080/tcp on this node: container tool is using it"];
-        assert!(
-            messages.len() == 2 && messages.iter().zip(expected).all(|(all, part)| all.contains(part)),
-            "{messages:?}"
-        );
+        assert!(messages.len() == 2, "{messages:?}");
+        assert!(messages.iter().zip(expected).all(|(all, part)| all.contains(part)), "{messages:?}");
         let found = lookup(&dns_tables(inputs), ContainerId::from_random([9; 32]), "web", QueryType::A, 0);
         assert_eq!(found, LookupResult::Addresses(vec![address(1, 65).into(), address(1, 66).into()]));
     });
@@ -539,7 +539,8 @@ fn only_addresses_outside_current_subnet_are_dropped_from_plan() {
         let mut plan = plan(inputs);
         let (containers, messages) = describe_rejections(inputs, &plan.sanitize());
         plan.validate().unwrap();
-        assert!(messages.len() == 1 && messages[0].starts_with("container old is not connected"), "{messages:?}");
+        assert!(messages.len() == 1, "{messages:?}");
+        assert!(messages[0].starts_with("container old is not connected"), "{messages:?}");
         assert_eq!(containers.into_values().collect::<Vec<_>>(), messages);
         assert_eq!(plan.attachments.iter().map(|on| on.interface.as_str()).collect::<Vec<_>>(), ["eth1"]);
         assert_eq!(plan.vips[0].backends, [address(1, 65), address(1, 66)]);

@@ -329,10 +329,8 @@ mod tests {
         let mounts = [("/nonexistent/a.conf", "/etc/a.conf"), ("/nonexistent/conf.d", "/etc/conf.d"), ("/", "/x.y")];
         web.container.mounts = mounts.map(|(path, target)| bind(path, target)).into();
         let messages = missing_files(&[web]);
-        assert!(
-            messages.len() == 1 && messages[0].contains("service web: /nonexistent/a.conf does not exist"),
-            "{messages:?}"
-        );
+        assert!(messages.len() == 1, "{messages:?}");
+        assert!(messages[0].contains("service web: /nonexistent/a.conf does not exist"), "{messages:?}");
     }
 
     #[test]

@@ -67,6 +67,7 @@ mod tests {
 
         let volumes = (0..20_000).map(|number| format!("{number:0200}")).collect();
         let sent = description(model::NodeDescription { volumes, ..Default::default() });
-        assert!(sent.encoded_len() < AGENT_MESSAGE_MAX && sent.volumes.len() > 1_000);
+        assert!(sent.encoded_len() < AGENT_MESSAGE_MAX);
+        assert!(sent.volumes.len() > 1_000);
     }
 }

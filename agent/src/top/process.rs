@@ -212,8 +212,11 @@ mod tests {
     fn reads_own_process_and_host() {
         let host = Host::read();
         let process = read(std::process::id()).unwrap();
-        assert!(process.args.contains("agent") && process.threads > 0);
-        assert!(host.uptime > 0 && host.memory_kib > 0 && host.booted_at > 0);
+        assert!(process.args.contains("agent"));
+        assert!(process.threads > 0);
+        assert!(host.uptime > 0);
+        assert!(host.memory_kib > 0);
+        assert!(host.booted_at > 0);
         assert_eq!(host.user(0), "root");
         assert_eq!(host.user(4_000_000_000), "4000000000");
         assert!(read(0).is_none());

@@ -92,7 +92,8 @@ impl Leader {
         let networks = networks.chain(description.claims.iter_mut().map(|claim| &mut claim.network));
         networks.filter(|id| id.is_empty()).for_each(|id| *id = self.network());
         let description = validate_description(&self.state, WORKER, description.try_into().ok()?).ok()?;
-        assert!(description.hostname.len() <= 255 && !description.hostname.contains(char::is_control));
+        assert!(description.hostname.len() <= 255);
+        assert!(!description.hostname.contains(char::is_control));
         Some(Command::RegisterNode { node: WORKER.node, description })
     }
 
@@ -107,7 +108,8 @@ impl Leader {
                 .for_each(|attachment| attachment.network = self.network());
             let status = validate_status(&self.state, WORKER, task.id, status.try_into().ok()?)?;
             assert_eq!(task.node, Some(WORKER.node));
-            assert!(!status.message.contains('\u{1b}') && !status.error.iter().any(|error| error.contains('\u{1b}')));
+            assert!(!status.message.contains('\u{1b}'));
+            assert!(!status.error.iter().any(|error| error.contains('\u{1b}')));
             Some((task.id, status))
         };
         Command::ReportStatuses { node: WORKER.node, reports: reports.into_iter().filter_map(validate).collect() }

@@ -136,9 +136,7 @@ mod tests {
     fn plugin_type_is_rejected_with_hint() {
         assert_eq!(parse_kind("secret").unwrap(), "secret");
         let error = parse_kind("plugin").unwrap_err().to_string();
-        assert!(
-            error.contains("Orca does not support plugins") && error.contains("volume, service, task, node"),
-            "{error}"
-        );
+        assert!(error.contains("Orca does not support plugins"), "{error}");
+        assert!(error.contains("volume, service, task, node"), "{error}");
     }
 }

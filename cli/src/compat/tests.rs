@@ -126,11 +126,14 @@ fn usage_errors_have_expected_messages_and_exit_codes() {
         (error.unsupported.unwrap_or_default(), error.code)
     };
     let (words, code) = error_of("run -d --name x --cpu-count=2 busybox");
-    assert!(words.starts_with("`orca run --cpu-count` is not supported: ") && code == 125, "{words}");
+    assert!(words.starts_with("`orca run --cpu-count` is not supported: "), "{words}");
+    assert!(code == 125, "{words}");
     let (words, code) = error_of("swarm init --max-snapshots 3");
-    assert!(words.starts_with("`orca swarm init --max-snapshots` is not supported: ") && code == 125, "{words} {code}");
+    assert!(words.starts_with("`orca swarm init --max-snapshots` is not supported: "), "{words} {code}");
+    assert!(code == 125, "{words} {code}");
     let (words, code) = error_of("plugin frobnicate");
-    assert!(words.starts_with("`orca plugin` is not supported: ") && code == 1, "{words}");
+    assert!(words.starts_with("`orca plugin` is not supported: "), "{words}");
+    assert!(code == 1, "{words}");
     assert_eq!(error_of("compose ps --no-such-flag"), (String::new(), 1));
     assert_eq!(error_of("run --no-such-flag x"), (String::new(), 125));
     assert_eq!(error_of("run -itY x"), (String::new(), 125));
@@ -168,7 +171,8 @@ fn noop_flags_accept_only_their_fixed_value() {
         ("push --disable-content-trust=false x", "`orca push --disable-content-trust` only accepts true: ", 125),
     ] {
         let (words, found) = message(line).unwrap();
-        assert!(words.starts_with(prefix) && found == code, "{line}: {words} {found}");
+        assert!(words.starts_with(prefix), "{line}: {words} {found}");
+        assert!(found == code, "{line}: {words} {found}");
     }
 }
 

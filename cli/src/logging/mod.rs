@@ -185,17 +185,23 @@ mod tests {
 
     #[test]
     fn single_level_applies_to_orca_crates_and_directives_to_named_modules() {
-        assert!(enabled!("debug", "manager::raft", DEBUG) && !enabled!("INFO", "manager::raft", DEBUG));
-        assert!(enabled!("info", "daemon::serve", INFO) && enabled!("info", "docker_api", INFO));
-        assert!(enabled!("debug", "hyper", WARN) && !enabled!("debug", "hyper", INFO));
-        assert!(enabled!("debug", "h2", ERROR) && !enabled!("debug", "h2", WARN));
+        assert!(enabled!("debug", "manager::raft", DEBUG));
+        assert!(!enabled!("INFO", "manager::raft", DEBUG));
+        assert!(enabled!("info", "daemon::serve", INFO));
+        assert!(enabled!("info", "docker_api", INFO));
+        assert!(enabled!("debug", "hyper", WARN));
+        assert!(!enabled!("debug", "hyper", INFO));
+        assert!(enabled!("debug", "h2", ERROR));
+        assert!(!enabled!("debug", "h2", WARN));
         assert!(enabled!("info,openraft=debug", "openraft::core", DEBUG));
-        assert!(enabled!("info,openraft=debug", "h2", INFO) && !enabled!("info,h2=off", "h2", ERROR));
+        assert!(enabled!("info,openraft=debug", "h2", INFO));
+        assert!(!enabled!("info,h2=off", "h2", ERROR));
     }
 
     #[test]
     fn trace_level_and_span_directives_are_accepted() {
-        assert!(enabled!("trace", "agent", TRACE) && !enabled!("trace", "h2", TRACE));
+        assert!(enabled!("trace", "agent", TRACE));
+        assert!(!enabled!("trace", "h2", TRACE));
         assert!(enabled!("h2=trace", "h2", TRACE));
         assert!(parse_filter("info,[span]=debug").is_ok());
     }

@@ -237,14 +237,19 @@ mod tests {
         assert_eq!(bytes("1.5GiB"), Ok(3 << 29));
         assert_eq!(bytes("2t"), Ok(2 << 40));
         assert_eq!(bytes("7"), Ok(7));
-        assert!(bytes("m").is_err() && bytes("-1").is_err() && bytes("1e400").is_err());
+        assert!(bytes("m").is_err());
+        assert!(bytes("-1").is_err());
+        assert!(bytes("1e400").is_err());
         assert_eq!(duration("1m30.5s"), Ok(Duration::from_millis(90_500)));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
-        assert!(duration("5").is_err() && duration("").is_err() && duration("s").is_err());
+        assert!(duration("5").is_err());
+        assert!(duration("").is_err());
+        assert!(duration("s").is_err());
         let grace_period = docker_types::parse::grace_period;
         assert_eq!((grace_period(5), grace_period(-1)), (Duration::from_secs(5), Duration::MAX));
         assert_eq!((nano_cpus("0.5"), nano_cpus("0")), (Ok(500_000_000), Ok(0)));
-        assert!(nano_cpus("-1").is_err() && nano_cpus("NaN").is_err());
+        assert!(nano_cpus("-1").is_err());
+        assert!(nano_cpus("NaN").is_err());
     }
 
     #[test]

@@ -188,7 +188,8 @@ mod tests {
         assert_eq!((file.secret.as_str(), file.file.path.as_str(), file.file.mode), ("key", "/run/secrets/key", 0o444));
         let file = config("source=c,target=/etc/c,uid=7,mode=0400").unwrap();
         assert_eq!((file.file.path.as_str(), file.file.uid.as_str(), file.file.mode), ("/etc/c", "7", 0o400));
-        assert!(secret("target=x").is_err() && secret("source=a,mode=9").is_err());
+        assert!(secret("target=x").is_err());
+        assert!(secret("source=a,mode=9").is_err());
         let attachment = network("name=back,alias=db").unwrap();
         assert_eq!((attachment.network.as_str(), attachment.aliases.len()), ("back", 1));
         let combine = |names: &[&str]| networks(names.iter().map(|name| network(name).unwrap()).collect());
@@ -200,7 +201,8 @@ mod tests {
     fn replica_flags_are_validated_against_mode() {
         let job = ServiceMode::ReplicatedJob { max_concurrent: 2, total_completions: 5 };
         assert_eq!(mode("replicated-job", Some(5), Some(2)), Ok(job));
-        assert!(mode("global", Some(2), None).is_err() && mode("replicated", None, Some(1)).is_err());
+        assert!(mode("global", Some(2), None).is_err());
+        assert!(mode("replicated", None, Some(1)).is_err());
         assert!(mode("x", None, None).is_err());
     }
 }

@@ -271,9 +271,8 @@ mod tests {
         let resolve = |ansi, progress| {
             OutputArgs { ansi: Some(ansi), progress: Some(progress), ..OutputArgs::default() }.resolve(none)
         };
-        assert!(
-            resolve(Ansi::Never, ProgressMode::Tty).is_err() && resolve(Ansi::Always, ProgressMode::Plain).is_err()
-        );
+        assert!(resolve(Ansi::Never, ProgressMode::Tty).is_err());
+        assert!(resolve(Ansi::Always, ProgressMode::Plain).is_err());
         let style = |ansi, kind, to_terminal| resolve_style(resolve(ansi, kind).unwrap(), to_terminal);
         assert_eq!(style(Ansi::Auto, ProgressMode::Auto, true), Style::Tty);
         assert_eq!(style(Ansi::Never, ProgressMode::Auto, true), Style::Plain);

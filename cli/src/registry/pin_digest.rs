@@ -115,8 +115,10 @@ mod tests {
     #[test]
     fn pinned_references_compare_and_display_without_digest() {
         let pinned = format!("shop:latest@sha256:{}", "a".repeat(64));
-        assert!(is_pinned_form_of(&pinned, "shop") && is_pinned_form_of(&pinned, "docker.io/library/shop:latest"));
-        assert!(!is_pinned_form_of(&pinned, "shop:2") && !is_pinned_form_of("shop:latest", "shop"));
+        assert!(is_pinned_form_of(&pinned, "shop"));
+        assert!(is_pinned_form_of(&pinned, "docker.io/library/shop:latest"));
+        assert!(!is_pinned_form_of(&pinned, "shop:2"));
+        assert!(!is_pinned_form_of("shop:latest", "shop"));
         assert_eq!(
             (display_name(&pinned), display_name("shop"), display_name("r:5000/shop@x")),
             ("shop:latest", "shop", "r:5000/shop@x")

@@ -240,7 +240,9 @@ fn cidfile_auto_remove_and_container_prune_work() {
     let text = node.ok(&["container", "prune", "-f", "--filter", "label!=keep"]);
     assert!(text.starts_with("Deleted Containers:\n"), "{text}");
     let names = node.ok(&["ps", "-a", "--format", "json"]);
-    assert!(!names.contains("ended") && names.contains("made") && names.contains("runs"), "{names}");
+    assert!(!names.contains("ended"), "{names}");
+    assert!(names.contains("made"), "{names}");
+    assert!(names.contains("runs"), "{names}");
 }
 
 #[test]
@@ -338,7 +340,8 @@ fn nonblocking_stdio_pipes_lose_no_data() {
         drop(feed);
         std::thread::sleep(Duration::from_millis(500));
         output_reader.read_to_string(&mut text).unwrap();
-        assert!(child.wait().unwrap().success() && text.starts_with("ready\nlate\n"), "{command_args:?}");
+        assert!(child.wait().unwrap().success(), "{command_args:?}");
+        assert!(text.starts_with("ready\nlate\n"), "{command_args:?}");
         assert_eq!(text.len(), 4_000_011, "{command_args:?}");
     }
 }

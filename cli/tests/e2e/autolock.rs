@@ -21,7 +21,8 @@ fn locked_manager_needs_key_while_containers_keep_running() {
     let first = cluster.host(1);
     let init_output = first.ok(&["swarm", "init", "--autolock", "--advertise-addr", "10.77.0.1"]);
     let key = first.ok(&["swarm", "unlock-key", "-q"]);
-    assert!(key.starts_with("ORCAKEY-1-") && init_output.contains(key.trim()), "{init_output}");
+    assert!(key.starts_with("ORCAKEY-1-"), "{init_output}");
+    assert!(init_output.contains(key.trim()), "{init_output}");
     let token = first.ok(&["swarm", "join-token", "-q", "manager"]);
     for number in [2, 3] {
         cluster.host(number).ok(&["swarm", "join", "--token", token.trim(), "10.77.0.1"]);

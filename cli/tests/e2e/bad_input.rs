@@ -102,7 +102,8 @@ fn too_many_published_ports_are_rejected() {
     let ports = "['1-9000:1-9000', '1-9000:1-9000/udp']";
     let file = node.file("compose.yml", &format!("services: {{ a: {{ image: busybox, ports: {ports} }} }}"));
     let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
-    assert!(error.contains("compose.yml:1:") && error.contains("too many published ports (18000)"), "{error}");
+    assert!(error.contains("compose.yml:1:"), "{error}");
+    assert!(error.contains("too many published ports (18000)"), "{error}");
     assert_eq!(node.ok(&["ps", "-aq"]), "");
 }
 
@@ -135,7 +136,8 @@ fn unreadable_file_error_names_the_file() {
     for (case, text, expected) in table {
         let file = node.file("compose.yml", &text);
         let error = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
-        assert!(error.contains(expected) && !error.contains("panicked"), "{case}: {error}");
+        assert!(error.contains(expected), "{case}: {error}");
+        assert!(!error.contains("panicked"), "{case}: {error}");
     }
     std::fs::write(node.files().join("bytes.yml"), b"services:\n  a: \xff\xfe").unwrap();
     let error = node.fails(1, &["up", "-d", "-f", "bytes.yml"]);

@@ -43,10 +43,8 @@ fn multi_stage_build_is_cached_and_runs() {
         (".dockerignore", "*.md\n"),
     ]);
     let progress = build(&node, &["-t", "app:1", "-t", "app:2", "--build-arg", "V=2", "--label", "l=m", "ctx"]);
-    assert!(
-        progress.contains("building 2 as 0 in /work") && progress.contains("[builder 3/4] COPY src/ ."),
-        "{progress}"
-    );
+    assert!(progress.contains("building 2 as 0 in /work"), "{progress}");
+    assert!(progress.contains("[builder 3/4] COPY src/ ."), "{progress}");
     assert!(!progress.contains("unused"), "{progress}");
     assert_eq!(node.ok(&["run", "--rm", "app:1"]), "hello\nvalue b\n");
     let image = inspect(&node, "app:2");
@@ -55,14 +53,16 @@ fn multi_stage_build_is_cached_and_runs() {
         (config["User"].as_str(), config["Labels"]["x"].as_str(), config["Labels"]["l"].as_str()),
         (Some("user"), Some("y"), Some("m"))
     );
-    assert!(config["Volumes"].get("/data/v").is_some() && config["ExposedPorts"].get("80/tcp").is_some());
+    assert!(config["Volumes"].get("/data/v").is_some());
+    assert!(config["ExposedPorts"].get("80/tcp").is_some());
     // One layer each for busybox, the copied file, the heredoc and `RUN`. Instructions that only edit the config add no
     // layer.
     assert_eq!(image["RootFS"]["Layers"].as_array().unwrap().len(), 4, "{image}");
     assert_eq!(node.ok(&["run", "--rm", "--entrypoint", "stat", "app:1", "-c", "%a %U", "/data/out"]), "600 user\n");
 
     let progress = build(&node, &["-t", "app:3", "--build-arg", "V=2", "--label", "l=m", "ctx"]);
-    assert!(!progress.contains("building 2") && progress.matches("CACHED").count() >= 6, "{progress}");
+    assert!(!progress.contains("building 2"), "{progress}");
+    assert!(progress.matches("CACHED").count() >= 6, "{progress}");
     assert_eq!(inspect(&node, "app:3")["Id"], image["Id"]);
     // When a file changes, only the steps that depend on it are rebuilt.
     node.file("ctx/src/a.txt", "other\n");
@@ -85,13 +85,15 @@ fn multi_stage_build_is_cached_and_runs() {
     let first = inspect(&node, "same")["Id"].clone();
     node.file("ctx/src/code", "# two\nsame\n");
     let progress = build(&node, &["-t", "same", "ctx"]);
-    assert!(!progress.contains(" later") && inspect(&node, "same")["Id"] == first, "{progress}");
+    assert!(!progress.contains(" later"), "{progress}");
+    assert!(inspect(&node, "same")["Id"] == first, "{progress}");
     node.file("ctx/src/code", "# two\nother\n");
     let output = node.orca(&["build", "--progress", "rawjson", "ctx"]);
     let progress = String::from_utf8_lossy(&output.stderr).into_owned();
     let progress: Vec<Value> = progress.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
     let has = |field: &str, value: Value| progress.iter().any(|line| line["vertexes"][0][field] == value);
-    assert!(has("name", "[b 2/3] COPY src /src".into()) && has("cached", true.into()), "{progress:?}");
+    assert!(has("name", "[b 2/3] COPY src /src".into()), "{progress:?}");
+    assert!(has("cached", true.into()), "{progress:?}");
     assert!(progress.iter().any(|line| line["logs"][0]["data"].is_string()), "{progress:?}");
     // An `ONBUILD` trigger can copy from a stage of the current Dockerfile, even if nothing else uses that stage.
     node.file("ctx/Dockerfile", "FROM busybox\nONBUILD COPY --from=build /made /taken\n");
@@ -101,10 +103,8 @@ fn multi_stage_build_is_cached_and_runs() {
     assert_eq!(node.ok(&["run", "--rm", "triggered", "cat", "/taken"]), "made\n");
     node.file("ctx/Dockerfile", "FROM base AS build\n");
     let progress = node.fails(1, &["build", "ctx"]);
-    assert!(
-        progress.contains("Dockerfile:1") && progress.contains("circular dependency detected on stage: build"),
-        "{progress}"
-    );
+    assert!(progress.contains("Dockerfile:1"), "{progress}");
+    assert!(progress.contains("circular dependency detected on stage: build"), "{progress}");
 }
 
 #[test]
@@ -130,11 +130,11 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
     let secret = format!("id=s,src={}", secret.display());
     let args = ["-t", "m", "--secret", &secret, "--secret", "id=e,env=NO_COLOR", "--no-cache", "ctx"];
     let progress = build(&node, &[&args[..], &["--allow", "network.host"]].concat());
-    assert!(
-        progress.contains("a-word-that-is-nowhere-else") && progress.contains("env 1") && progress.contains("lines 1"),
-        "{progress}"
-    );
-    assert!(progress.contains("a.txt") && !progress.contains("no.md"), "{progress}");
+    assert!(progress.contains("a-word-that-is-nowhere-else"), "{progress}");
+    assert!(progress.contains("env 1"), "{progress}");
+    assert!(progress.contains("lines 1"), "{progress}");
+    assert!(progress.contains("a.txt"), "{progress}");
+    assert!(!progress.contains("no.md"), "{progress}");
     assert!(build(&node, &[&args[..], &["--network", "host"]].concat()).contains("lines 2"));
     let file = "FROM busybox\nENV V=env\nARG V=arg\n\
         RUN --mount=type=cache,target=/cache echo x >> /cache/n; echo \"$(hostname) has $(wc -l < /cache/n) $V\"\n\
@@ -143,7 +143,8 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
     let custom =
         ["--build-arg", "BUILDKIT_CACHE_MOUNT_NS=own", "--build-arg", "BUILDKIT_SANDBOX_HOSTNAME=forge", "ctx"];
     let progress = build(&node, &custom);
-    assert!(progress.contains("forge has 1 arg") && progress.contains("then late"), "{progress}");
+    assert!(progress.contains("forge has 1 arg"), "{progress}");
+    assert!(progress.contains("then late"), "{progress}");
     // By default a build step has a separate network, from which the node and its published ports are reachable.
     node.ok(&["run", "-d", "-p", "8080:80", "busybox", "httpd", "-f", "-h", "/etc"]);
     node.ok(&["run", "-d", "--network", "host", "busybox", "httpd", "-f", "-p", "8081", "-h", "/etc"]);
@@ -154,10 +155,8 @@ fn run_supports_mounts_secrets_networks_and_dockerignore() {
     node.file("ctx/Dockerfile", custom);
     build(&node, &["ctx"]);
     let disk_usage = node.ok(&["buildx", "du", "--verbose"]);
-    assert!(
-        disk_usage.contains("\tRUN --mount=type=cache,id=two\n") && disk_usage.contains("\texec.cachemount\n"),
-        "{disk_usage}"
-    );
+    assert!(disk_usage.contains("\tRUN --mount=type=cache,id=two\n"), "{disk_usage}");
+    assert!(disk_usage.contains("\texec.cachemount\n"), "{disk_usage}");
     assert_eq!(
         node.ok(&["run", "--rm", "m", "sh", "-c", "cat /copied; ls / | grep -e cache -e src -e '^t$' | wc -l"]),
         "a0\n"
@@ -253,14 +252,10 @@ fn build_errors_report_dockerfile_line() {
     node.file("ctx/Dockerfile", "FROM busybox as a\nCMD sleep 1\n");
     let checked = node.orca(&["build", "--check", "ctx"]);
     let progress = String::from_utf8_lossy(&checked.stdout);
-    assert!(
-        checked.status.code() == Some(1) && progress.starts_with("Check complete, 2 warnings have been found!"),
-        "{progress}"
-    );
-    assert!(
-        progress.contains("rule/from-as-casing/\n'as' and") && progress.contains("   2 | >>> CMD sleep 1\n"),
-        "{progress}"
-    );
+    assert!(checked.status.code() == Some(1), "{progress}");
+    assert!(progress.starts_with("Check complete, 2 warnings have been found!"), "{progress}");
+    assert!(progress.contains("rule/from-as-casing/\n'as' and"), "{progress}");
+    assert!(progress.contains("   2 | >>> CMD sleep 1\n"), "{progress}");
     assert!(node.fails(1, &["build", "-t", "BAD NAME", "ctx"]).contains("--tag"));
     assert_eq!(node.ok(&["ps", "-aq"]), "");
     // Users cannot label a container as a build container. Build containers are hidden from listings and removed at the
@@ -438,19 +433,18 @@ fn compose_builds_missing_or_requested_images() {
     node.file("web/page", "third\n");
     let output = node.orca(&["compose", "--progress", "json", "build", "web"]);
     let progress = String::from_utf8_lossy(&output.stderr);
-    assert!(progress.contains("COPY page /page") && progress.lines().all(|line| line.starts_with('{')), "{progress}");
+    assert!(progress.contains("COPY page /page"), "{progress}");
+    assert!(progress.lines().all(|line| line.starts_with('{')), "{progress}");
     node.ok(&["compose", "build", "-q", "--build-arg", "V=two", "--build-arg", "SOURCE_DATE_EPOCH=7", "web"]);
     assert!(inspect(&node, "built-web")["Created"].as_str().unwrap().starts_with("1970-01-01T00:00:07"));
     assert_eq!(node.ok(&["compose", "run", "--rm", "-T", "web", "cat", "/page", "/v"]), "third\ntwo\n");
     node.file("web/Dockerfile", "FROM busybox\nRUN exit 4\n");
     let progress = node.fails(1, &["compose", "build", "web"]);
-    assert!(
-        progress.contains("service web")
-            && progress.contains("Dockerfile:1")
-            && progress.contains("target stage \"final\""),
-        "{progress}"
-    );
+    assert!(progress.contains("service web"), "{progress}");
+    assert!(progress.contains("Dockerfile:1"), "{progress}");
+    assert!(progress.contains("target stage \"final\""), "{progress}");
     node.file("compose.yml", "services: {a: {build: {context: ., isolation: hyperv, sbom: true}}}\n");
     let progress = node.fails(1, &["compose", "build"]);
-    assert!(progress.contains("isolation") && progress.contains("sbom"), "{progress}");
+    assert!(progress.contains("isolation"), "{progress}");
+    assert!(progress.contains("sbom"), "{progress}");
 }

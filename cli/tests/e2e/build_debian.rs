@@ -79,10 +79,8 @@ fn debian_build_runs_on_single_node_and_cluster() {
     cluster.form(1, 4);
     std::fs::write(dir.path().join("hello.c"), PROGRAM.replace("compiled", "changed")).unwrap();
     let progress = up(&cluster);
-    assert!(
-        progress.contains("changed, as 0") && !progress.contains("Setting up tcc"),
-        "the package layer is still cached: {progress}"
-    );
+    assert!(progress.contains("changed, as 0"), "the package layer is still cached: {progress}");
+    assert!(!progress.contains("Setting up tcc"), "the package layer is still cached: {progress}");
     cluster.host(1).ok(&["compose", "-f", project, "down", "-t", "0"]);
     cluster.wait_for("the image resolves in the cluster", || {
         cluster.host(1).orca(&["stack", "deploy", "-c", project, "shop"]).status.success()

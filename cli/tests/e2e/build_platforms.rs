@@ -101,7 +101,8 @@ fn multi_platform_build_creates_image_per_platform() {
         let progress = String::from_utf8(command.args(args).output().unwrap().stderr).unwrap();
         let steps: Vec<&str> = progress.lines().filter(|line| line.contains("] COPY")).collect();
         let cached = |line: &&str| progress.contains(&format!("{} CACHED", line.split(' ').next().unwrap_or_default()));
-        assert!(steps.len() == 2 && steps.iter().all(cached), "{cache}: {progress}");
+        assert!(steps.len() == 2, "{cache}: {progress}");
+        assert!(steps.iter().all(cached), "{cache}: {progress}");
     }
 
     // A `RUN` for a platform without an emulator fails with a hint.
@@ -110,10 +111,9 @@ fn multi_platform_build_creates_image_per_platform() {
         "FROM --platform=$BUILDPLATFORM busybox AS own\nFROM scratch\nCOPY --from=own / /\nRUN true\n",
     );
     let progress = node.fails(1, &["build", "--platform", "linux/nosuch", "run"]);
-    assert!(
-        progress.contains("Dockerfile:4") && progress.contains("no interpreter") && progress.contains("$BUILDPLATFORM"),
-        "{progress}"
-    );
+    assert!(progress.contains("Dockerfile:4"), "{progress}");
+    assert!(progress.contains("no interpreter"), "{progress}");
+    assert!(progress.contains("$BUILDPLATFORM"), "{progress}");
     assert!(node.fails(1, &["build", "--push", "ctx"]).contains("a tag is needed"));
 
     // A base image that exists only locally works unless `--pull` is given.

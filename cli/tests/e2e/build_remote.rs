@@ -77,7 +77,8 @@ fn remote_sources_are_cached_and_verified() {
     assert_eq!(result, files);
     // Files with a cache validator or a checksum are not fetched again.
     let progress = built(&["-t", "r", "ctx"]);
-    assert!(progress.matches("CACHED").count() >= 8 && !progress.contains("fetch git"), "{progress}");
+    assert!(progress.matches("CACHED").count() >= 8, "{progress}");
+    assert!(!progress.contains("fetch git"), "{progress}");
     assert!(!progress.contains(&format!("fetch {web}/tool")), "{progress}");
 
     // Remote build contexts.
@@ -106,10 +107,9 @@ fn remote_sources_are_cached_and_verified() {
     ] {
         node.file("ctx/Dockerfile", &format!("FROM busybox\n{line}\n"));
         let (succeeded, progress) = build(&["ctx"]);
-        assert!(
-            !succeeded && progress.contains(part) && progress.contains("Dockerfile:2"),
-            "the output for {line} lacks {part:?}:\n{progress}"
-        );
+        assert!(!succeeded, "the output for {line} lacks {part:?}:\n{progress}");
+        assert!(progress.contains(part), "the output for {line} lacks {part:?}:\n{progress}");
+        assert!(progress.contains("Dockerfile:2"), "the output for {line} lacks {part:?}:\n{progress}");
     }
 }
 
@@ -133,7 +133,8 @@ fn base_images_are_pulled_concurrently() {
     node.file("ctx/Dockerfile", &from);
     let output = node.orca(&["build", "--progress", "plain", "-o", "out", "ctx"]);
     let progress = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && progress.matches(" extracting sha256:").count() == 2, "{progress}");
+    assert!(output.status.success(), "{progress}");
+    assert!(progress.matches(" extracting sha256:").count() == 2, "{progress}");
     let read = |name: &str| std::fs::read_to_string(node.files().join("out").join(name)).unwrap();
     assert_eq!((read("file0").as_str(), read("file1").as_str()), ("b", "a"));
 }
@@ -169,8 +170,10 @@ fn ssh_mount_forwards_client_agent() {
     agent.kill().unwrap();
     agent.wait().unwrap();
     assert!(add.unwrap().success());
-    assert!(progress.contains("of-the-caller") && progress.contains("BEGIN SSH SIGNATURE"), "{progress}");
-    assert!(progress.contains("keys stay") && progress.contains("no SSH agent \"other\" was given"), "{progress}");
+    assert!(progress.contains("of-the-caller"), "{progress}");
+    assert!(progress.contains("BEGIN SSH SIGNATURE"), "{progress}");
+    assert!(progress.contains("keys stay"), "{progress}");
+    assert!(progress.contains("no SSH agent \"other\" was given"), "{progress}");
     assert!(succeeded, "{second}");
     // Key files are loaded into a temporary agent that exits with the build.
     node.file("ctx/Dockerfile", "FROM busybox\nCOPY root /\nRUN --mount=type=ssh ssh-add -L\n");
@@ -179,7 +182,8 @@ fn ssh_mount_forwards_client_agent() {
     let args = ["build", "--progress", "plain", "--ssh", "default=key,readable", "ctx"];
     let output = node.orca_command(&args).env("OF_BUILD", &files).output().unwrap();
     let progress = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && progress.contains("of-the-caller"), "{progress}");
+    assert!(output.status.success(), "{progress}");
+    assert!(progress.contains("of-the-caller"), "{progress}");
     let find_agent = ["-c", "grep -qsz \"^$0$\" /proc/[0-9]*/environ", &mark];
     node.wait_for("the temporary SSH agent has exited", || {
         !Command::new("sh").args(find_agent).status().unwrap().success()

@@ -66,7 +66,8 @@ fn bad_canary_is_rolled_back_and_good_canary_is_promoted() {
         update_state(&host) == "rollback_completed"
     });
     let output = run(&host, 123, &["service", "wait", "shop_web"]);
-    assert!(output.contains("canary failed: its 5xx rate is 100.0%") && output.contains("REQUESTS"), "{output}");
+    assert!(output.contains("canary failed: its 5xx rate is 100.0%"), "{output}");
+    assert!(output.contains("REQUESTS"), "{output}");
     assert!(host.ok(&["why", "shop_web"]).contains("canary failed"));
     assert_eq!(tasks(), stable);
     wait_for_version(&host, "v1");

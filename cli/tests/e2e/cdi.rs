@@ -49,7 +49,8 @@ fn cdi_specs_set_up_devices_in_containers() {
     let state = std::fs::read_to_string(node.files().join("hook.sh.state")).unwrap();
     let state: serde_json::Value = serde_json::from_str(&state).unwrap();
     let bundle = state["bundle"].as_str().unwrap();
-    assert!(bundle.ends_with(state["id"].as_str().unwrap()) && state["status"] == "creating", "{state}");
+    assert!(bundle.ends_with(state["id"].as_str().unwrap()), "{state}");
+    assert!(state["status"] == "creating", "{state}");
 
     let all = run(&["--gpus", "all", "busybox", "sh", "-c", "ls /dev | grep gpu; stat -c '%a %u:%g' /dev/gpu1; id -G"]);
     assert_eq!(all, "gpu0\ngpu1\n640 3:4\n0 77\n");
@@ -69,8 +70,10 @@ fn cdi_specs_set_up_devices_in_containers() {
     );
     node.ok(&["create", "--name", "web", "--gpus", "2", "--device", "vendor.test/class=one", "busybox", "true"]);
     let requests = node.ok(&["inspect", "-f", "{{json .HostConfig.DeviceRequests}}", "web"]);
-    assert!(requests.contains(r#""Count":2"#) && requests.contains(r#"[["gpu"]]"#), "{requests}");
-    assert!(requests.contains(r#""Driver":"cdi""#) && requests.contains("vendor.test/class=one"), "{requests}");
+    assert!(requests.contains(r#""Count":2"#), "{requests}");
+    assert!(requests.contains(r#"[["gpu"]]"#), "{requests}");
+    assert!(requests.contains(r#""Driver":"cdi""#), "{requests}");
+    assert!(requests.contains("vendor.test/class=one"), "{requests}");
 
     for (flags, expected) in [
         (&["--gpus", "3"][..], "the node has 2"),

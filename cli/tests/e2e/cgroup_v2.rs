@@ -94,7 +94,9 @@ fn check_clock_change(guest: &kernel::GuestOutput) {
     // One container has started once, and the other as often as its restart policy allows.
     let same = guest.lines("clock-same");
     assert_eq!((&same[..4], same.last()), (&["begun"; 4][..], Some(&"tick")), "{guest}");
-    assert!(same.len() == 6 && same[4].starts_with("Up ") && same[4].ends_with("(healthy)"), "{guest}");
+    assert!(same.len() == 6, "{guest}");
+    assert!(same[4].starts_with("Up "), "{guest}");
+    assert!(same[4].ends_with("(healthy)"), "{guest}");
     let apart = guest.lines("clock-apart").join(", ");
     let (apart, renewals) = apart.rsplit_once(", ").unwrap();
     assert_eq!(apart, "This node joined a swarm as a manager., code 0, Ready/, Ready/Leader", "{guest}");

@@ -63,7 +63,9 @@ fn workers_join_run_tasks_and_leave() {
     cluster.wait_for("three nodes are ready", || node_ls(first) == expected);
     assert!(first.ok(&["node", "ls"]).contains("ENGINE VERSION"));
     let info = first.ok(&["info"]);
-    assert!(info.contains(" Swarm: active") && info.contains("  Nodes: 3") && info.contains("  Managers: 1"), "{info}");
+    assert!(info.contains(" Swarm: active"), "{info}");
+    assert!(info.contains("  Nodes: 3"), "{info}");
+    assert!(info.contains("  Managers: 1"), "{info}");
     // Tasks are spread across the nodes.
     deploy(first, 6);
     assert_eq!(task_nodes(first), ["host1", "host1", "host2", "host2", "host3", "host3"]);
@@ -97,7 +99,8 @@ fn workers_join_run_tasks_and_leave() {
     cluster.wait_for("host2 has stopped its tasks", || cluster.host(2).ok(&["ps", "-q"]).is_empty());
     let token = first.ok(&["swarm", "join-token", "-q", "worker"]);
     let error = cluster.host(2).fails(&["swarm", "join", "--token", token.trim(), &first.address()]);
-    assert!(error.contains("`orca swarm leave --force`") && !error.contains("no manager"), "{error}");
+    assert!(error.contains("`orca swarm leave --force`"), "{error}");
+    assert!(!error.contains("no manager"), "{error}");
     cluster.wait_for("host1 runs all tasks", || task_nodes(first).len() == 6);
 }
 
@@ -109,7 +112,8 @@ fn assert_init_settings_apply(cluster: &Cluster) {
     assert!((35 * 3600..=36 * 3600).contains(&left), "{left} s");
     first.ok(&["network", "create", "-d", "overlay", "wide"]);
     let subnet = first.ok(&["network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "wide"]);
-    assert!(subnet.starts_with("10.99.") && subnet.ends_with("/26\n"), "{subnet}");
+    assert!(subnet.starts_with("10.99."), "{subnet}");
+    assert!(subnet.ends_with("/26\n"), "{subnet}");
     cluster.wait_for("the data path port is open", || first.run(&["ss", "-Hlnu"]).contains(":4999 "));
     let one = [
         "service",
@@ -151,7 +155,8 @@ fn join_requires_valid_token() {
     assert!(second.orca_with(&["secret", "create", "key", "-"], "tiger").status.success());
     second.ok(&["firewall", "deny", "198.51.100.7"]);
     let error = join(token);
-    assert!(error.contains("has local state") && error.contains("secrets key; firewall rules (1)"), "{error}");
+    assert!(error.contains("has local state"), "{error}");
+    assert!(error.contains("secrets key; firewall rules (1)"), "{error}");
     second.ok(&["secret", "rm", "key"]);
     second.ok(&["firewall", "rm", "198.51.100.7"]);
     assert!(join("").contains("expected a token that starts with ORCATKN-1-"));
@@ -231,10 +236,8 @@ fn cluster_survives_loss_of_leader_and_worker() {
     assert_ne!(leader(&cluster, other).unwrap(), first);
     // A demotion that would lose the quorum is rejected.
     let needed = cluster.host(other).fails(&["node", "demote", &cluster.host(other).name()]);
-    assert!(
-        needed.contains(&format!("{} (", cluster.host(first).name())) && needed.contains("not respond"),
-        "{needed}"
-    );
+    assert!(needed.contains(&format!("{} (", cluster.host(first).name())), "{needed}");
+    assert!(needed.contains("not respond"), "{needed}");
     // Both nodes return with their previous roles.
     cluster.boot(first);
     cluster.boot(4);

@@ -90,5 +90,6 @@ fn foreign_advertise_address_needs_a_local_address_and_causes_a_warning() {
     assert!(node.fails(1, &init[..3]).contains("must specify a listening address"));
     let output = node.orca(&init);
     let warning = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && warning.contains("192.0.2.9 is not an address of this machine"), "{warning}");
+    assert!(output.status.success(), "{warning}");
+    assert!(warning.contains("192.0.2.9 is not an address of this machine"), "{warning}");
 }

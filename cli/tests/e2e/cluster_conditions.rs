@@ -170,7 +170,8 @@ fn outage_of_a_manager_is_logged_briefly_and_keeps_the_logs_of_its_tasks() {
     cluster.wait_for("the task is replaced", || running(&cluster, 1) + running(&cluster, 2) == 3);
     let log = cluster.host(1).daemon_log() + &cluster.host(2).daemon_log();
     assert!(log.contains("another manager is unreachable"), "{log}");
-    assert!(!log.contains("replication") && !log.contains("openraft::core::heartbeat"), "{log}");
+    assert!(!log.contains("replication"), "{log}");
+    assert!(!log.contains("openraft::core::heartbeat"), "{log}");
     cluster.start_daemon(3);
     cluster.wait_for("the lost task has stopped", || running(&cluster, 3) == 0);
     cluster.wait_for("the logs of all four tasks are readable", || {

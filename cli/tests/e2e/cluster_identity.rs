@@ -169,8 +169,10 @@ fn ca_rotation_does_not_interrupt_cluster() {
     let init_output = fourth.orca(&init);
     let stdout = String::from_utf8_lossy(&init_output.stdout);
     let error = String::from_utf8_lossy(&init_output.stderr);
-    assert!(!init_output.status.success() && error.contains("still uses its internal CA"), "{init_output:?}");
-    assert!(stdout.contains("swarm join --token") && stdout.contains("ORCAKEY-1-"), "{stdout}");
+    assert!(!init_output.status.success(), "{init_output:?}");
+    assert!(error.contains("still uses its internal CA"), "{init_output:?}");
+    assert!(stdout.contains("swarm join --token"), "{stdout}");
+    assert!(stdout.contains("ORCAKEY-1-"), "{stdout}");
     fourth.ok(&["swarm", "leave", "--force"]);
     let join = ["swarm", "join", "--token", token.trim(), &first.address()];
     let error = cluster.host(4).fails(&join);
@@ -188,7 +190,8 @@ fn ca_rotation_does_not_interrupt_cluster() {
     let output = follower.wait_with_output().unwrap();
     let after = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && after.starts_with("-----BEGIN"), "{stderr}");
+    assert!(output.status.success(), "{stderr}");
+    assert!(after.starts_with("-----BEGIN"), "{stderr}");
     assert!(stderr.is_empty() || stderr.contains("host3"), "{stderr}");
     assert_ne!(after, before);
     // Every node has a certificate from the new CA and trusts only that CA.

@@ -164,10 +164,8 @@ fn cluster_registry_image_survives_loss_of_pushing_node() {
     worker.ok(&["pull", both]);
     let native = image::manifest::Platform::host().architecture;
     assert_eq!(worker.ok(&["image", "inspect", "-f", "{{.Architecture}}", both]).trim(), native);
-    assert!(
-        !has_both_platforms(worker, both) && has_both_platforms(cluster.host(1), both),
-        "a worker has only its native platform"
-    );
+    assert!(!has_both_platforms(worker, both), "a worker has only its native platform");
+    assert!(has_both_platforms(cluster.host(1), both), "a worker has only its native platform");
     // Builds and remote inspection can still find the other platform.
     let other = if native == "arm64" { "amd64" } else { "arm64" };
     let platform = format!("linux/{other}");

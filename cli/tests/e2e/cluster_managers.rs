@@ -66,7 +66,8 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
     cluster.wait_for("three managers are reachable", || reachable_managers(&cluster, 2) == 3);
     // Entries that were compacted from the log arrive in a Raft snapshot.
     let snapshot = cluster.host(2).data_dir().join("raft/snapshot");
-    assert!(snapshot.exists() && has_label(cluster.host(2), "early"));
+    assert!(snapshot.exists());
+    assert!(has_label(cluster.host(2), "early"));
     // The leader demotes itself and is then promoted again.
     let old_leader = leader(&cluster, 1).unwrap();
     let name = cluster.host(old_leader).name();
@@ -109,7 +110,8 @@ fn managers_catch_up_after_late_join_or_disk_loss() {
         let output = cluster.host(other).orca(&["swarm", "verify"]);
         output.status.success() && String::from_utf8_lossy(&output.stdout).lines().count() == 4
     });
-    assert!(has_label(cluster.host(old_leader), "day19") && has_label(cluster.host(old_leader), "today"));
+    assert!(has_label(cluster.host(old_leader), "day19"));
+    assert!(has_label(cluster.host(old_leader), "today"));
 }
 
 /// Creates configs while a very large request uses up the leader's write budget, until one is refused. Returns the
@@ -157,7 +159,8 @@ fn overload_refusal_passes_through_a_follower_and_loses_no_write() {
     cluster.wait_for("a new leader is elected", || cluster.host(2).orca(&list).status.success());
     let stored = cluster.host(2).ok(&list);
     let is_stored = |name: &String| stored.lines().any(|line| line == name);
-    assert!(acknowledged.iter().all(is_stored) && !is_stored(&refused), "{acknowledged:?}, {refused}: {stored}");
+    assert!(acknowledged.iter().all(is_stored), "{acknowledged:?}, {refused}: {stored}");
+    assert!(!is_stored(&refused), "{acknowledged:?}, {refused}: {stored}");
 }
 
 #[test]
@@ -200,7 +203,8 @@ fn leader_leaving_swarm_waits_for_its_removal_from_raft() {
     });
     let old_leader = leader(&cluster, 1).unwrap();
     let left = cluster.host(old_leader).orca(&["swarm", "leave", "--force"]);
-    assert!(left.status.success() && left.stderr.is_empty(), "{left:?}");
+    assert!(left.status.success(), "{left:?}");
+    assert!(left.stderr.is_empty(), "{left:?}");
     let other = cluster.host(3 - old_leader);
     assert_eq!(other.ok(&["node", "ls", "--format", "{{.ManagerStatus}}"]).trim(), "Leader");
     write_label(other, "alone");

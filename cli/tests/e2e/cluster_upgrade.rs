@@ -89,7 +89,8 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
         format!("#!/bin/sh\n[ \"$1\" = formats ] && exec {real} formats\necho 'orca: no such luck' >&2\nexit 1\n");
     write_executable(&next, script.as_bytes());
     let error = refused(&next);
-    assert!(error.contains("failed to start") && error.contains("no such luck"), "{error}");
+    assert!(error.contains("failed to start"), "{error}");
+    assert!(error.contains("no such luck"), "{error}");
     assert_eq!((pids(), pid(host, "[d]aemon --log")), (containers.clone(), daemon.clone()));
     assert_eq!(std::fs::read(&program).unwrap().len(), std::fs::read(real).unwrap().len());
     // Appending bytes to the binary makes it count as a new version.
@@ -115,7 +116,8 @@ fn daemon_upgrade_keeps_traffic_flowing_and_rolls_back_on_failure() {
     second.ok(&["rm", "-f", "client"]);
     assert!(!host.ok(&["logs", "client"]).contains("lost"), "no local request was lost");
     let stats = clients.finish();
-    assert!(stats.succeeded > 100 && stats.lost.is_empty(), "{:?}", stats.lost);
+    assert!(stats.succeeded > 100, "{:?}", stats.lost);
+    assert!(stats.lost.is_empty(), "{:?}", stats.lost);
     host.ok(&["rm", "-f", "web", "client"]);
     let zombies = format!("ps -o stat= --ppid {daemon} | grep -c Z || true");
     cluster.wait_for("the daemon has reaped its shims", || host.run(&["sh", "-c", &zombies]).trim() == "0");
@@ -138,7 +140,8 @@ fn assert_three_managers_agree(host: &Host) {
     let report = host.ok(&["swarm", "verify"]);
     let states: Vec<&str> =
         report.lines().skip(1).filter_map(|line| line.split_once("sha256:")).map(|two| two.1).collect();
-    assert!(states.len() == 3 && states.iter().all(|state| *state == states[0]), "{report}");
+    assert!(states.len() == 3, "{report}");
+    assert!(states.iter().all(|state| *state == states[0]), "{report}");
 }
 
 /// Script that sets a series of labels through a manager and prints each accepted label.

@@ -136,17 +136,18 @@ services:
     for line in ["first-1   | one", "helper-1  | helping", "job-1     | working", "job-1 exited with code 7"] {
         assert!(text.contains(line), "{line:?} is not in:\n{text}");
     }
-    assert!(!text.contains("hidden") && !text.contains("quiet-1") && !text.contains("aside"), "{text}");
+    assert!(!text.contains("hidden"), "{text}");
+    assert!(!text.contains("quiet-1"), "{text}");
+    assert!(!text.contains("aside"), "{text}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("helper-1  | aside\n"), "{output:?}");
     assert_eq!(text.matches("| one\n").count(), 2, "each run's output is printed once:\n{text}");
     let output = node.orca(&["up", "-f", file.to_str().unwrap(), "job"]);
-    assert!(
-        output.status.success() && output.stdout.starts_with(b"Attaching to job-1\njob-1  | working\n"),
-        "{output:?}"
-    );
+    assert!(output.status.success(), "{output:?}");
+    assert!(output.stdout.starts_with(b"Attaching to job-1\njob-1  | working\n"), "{output:?}");
     assert_eq!(node.ok(&["ps", "--format", "{{.Names}}"]), "jobs-helper-1\n", "dependencies keep running");
     let logs = |args: &[&str]| node.ok(&[&["compose", "-f", file.to_str().unwrap(), "logs"], args].concat());
-    assert!(!logs(&[]).contains("hidden") && logs(&["quiet"]).contains("hidden"));
+    assert!(!logs(&[]).contains("hidden"));
+    assert!(logs(&["quiet"]).contains("hidden"));
     // A Compose file on standard input can be read only once.
     let input = std::fs::File::open(&file).unwrap();
     assert!(node.orca_command(&["down", "-f", "-"]).stdin(input).status().unwrap().success());
@@ -217,12 +218,11 @@ services:
     };
     let running = || node.ok(&["ps", "--format", "{{.Names}}"]);
     let text = interrupted(&["up"], "db-1   | begins\n");
-    assert!(text.contains("Gracefully Stopping") && running().is_empty(), "{text}{}", running());
+    assert!(text.contains("Gracefully Stopping"), "{text}{}", running());
+    assert!(running().is_empty(), "{text}{}", running());
     let text = interrupted(&["up", "-d"], "");
-    assert!(
-        text.contains("continuing in background") && text.contains("`orca up -d` to start any containers"),
-        "{text}"
-    );
+    assert!(text.contains("continuing in background"), "{text}");
+    assert!(text.contains("`orca up -d` to start any containers"), "{text}");
     node.wait_for("db keeps running", || running() == "slow-db-1\n");
     node.ok(&["down"]);
 }

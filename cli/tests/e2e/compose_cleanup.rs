@@ -20,10 +20,8 @@ fn kill_with_remove_orphans_flag_also_kills_orphans() {
     node.ok(&["up", "-d"]);
     node.file("compose.yml", &FILE.replace("  web:", "  front:"));
     let stderr = String::from_utf8(node.orca(&["compose", "--dry-run", "kill", "--remove-orphans"]).stderr).unwrap();
-    assert!(
-        stderr.contains("Container shop-web-1 Killed") && stderr.contains("Container shop-db-1 Killed"),
-        "{stderr}"
-    );
+    assert!(stderr.contains("Container shop-web-1 Killed"), "{stderr}");
+    assert!(stderr.contains("Container shop-db-1 Killed"), "{stderr}");
     node.ok(&["compose", "kill", "--remove-orphans", "-s", "KILL"]);
     node.wait_for("both containers have exited", || node.ok(&["ps", "-q"]).is_empty());
     assert_eq!(node.ok(&["ps", "-aq"]).lines().count(), 2);
@@ -94,17 +92,23 @@ services:
     node.file("compose.yml", file);
     node.ok(&["up", "-d"]);
     let stderr = String::from_utf8(node.orca(&["compose", "--dry-run", "down", "--rmi", "local"]).stderr).unwrap();
-    assert!(stderr.contains("Image shop-made Removed") && !stderr.contains("Image named"), "{stderr}");
+    assert!(stderr.contains("Image shop-made Removed"), "{stderr}");
+    assert!(!stderr.contains("Image named"), "{stderr}");
     node.ok(&["compose", "down", "-t", "0", "--rmi", "local"]);
     let left = images(&node);
-    assert!(!left.contains("shop-made") && left.contains("named") && left.contains("busybox"), "{left}");
+    assert!(!left.contains("shop-made"), "{left}");
+    assert!(left.contains("named"), "{left}");
+    assert!(left.contains("busybox"), "{left}");
     node.ok(&["up", "-d"]);
     node.ok(&["run", "-d", "--init", "--name", "user", "busy", "sleep", "1000"]);
     let ended = node.orca(&["compose", "down", "-t", "0", "--rmi", "all"]);
     let stderr = String::from_utf8(ended.stderr).unwrap();
-    assert!(ended.status.success() && stderr.contains("Image busy Resource is still in use"), "{stderr}");
+    assert!(ended.status.success(), "{stderr}");
+    assert!(stderr.contains("Image busy Resource is still in use"), "{stderr}");
     let left = images(&node);
-    assert!(!left.contains("shop-made") && !left.contains("named") && left.contains("busy\n"), "{left}");
+    assert!(!left.contains("shop-made"), "{left}");
+    assert!(!left.contains("named"), "{left}");
+    assert!(left.contains("busy\n"), "{left}");
     node.fails(1, &["compose", "down", "--rmi", "some"]);
 
     // Without a Compose file, the project name is enough.
@@ -120,7 +124,8 @@ services:
     // Images are removed even if their services are already down.
     node.ok(&["compose", "down", "--rmi", "all", "made"]);
     let left = images(&node);
-    assert!(!left.contains("shop-made") && left.contains("named"), "{left}");
+    assert!(!left.contains("shop-made"), "{left}");
+    assert!(left.contains("named"), "{left}");
     node.ok(&["compose", "down", "--rmi", "all"]);
     assert!(!images(&node).contains("named"));
 }
@@ -208,7 +213,8 @@ fn up_recreates_service_when_tag_points_to_new_image() {
     assert_eq!(id("web"), web);
     node.ok(&["up", "-d"]);
     let recreated = id("web");
-    assert!(recreated != web && id("db") == db, "only the service whose image changed is recreated");
+    assert!(recreated != web, "only the service whose image changed is recreated");
+    assert!(id("db") == db, "only the service whose image changed is recreated");
     node.ok(&["up", "-d"]);
     assert_eq!(id("web"), recreated, "a one-off container with the old image does not cause a recreate");
     node.ok(&["compose", "down", "-t", "0", "--remove-orphans"]);
@@ -226,10 +232,9 @@ fn same_project_name_from_another_directory_causes_a_warning() {
     let before = running();
     for args in [&["up", "-d", "-f", two][..], &["compose", "--dry-run", "-f", two, "down"]] {
         let error = String::from_utf8(node.orca(args).stderr).unwrap();
-        assert!(
-            error.contains("is already running from") && error.contains("/one/app") && error.contains("-p NAME"),
-            "{error}"
-        );
+        assert!(error.contains("is already running from"), "{error}");
+        assert!(error.contains("/one/app"), "{error}");
+        assert!(error.contains("-p NAME"), "{error}");
     }
     assert_eq!(running(), before);
     node.ok(&["up", "-d", "-f", two, "-p", "other"]);
@@ -275,7 +280,8 @@ fn rejected_input_names_its_place_and_changes_nothing() {
         );
         let error = node.fails(1, &["up", "-d", "--remove-orphans"]);
         let line = if key.starts_with("services.") { 5 } else { 6 };
-        assert!(error.contains(&format!("compose.yml:{line}:")) && error.contains(key), "{setting}: {error}");
+        assert!(error.contains(&format!("compose.yml:{line}:")), "{setting}: {error}");
+        assert!(error.contains(key), "{setting}: {error}");
         assert_eq!(objects(), before, "{setting}");
     }
     node.ok(&["compose", "-p", "shop", "down"]);

@@ -33,7 +33,8 @@ fn container_commands_work_on_services() {
     assert!(compose(&["ps", "db"]).contains("(Paused)"));
     compose(&["unpause", "db"]);
     assert!(!compose(&["ps", "db"]).contains("(Paused)"));
-    assert!(compose(&["top"]).starts_with("SERVICE") && compose(&["top", "web"]).contains("sleep 1000"));
+    assert!(compose(&["top"]).starts_with("SERVICE"));
+    assert!(compose(&["top", "web"]).contains("sleep 1000"));
     assert_eq!(compose(&["stats", "--no-stream", "--format", "json"]).lines().count(), 2);
     assert_eq!(compose(&["port", "web", "80"]), "0.0.0.0:8080\n");
     assert!(compose(&["volumes", "-q"]).contains("shop_data"));
@@ -78,7 +79,8 @@ fn run_creates_one_off_container() {
     assert!(!node.ok(&["ps", "-a"]).contains("shop"), "no dependency was started");
     assert_eq!(compose(&["run", "--rm", "-T", "-e", "EXTRA=1", "web", "sh", "-c", script]), "front 1\nknows\n0\n");
     let rows = node.ok(&["ps", "-a"]);
-    assert!(rows.contains("shop-db-1") && !rows.contains("shop-web"), "{rows}");
+    assert!(rows.contains("shop-db-1"), "{rows}");
+    assert!(!rows.contains("shop-web"), "{rows}");
     let id = compose(&["run", "-d", "--name", "mine", "--service-ports", "web"]);
     assert_eq!(id, node.ok(&["inspect", "-f", "{{.Id}}", "mine"]));
     assert_eq!(node.ok(&["port", "mine", "80"]), "0.0.0.0:8080\n[::]:8080\n");
@@ -139,10 +141,9 @@ fn created_containers_do_not_run_until_started() {
     let states = || compose(&["ps", "-a", "--format", "{{.Name}} {{.State}}"]);
     let created = node.orca(&["compose", "-f", file.to_str().unwrap(), "create"]);
     let stderr = String::from_utf8_lossy(&created.stderr).into_owned();
-    assert!(
-        created.status.success() && stderr.contains("rejects forwarded packets (") && stderr.contains("strict gate"),
-        "{stderr}"
-    );
+    assert!(created.status.success(), "{stderr}");
+    assert!(stderr.contains("rejects forwarded packets ("), "{stderr}");
+    assert!(stderr.contains("strict gate"), "{stderr}");
     assert_eq!(states(), "shop-db-1 created\nshop-web-1 created\n");
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "shop_data\n");
     // A container that has been created but not started does not hold its published port.

@@ -37,18 +37,21 @@ fn up_honors_attach_abort_and_recreate_flags() {
         stdout_and_stderr(&output).0
     };
     let stdout = up(&[]);
-    assert!(
-        stdout.contains("web speaks") && stdout.contains("db speaks") && !stdout.contains("job speaks"),
-        "{stdout}"
-    );
+    assert!(stdout.contains("web speaks"), "{stdout}");
+    assert!(stdout.contains("db speaks"), "{stdout}");
+    assert!(!stdout.contains("job speaks"), "{stdout}");
     let stdout = up(&["--force-recreate", "--attach", "job", "--attach", "bad"]);
-    assert!(stdout.contains("job speaks") && !stdout.contains("web speaks"), "{stdout}");
+    assert!(stdout.contains("job speaks"), "{stdout}");
+    assert!(!stdout.contains("web speaks"), "{stdout}");
     let stdout = up(&["--force-recreate", "--no-attach", "web"]);
-    assert!(stdout.contains("db speaks") && !stdout.contains("web speaks"), "{stdout}");
+    assert!(stdout.contains("db speaks"), "{stdout}");
+    assert!(!stdout.contains("web speaks"), "{stdout}");
     let stdout = up(&["--force-recreate", "--always-recreate-deps", "web", "bad"]);
-    assert!(stdout.contains("web speaks") && !stdout.contains("db speaks"), "dependencies are not attached: {stdout}");
+    assert!(stdout.contains("web speaks"), "dependencies are not attached: {stdout}");
+    assert!(!stdout.contains("db speaks"), "dependencies are not attached: {stdout}");
     let stdout = up(&["--force-recreate", "--always-recreate-deps", "--attach-dependencies", "web", "bad"]);
-    assert!(stdout.contains("web speaks") && stdout.contains("db speaks"), "{stdout}");
+    assert!(stdout.contains("web speaks"), "{stdout}");
+    assert!(stdout.contains("db speaks"), "{stdout}");
     for wrong in [
         &["--attach", "nobody"][..],
         &["-d", "--attach", "db"],
@@ -63,10 +66,12 @@ fn up_honors_attach_abort_and_recreate_flags() {
     let web = id("shop-web-1");
     let db = id("shop-db-1");
     node.ok(&["up", "-d", "--force-recreate", "web"]);
-    assert!(id("shop-web-1") != web && id("shop-db-1") == db);
+    assert!(id("shop-web-1") != web);
+    assert!(id("shop-db-1") == db);
     let web = id("shop-web-1");
     node.ok(&["up", "-d", "--always-recreate-deps", "web"]);
-    assert!(id("shop-web-1") == web && id("shop-db-1") != db);
+    assert!(id("shop-web-1") == web);
+    assert!(id("shop-db-1") != db);
 }
 
 #[test]
@@ -123,21 +128,21 @@ fn output_flags_and_orphans_are_handled_like_compose() {
         "{lines}"
     );
     let error: serde_json::Value = serde_json::from_str(&stderr(&["--progress=json", "start", "nobody"])).unwrap();
-    assert!(error["error"] == true && error["message"].as_str().unwrap().contains("nobody"));
+    assert!(error["error"] == true);
+    assert!(error["message"].as_str().unwrap().contains("nobody"));
     assert!(stderr(&["--progress", "tty", "up", "-d", "--force-recreate"]).contains("\x1b["));
     assert!(stderr(&["--progress", "tty", "--ansi", "never", "ps"]).contains("--progress"));
     node.fails(1, &["compose", "--ansi", "perhaps", "ps"]);
     let mut coloured = node.orca_command(&["compose", "--ansi", "always", "logs"]);
     let coloured = stdout_and_stderr(&coloured.env_remove("NO_COLOR").output().unwrap()).0;
-    assert!(coloured.contains("\x1b[") && !compose(&["--parallel", "-1", "logs"]).contains("\x1b["));
+    assert!(coloured.contains("\x1b["));
+    assert!(!compose(&["--parallel", "-1", "logs"]).contains("\x1b["));
     // Orphans: services that are no longer in the file.
     node.ok(&["compose", "-p", "other", "up", "-d", "db"]);
     assert_eq!(compose(&["ls", "-q", "--filter", "name=^sh"]), "shop\n");
     node.file("compose.yml", &FILE.replace("  web:", "  app:"));
-    assert!(
-        compose(&["ps", "--services"]).contains("web")
-            && !compose(&["ps", "--services", "--orphans=false"]).contains("web")
-    );
+    assert!(compose(&["ps", "--services"]).contains("web"));
+    assert!(!compose(&["ps", "--services", "--orphans=false"]).contains("web"));
     compose(&["kill"]);
     node.wait_for("only the services in the file are killed", || compose(&["ps", "--services"]) == "web\n");
     assert_eq!(compose(&["convert", "--services"]), compose(&["config", "--services"]));

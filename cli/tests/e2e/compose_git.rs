@@ -99,7 +99,8 @@ fn compose_file_loads_from_git_repository() {
     let mut git_server = GitServer::start();
     let url = "git://127.0.0.1/shop.git#main:deploy";
     let config = git_server.ok(&["compose", "-f", url, "config"]);
-    assert!(config.contains("name: deploy") && config.contains("GREETING: one"), "{config}");
+    assert!(config.contains("name: deploy"), "{config}");
+    assert!(config.contains("GREETING: one"), "{config}");
     git_server.ok(&["compose", "-p", "shop", "-f", url, "up", "-d", "--yes"]);
     assert_eq!(git_server.node.ok(&["exec", "shop-web-1", "cat", "/pages/index.html"]), "hello\n");
     git_server.ok(&["compose", "-p", "shop", "-f", url, "down"]);
@@ -151,5 +152,6 @@ fn missing_git_error_does_not_leak_credentials() {
         .unwrap();
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{error}");
-    assert!(error.contains("git is not installed") && !error.contains("secret"), "{error}");
+    assert!(error.contains("git is not installed"), "{error}");
+    assert!(!error.contains("secret"), "{error}");
 }

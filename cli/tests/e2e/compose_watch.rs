@@ -185,10 +185,12 @@ fn invalid_watch_config_is_rejected() {
     assert!(error.contains("none of the services is configured for watch"), "{error}");
     file("{action: rebuild, path: .}");
     let error = node.fails(1, &["compose", "watch"]);
-    assert!(error.contains("rebuild") && error.contains("no build section"), "{error}");
+    assert!(error.contains("rebuild"), "{error}");
+    assert!(error.contains("no build section"), "{error}");
     file("{action: sync+exec, path: ., target: /x}");
     let error = node.fails(1, &["compose", "up", "-w"]);
-    assert!(error.contains("compose.yml:1:") && error.contains("exec is required"), "{error}");
+    assert!(error.contains("compose.yml:1:"), "{error}");
+    assert!(error.contains("exec is required"), "{error}");
     file("{action: sync, path: ., target: /x, ignore: '['}");
     let error = node.fails(1, &["compose", "watch"]);
     assert!(error.contains("invalid ignore pattern"), "{error}");

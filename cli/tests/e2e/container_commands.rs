@@ -85,7 +85,8 @@ fn top_lists_processes_without_ps_binary() {
     let table = node.ok(&["top", "cu"]);
     let header: Vec<&str> = table.lines().next().unwrap().split_whitespace().collect();
     assert_eq!(header, ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]);
-    assert!(table.contains("sleep 987") && table.contains("sleep 654"), "{table}");
+    assert!(table.contains("sleep 987"), "{table}");
+    assert!(table.contains("sleep 654"), "{table}");
     let pid = inspect(&node, "cu")["State"]["Pid"].to_string();
     let chosen = node.ok(&["top", "cu", "-o", "pid,uid,stat,comm=NAME"]);
     let first: Vec<&str> = chosen.lines().nth(1).unwrap().split_whitespace().collect();
@@ -195,5 +196,6 @@ fn exec_has_same_confinement_as_init_process() {
         assert_eq!(node.ok(&["exec", &name, "sh", "-c", show_confinement]), first, "{extra:?}");
     }
     let all = node.ok(&["exec", "--privileged", "c3", "sh", "-c", show_confinement]);
-    assert!(all.contains("Seccomp:\t2") && !all.contains("CapEff:\t0000000000000000"), "{all}");
+    assert!(all.contains("Seccomp:\t2"), "{all}");
+    assert!(!all.contains("CapEff:\t0000000000000000"), "{all}");
 }

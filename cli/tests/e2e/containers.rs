@@ -104,10 +104,8 @@ fn container_defaults_match_docker() {
     let error = node.fails(1, &["run", "--rm", "busybox", "sh", "-c", "echo x > /proc/sys/kernel/hostname || exit 1"]);
     assert!(error.contains("Read-only"), "{error}");
     let env = run(&["--name", "envy", "busybox", "env"]);
-    assert!(
-        env.contains("PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin") && env.contains("HOME=/root"),
-        "{env}"
-    );
+    assert!(env.contains("PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"), "{env}");
+    assert!(env.contains("HOME=/root"), "{env}");
     let limits = run(&["-m", "64m", "--cpus", "0.5", "--pids-limit", "50", "busybox", "cat", "/proc/self/cgroup"]);
     assert!(limits.contains("memory") || limits.contains("0::"), "{limits}");
     node.fails(137, &["run", "--rm", "-m", "32m", "busybox", "sh", "-c", "x=$(yes | head -c 100000000); echo"]);

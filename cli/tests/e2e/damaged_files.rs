@@ -122,7 +122,8 @@ fn daemon_names_a_damaged_file_and_recovers_when_it_is_restored() {
     ]);
     let container = node.ok(&["ps", "-q"]);
     let assert_intact = |node: &Node| {
-        assert!(node.ok(&["secret", "ls"]).contains("precious") && node.ok(&["images"]).contains("busybox"));
+        assert!(node.ok(&["secret", "ls"]).contains("precious"));
+        assert!(node.ok(&["images"]).contains("busybox"));
         assert_eq!(node.ok(&["exec", container.trim(), "cat", "/run/secrets/precious"]), "tiger");
     };
 

@@ -22,7 +22,8 @@ fn doctor_reports_problems_and_node_repairs_drift() {
     let responds = || node.get("http://127.0.0.1:8080/passwd").is_some();
     node.wait_for("the server responds", responds);
     let found = node.ok(&["net", "doctor"]);
-    assert!(found.contains("listening on 80/tcp") && !found.contains("BROKEN"), "{found}");
+    assert!(found.contains("listening on 80/tcp"), "{found}");
+    assert!(!found.contains("BROKEN"), "{found}");
 
     // Each accidental change by an administrator is repaired, reported and counted.
     let subnet = node.ok(&["network", "inspect", "-f", "{{(index .IPAM.Config 0).Subnet}}", "bridge"]);
@@ -34,7 +35,8 @@ fn doctor_reports_problems_and_node_repairs_drift() {
     node.wait_for("the server responds again", responds);
     let events =
         node.ok(&["events", "--since", "1", "--until", "0s", "--filter", "type=daemon", "--filter", "event=repair"]);
-    assert!(events.contains(subnet.trim()) && events.contains("is missing"), "{events}");
+    assert!(events.contains(subnet.trim()), "{events}");
+    assert!(events.contains("is missing"), "{events}");
 
     run(&node, "deaf", "8081:80", "exec httpd -f -p 8000 -h /etc");
     run(&node, "shy", "8082:80", "exec httpd -f -p 127.0.0.1:80 -h /etc");

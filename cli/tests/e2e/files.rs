@@ -235,7 +235,9 @@ fn diff_export_and_commit_reflect_container_changes() {
     let listed = std::process::Command::new("tar").arg("-tf").arg(&tar).output().unwrap();
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     let names: Vec<&str> = listed.lines().collect();
-    assert!(names.contains(&"new/file") && names.contains(&"data/") && !names.contains(&"data/file"), "{names:?}");
+    assert!(names.contains(&"new/file"), "{names:?}");
+    assert!(names.contains(&"data/"), "{names:?}");
+    assert!(!names.contains(&"data/file"), "{names:?}");
     assert!(!names.contains(&"var/data/seed"));
 
     node.fails(1, &["commit", "-c", "NONSENSE x", "box"]);
@@ -246,7 +248,8 @@ fn diff_export_and_commit_reflect_container_changes() {
     assert_eq!(image[0]["Author"], "Ann");
     assert_eq!(image[0]["Comment"], "a message");
     let env = node.ok(&["run", "--rm", "made:1"]);
-    assert!(env.contains("A=b") && env.contains("C=d"), "{env}");
+    assert!(env.contains("A=b"), "{env}");
+    assert!(env.contains("C=d"), "{env}");
     let check = "cat /new/same; stat -c %u:%g:%h /new/file; ls /var /data; tail -n 1 /etc/passwd";
     assert_eq!(node.ok(&["run", "--rm", "made:1", "sh", "-c", check]), "n\n7:8:2\n/data:\n\n/var:\nmore\n");
     // The container is unpaused after the commit and keeps running.

@@ -44,7 +44,8 @@ fn full_disk_is_reported_keeps_containers_running_and_is_recoverable() {
     let import = node.fails(1, &["import", &tar, "other"]);
     let up = node.fails(1, &["up", "-d", "-f", file.to_str().unwrap()]);
     for (command, error) in [("run", run), ("import", import), ("up", up)] {
-        assert!(reports_full_disk(&error) && error.contains(&data_dir), "{command}: {error}");
+        assert!(reports_full_disk(&error), "{command}: {error}");
+        assert!(error.contains(&data_dir), "{command}: {error}");
         assert!(!error.contains("panicked"), "{command}: {error}");
     }
     assert_eq!(node.ok(&["image", "ls", "-q"]), images);

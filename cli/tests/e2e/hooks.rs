@@ -44,7 +44,8 @@ fn post_start_and_pre_stop_hooks_run_in_order() {
     assert_eq!(order(), after_start, "a dependent waits for the hooks");
     let stop = node.orca(&["compose", "-f", file.to_str().unwrap(), "stop", "-t", "30", "db"]);
     let progress = String::from_utf8_lossy(&stop.stderr);
-    assert!(stop.status.success() && progress.contains("pre_stop hook 2 (false) exited with status 1"), "{progress}");
+    assert!(stop.status.success(), "{progress}");
+    assert!(progress.contains("pre_stop hook 2 (false) exited with status 1"), "{progress}");
     assert_eq!(order(), format!("{after_start}pre\nlast\nterm\n"), "a failing pre_stop hook does not prevent the stop");
     compose(&["start", "db"]);
     node.wait_for("the post_start hooks run again", || order().matches("post").count() == 2);
@@ -215,10 +216,8 @@ fn pre_start_steps_run_once_before_replicas() {
         + "volumes: {log: {}}\n";
     node.file("compose.yml", &two);
     compose(&["up", "-d"]);
-    assert!(
-        !compose(&["ps", "-aq"]).is_empty() && !node.ok(&["ps", "-a"]).contains("pre_start-2"),
-        "the container of a deleted step is removed"
-    );
+    assert!(!compose(&["ps", "-aq"]).is_empty(), "the container of a deleted step is removed");
+    assert!(!node.ok(&["ps", "-a"]).contains("pre_start-2"), "the container of a deleted step is removed");
     compose(&["down", "app"]);
     assert!(!node.ok(&["ps", "-a"]).contains("app"), "step containers are removed with their service");
     compose(&["down", "-v"]);
@@ -251,7 +250,8 @@ services:
     assert_eq!(node.ok(&["ps", "-q"]).lines().count(), 2, "up succeeds once the step is fixed");
     node.file("compose.yml", &text.replace("command: echo next", "command: echo next, per_replica: true"));
     let error = node.fails(1, &["up", "-d", "-f", file]);
-    assert!(error.contains("compose.yml:8:") && error.contains("pre_start[1].per_replica"), "{error}");
+    assert!(error.contains("compose.yml:8:"), "{error}");
+    assert!(error.contains("pre_start[1].per_replica"), "{error}");
     node.ok(&["down", "-f", file]);
 }
 

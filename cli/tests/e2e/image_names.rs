@@ -53,7 +53,8 @@ fn saved_archive_is_readable_by_skopeo_and_load() {
         let source =
             if form == "docker-archive" { format!("{form}:{path}:busybox:two") } else { format!("{form}:{path}:two") };
         let config = node.in_host(&["skopeo", "inspect", "--config", &source]);
-        assert!(config.contains("\"Cmd\": [\n") && config.contains("\"sh\""), "{form}: {config}");
+        assert!(config.contains("\"Cmd\": [\n"), "{form}: {config}");
+        assert!(config.contains("\"sh\""), "{form}: {config}");
     }
     node.ok(&["rmi", "-f", &id]);
     assert_eq!(node.ok(&["load", "-i", path]), "Loaded image: busybox:latest\nLoaded image: busybox:two\n");

@@ -54,9 +54,11 @@ fn dual_stack_network_serves_ipv4_and_ipv6() {
 
     let check = |node: &Node| {
         let hosts = exec(node, "web", "cat /etc/hosts");
-        assert!(hosts.contains("10.77.0.2\t") && hosts.contains("fd00:77::99\t"), "{hosts}");
+        assert!(hosts.contains("10.77.0.2\t"), "{hosts}");
+        assert!(hosts.contains("fd00:77::99\t"), "{hosts}");
         let answers = exec(node, "other", "nslookup -type=aaaa site; nslookup -type=a site; nslookup fd00:77::99");
-        assert!(answers.contains("fd00:77::99") && answers.contains("10.77.0.2"), "{answers}");
+        assert!(answers.contains("fd00:77::99"), "{answers}");
+        assert!(answers.contains("10.77.0.2"), "{answers}");
         assert!(answers.contains("name = web.dual"), "{answers}");
         assert!(exec(node, "other", "ping -6 -c 1 -w 5 site").contains("1 packets received"));
         assert!(exec(node, "other", "wget -qO- 'http://[fd00:77::99]/passwd'").contains("root:"));
@@ -92,7 +94,8 @@ fn dual_stack_network_serves_ipv4_and_ipv6() {
     node.reset();
     for listing in [&["ip", "-6", "route"][..], &["ip", "-6", "addr"], &["nft", "list", "ruleset"]] {
         let left = node.in_host(listing);
-        assert!(!left.contains("fd00:77:") && !left.contains("orca_"), "{left}");
+        assert!(!left.contains("fd00:77:"), "{left}");
+        assert!(!left.contains("orca_"), "{left}");
     }
 }
 
@@ -109,7 +112,8 @@ fn ipv6_only_network_works_and_invalid_options_are_rejected() {
     let network = first_object(&node, &["network", "inspect", "six"]);
     assert_eq!((&network["EnableIPv4"], &network["EnableIPv6"]), (&false.into(), &true.into()));
     let subnet = network["IPAM"]["Config"][0]["Subnet"].as_str().unwrap().to_owned();
-    assert!(subnet.starts_with("fd") && subnet.ends_with("::/64"), "{subnet}");
+    assert!(subnet.starts_with("fd"), "{subnet}");
+    assert!(subnet.ends_with("::/64"), "{subnet}");
     run(&node, &["--name", "web", "--network", "six", "-p", "8080:80"]);
     run(&node, &["--name", "other", "--network", "six"]);
     assert!(exec(&node, "other", "ping -c 1 -w 5 web").contains("1 packets received"));
@@ -185,9 +189,12 @@ fn compose_networks_support_ipv6() {
     let back = &tool["sixes_back"];
     assert_eq!((&back["Gateway"], &back["IPv6Gateway"]), (&"10.79.0.254".into(), &"fd00:79::ff".into()));
     let last: u8 = back["IPAddress"].as_str().unwrap().rsplit('.').next().unwrap().parse().unwrap();
-    assert!(last >= 128 && last != 200 && last != 254, "{back}");
+    assert!(last >= 128, "{back}");
+    assert!(last != 200, "{back}");
+    assert!(last != 254, "{back}");
     let only = &tool["sixes_only"];
-    assert!(only["IPAddress"] == "" && only["GlobalIPv6Address"].as_str().unwrap().starts_with("fd"), "{only}");
+    assert!(only["IPAddress"] == "", "{only}");
+    assert!(only["GlobalIPv6Address"].as_str().unwrap().starts_with("fd"), "{only}");
     let network = first_object(&node, &["network", "inspect", "sixes_back"]);
     assert_eq!(network["EnableIPv6"], true);
 

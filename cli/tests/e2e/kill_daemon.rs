@@ -22,7 +22,8 @@ fn containers_and_logs_survive_repeated_daemon_kills() {
         node.start_daemon();
         // The daemon must not answer before it has recovered its containers.
         let names = node.ok(&["ps", "--format", "{{.Names}}"]);
-        assert!(names.contains("steady-web-1") && names.contains("steady-ask-1"), "round {round}: {names}");
+        assert!(names.contains("steady-web-1"), "round {round}: {names}");
+        assert!(names.contains("steady-ask-1"), "round {round}: {names}");
         let found = node.ok(&["compose", "-f", &file, "exec", "-T", "ask", "sh", "-c", &fetch_by_name_script("web")]);
         assert!(found.contains("root"), "names resolve");
     }

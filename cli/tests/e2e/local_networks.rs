@@ -46,11 +46,13 @@ fn network_create_use_and_remove_match_docker() {
     let error = node.fails(1, &["network", "create", "front"]);
     assert!(error.contains("network with name front already exists"), "{error}");
     let error = node.fails(1, &["network", "create", "--subnet", "10.77.0.0/16", "other"]);
-    assert!(error.contains("10.77.0.0/16") && error.contains("network front"), "{error}");
+    assert!(error.contains("10.77.0.0/16"), "{error}");
+    assert!(error.contains("network front"), "{error}");
     node.in_host(&["ip", "route", "add", "10.78.0.0/24", "dev", "lo"]);
     let created = node.orca(&["network", "create", "--subnet", "10.78.0.0/16", "-o", "colour=red", "hiding"]);
     let warnings = String::from_utf8_lossy(&created.stderr);
-    assert!(warnings.contains("10.78.0.0/24 on interface lo") && warnings.contains("colour"), "{warnings}");
+    assert!(warnings.contains("10.78.0.0/24 on interface lo"), "{warnings}");
+    assert!(warnings.contains("colour"), "{warnings}");
     node.ok(&["network", "rm", "hiding"]);
     for driver in ["ipvlan", "weave"] {
         assert!(node.fails(1, &["network", "create", "-d", driver, "other"]).contains("driver"), "{driver}");
@@ -80,7 +82,8 @@ fn network_create_use_and_remove_match_docker() {
         assert_eq!(endpoint("web")["IPv4Address"], "10.77.0.129/24", "the first free address of the range");
         assert_eq!(endpoint("web")["MacAddress"], "02:42:0a:4d:00:81");
         assert_eq!(endpoint("fixed")["IPv4Address"], "10.77.0.40/24");
-        assert!(resolves(node, "fixed", "site") && resolves(node, "web", "fixed"));
+        assert!(resolves(node, "fixed", "site"));
+        assert!(resolves(node, "web", "fixed"));
         assert!(exec(node, "web", "ping -c 1 -w 5 fixed").contains("1 packets received"));
     };
     check(&node);
@@ -88,7 +91,8 @@ fn network_create_use_and_remove_match_docker() {
     node.start_daemon();
     check(&node);
     let error = node.fails(1, &["network", "rm", "front"]);
-    assert!(error.contains("active endpoints") && error.contains("web"), "{error}");
+    assert!(error.contains("active endpoints"), "{error}");
+    assert!(error.contains("web"), "{error}");
     node.ok(&["stop", "-t", "0", "fixed"]);
     node.ok(&["run", "--rm", "--network", "front", "--ip", "10.77.0.40", "busybox", "true"]);
     node.ok(&["rm", "-f", "web", "fixed"]);
@@ -183,7 +187,8 @@ fn container_can_share_network_namespace_of_another_container() {
     let get =
         "hostname; printf 'GET /passwd HTTP/1.0\\r\\n\\r\\n' | nc -w 3 127.0.0.1 80 | grep -c root; cat /etc/hosts";
     let stdout = node.ok(&["run", "--rm", "--network", "container:web", "busybox", "sh", "-c", get]);
-    assert!(stdout.starts_with("front\n1\n") && stdout.contains("\tfront\n"), "{stdout}");
+    assert!(stdout.starts_with("front\n1\n"), "{stdout}");
+    assert!(stdout.contains("\tfront\n"), "{stdout}");
     for (flags, expected) in [
         (["-p", "80:80"], "container"),
         (["--hostname", "x"], "hostname"),
@@ -287,7 +292,9 @@ fn project_subnets_avoid_host_subnets() {
     assert!(node.in_host(&["ip", "route", "get", "172.18.0.9"]).contains("dev lan"));
     let refused = up("networks: { default: { name: other, ipam: { config: [{ subnet: 172.18.0.0/24 }] } } }\n");
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && error.contains("172.18.0.0/20") && error.contains("interface lan"), "{error}");
+    assert!(!refused.status.success(), "{error}");
+    assert!(error.contains("172.18.0.0/20"), "{error}");
+    assert!(error.contains("interface lan"), "{error}");
     // If the host later gets an overlapping address, a warning is printed and the project keeps running.
     node.in_host(&["ip", "address", "add", "172.19.0.200/28", "dev", "lan"]);
     node.wait_for("the overlap is reported", || {

@@ -48,7 +48,8 @@ fn logs_follow_prints_every_line_once_across_rotations() {
         .filter(|line| (since.as_str()..=until.as_str()).contains(&line.split(' ').next().unwrap()))
         .map(|line| line_numbers(line)[0])
         .collect();
-    assert!(in_range.contains(&20_001) && in_range.contains(&40_001));
+    assert!(in_range.contains(&20_001));
+    assert!(in_range.contains(&40_001));
     assert!(line_numbers(&node.ok(&["logs", "--since", &since, "--until", &until, "writer"])) == in_range);
     assert_eq!(node.ok(&["logs", "--until", "1h", "writer"]), "");
     assert_eq!(node.ok(&["logs", "--since", "10m", "-n", "1", "writer"]), "line 60000\n");
@@ -90,9 +91,11 @@ fn log_details_long_lines_and_driver_options_work() {
     let stdout = String::from_utf8(output.stdout).unwrap();
     let stderr = String::from_utf8(output.stderr).unwrap();
     let prefix = "STAGE=test,tag=one,team=a+b ";
-    assert!(stdout.ends_with("x\n") && stdout.lines().count() == 1, "a long line is reassembled from its chunks");
+    assert!(stdout.ends_with("x\n"), "a long line is reassembled from its chunks");
+    assert!(stdout.lines().count() == 1, "a long line is reassembled from its chunks");
     assert_eq!(stdout.len(), 31 + prefix.len() + 50_001);
-    assert!(stdout[31..].starts_with(prefix) && stderr[31..].starts_with(prefix), "{stderr}");
+    assert!(stdout[31..].starts_with(prefix), "{stderr}");
+    assert!(stderr[31..].starts_with(prefix), "{stderr}");
     assert!(stderr.ends_with("error\n"));
 
     node.ok(&["run", "--name", "silent", "--log-driver", "none", "busybox", "echo", "hello"]);
@@ -137,7 +140,8 @@ fn journald_and_syslog_drivers_deliver_every_line_and_keep_local_copy() {
     };
     let mut entries = [entry(), entry()];
     entries.sort();
-    assert!(entries[0].starts_with("MESSAGE=bad\nPRIORITY=3\n") && entries[1].starts_with("MESSAGE=out\nPRIORITY=6\n"));
+    assert!(entries[0].starts_with("MESSAGE=bad\nPRIORITY=3\n"));
+    assert!(entries[1].starts_with("MESSAGE=out\nPRIORITY=6\n"));
     for field in
         ["CONTAINER_NAME=entry\n", "CONTAINER_TAG=my/entry\n", "SYSLOG_IDENTIFIER=my/entry\n", "IMAGE_NAME=busybox\n"]
     {
@@ -167,7 +171,8 @@ fn journald_and_syslog_drivers_deliver_every_line_and_keep_local_copy() {
     stream.read_to_string(&mut text).unwrap();
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 3, "{text}");
-    assert!(lines[0].starts_with("<134>1 20") && lines[2].ends_with(" - line 3"), "{text}");
+    assert!(lines[0].starts_with("<134>1 20"), "{text}");
+    assert!(lines[2].ends_with(" - line 3"), "{text}");
     assert_eq!(node.ok(&["logs", "sys"]), "line 1\nline 2\nline 3\n");
 
     // With no listener on the journal socket, a non-blocking container keeps running and the driver reports the dropped
@@ -241,7 +246,8 @@ services:
     assert_eq!(compose(&["logs", "--no-log-prefix", "--index", "2", "--tail", "1", "web"]), "two\n");
     let stamped = compose(&["logs", "-t", "--index", "1", "web"]);
     let (first, time) = stamped.lines().map(|line| (line, line.split(' ').nth(3).unwrap())).next().unwrap();
-    assert!(first.starts_with("web-1  | 20") && first.ends_with("Z one"), "{first}");
+    assert!(first.starts_with("web-1  | 20"), "{first}");
+    assert!(first.ends_with("Z one"), "{first}");
     assert!(compose(&["logs", "--index", "1", "--since", time, "web"]).starts_with("web-1  | one\n"));
     assert_eq!(compose(&["logs", "--until", "1h"]), "");
     // `logs -f` picks up new containers, follows them across restarts, and exits when none is left. No line is

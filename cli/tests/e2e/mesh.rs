@@ -192,7 +192,8 @@ fn check_attachable_network(cluster: &Cluster) {
     assert!(worker.fails(&[&create[..], &["10.99.0.0/24", "data"]].concat()).contains("not a manager"));
     manager.ok(&[&create[..], &["10.99.0.0/24", "--attachable", "--label", "tier=data", "data"]].concat());
     let refused = manager.fails(&[&create[..], &["10.99.0.0/25", "other"]].concat());
-    assert!(refused.contains("network other") && refused.contains("of network data"), "{refused}");
+    assert!(refused.contains("network other"), "{refused}");
+    assert!(refused.contains("of network data"), "{refused}");
     let listed = ["network", "ls", "--filter", "label=tier=data", "--format", "{{.Name}} {{.Driver}} {{.Scope}}"];
     assert_eq!(manager.ok(&listed), "data overlay swarm\n");
     cluster.wait_for("the worker has the network", || worker.orca(&["network", "inspect", "data"]).status.success());
@@ -290,7 +291,8 @@ fn check_verbose_service_listing(cluster: &Cluster, manager: &Host, worker: &Hos
     manager.ok(&["service", "scale", "--detach", "far=2"]);
     for (host, before, attachments) in [(manager, before[0], "0"), (worker, before[1], "2")] {
         let now = version(host, 2);
-        assert!(0 < before && before < now, "{}: {before}, then {now}", host.name());
+        assert!(0 < before, "{}: {before}, then {now}", host.name());
+        assert!(before < now, "{}: {before}, then {now}", host.name());
         let listed = host.ok(&["net", "ls", "--verbose", "--filter", "name=there"]);
         let rows: Vec<Vec<&str>> = listed.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(rows[0][5..], ["ATTACHMENTS", "BACKENDS", "VERSION", "VIPS"]);
@@ -428,7 +430,8 @@ fn services_reach_each_other_across_nodes() {
     let own = container_address(first, &client);
     let target = container_address(second, &web);
     let replies = query_backends(first, &client, &target, 2);
-    assert!(replies.iter().all(|(_, source)| source.contains(&own)) && replies.len() == 2, "{replies:?} to {own}");
+    assert!(replies.iter().all(|(_, source)| source.contains(&own)), "{replies:?} to {own}");
+    assert!(replies.len() == 2, "{replies:?} to {own}");
     // The same holds for IPv6, although the underlay is IPv4-only.
     let ipv6_address = |host: &Host, container: &str| {
         let format = "{{range .NetworkSettings.Networks}}{{.GlobalIPv6Address}}{{end}}";
@@ -436,10 +439,9 @@ fn services_reach_each_other_across_nodes() {
     };
     let replies = query_backends(first, &client, &ipv6_address(second, &web), 2);
     let own = ipv6_address(first, &client);
-    assert!(
-        own.contains(':') && replies.iter().all(|(_, source)| source.contains(&own)) && replies.len() == 2,
-        "{replies:?} to {own}"
-    );
+    assert!(own.contains(':'), "{replies:?} to {own}");
+    assert!(replies.iter().all(|(_, source)| source.contains(&own)), "{replies:?} to {own}");
+    assert!(replies.len() == 2, "{replies:?} to {own}");
     // `tasks.web` resolves to all tasks.
     let names = exec_output(first, &client, "nslookup tasks.web 2>/dev/null | grep -c 'Address.*: *10\\.'");
     assert_eq!(names, "3", "{}", exec_output(first, &client, "nslookup tasks.web"));
@@ -474,31 +476,34 @@ fn services_reach_each_other_across_nodes() {
     let has_lower_mtu = |host: &Host| !host.run(&["sh", "-c", "ip -o link | grep 'mtu 1320' || true"]).is_empty();
     cluster.wait_for("both ends have lowered their MTU", || [first, second].into_iter().all(has_lower_mtu));
     let (count, longest) = pings.finish();
-    assert!(count > 50 && longest == 0, "{count} pings got a reply, longest gap {longest} ms");
+    assert!(count > 50, "{count} pings got a reply, longest gap {longest} ms");
+    assert!(longest == 0, "{count} pings got a reply, longest gap {longest} ms");
     assert_eq!(exec_output(first, &client, &format!("{} | md5sum", http_get_script(&target, "/big"))), sum);
     check_mesh_recovers(&cluster, first, &client, second, &target);
     // Every metric that a worker serves is documented, and it serves all metrics documented under "Other nodes".
     let text = cluster.host(to).run(&["curl", "-fsS", "http://127.0.0.1:9400/metrics"]);
     let [listed, cluster_metrics] = metrics::documented_metrics();
     let counted = metrics::served_metrics(&text);
-    assert!(counted.is_superset(&cluster_metrics) && counted.is_subset(&(&listed | &cluster_metrics)), "{text}");
-    assert!(text.contains("orca_mesh_peers 2\n") && !text.contains("orca_raft_"), "{text}");
+    assert!(counted.is_superset(&cluster_metrics), "{text}");
+    assert!(counted.is_subset(&(&listed | &cluster_metrics)), "{text}");
+    assert!(text.contains("orca_mesh_peers 2\n"), "{text}");
+    assert!(!text.contains("orca_raft_"), "{text}");
     // `network doctor` finds all paths working, and then names the one that is blocked.
     let manager = cluster.host(1);
     cluster.wait_for("the doctor finds no problem", || manager.orca(&["net", "doctor", "shop_web"]).status.success());
     // Given a node, the doctor checks only that node.
     let found = manager.ok(&["net", "doctor", "--format", "{{.State}} {{.Node}} {{.Hop}} {{.Of}}", "host2"]);
     assert!(found.lines().all(|line| line.starts_with("ok host2 ")), "{found}");
-    assert!(found.contains("mesh host1") && found.contains("mesh host3"), "{found}");
+    assert!(found.contains("mesh host1"), "{found}");
+    assert!(found.contains("mesh host3"), "{found}");
     let cut = "table ip cut { chain c { type filter hook input priority 0; udp dport 2378 drop; }; }";
     cluster.host(to).run(&["nft", cut]);
     let found = manager.orca(&["net", "doctor", "--quiet", "shop_web"]);
     let output = String::from_utf8_lossy(&found.stdout).into_owned();
     let silent = format!("peer does not respond at {}", cluster.host(to).address());
-    assert!(
-        found.status.code() == Some(1) && output.contains(&silent) && output.contains("allow UDP port 2378"),
-        "{output}"
-    );
+    assert!(found.status.code() == Some(1), "{output}");
+    assert!(output.contains(&silent), "{output}");
+    assert!(output.contains("allow UDP port 2378"), "{output}");
     // A worker that advertises the address of another node is rejected. A manager that does so is trusted, and the
     // reported conflict lists both nodes.
     let taken = cluster.host(3).address();
@@ -553,10 +558,8 @@ fn prefer_local_picks_local_task_and_dnsrr_returns_all_tasks() {
             query_backends(host, &client, "near", 1).iter().any(|(backend, _)| *backend == own)
         });
         let replies = query_backends(host, &client, "near", 20);
-        assert!(
-            replies.len() == 20 && replies.iter().all(|(backend, _)| *backend == own),
-            "{replies:?} instead of {own}"
-        );
+        assert!(replies.len() == 20, "{replies:?} instead of {own}");
+        assert!(replies.iter().all(|(backend, _)| *backend == own), "{replies:?} instead of {own}");
     }
 }
 

@@ -44,7 +44,8 @@ fn served_metrics_match_documentation() {
     assert_eq!(metric_value(&text, "orca_containers{state=\"exited\"}"), 1.0);
     assert_eq!(metric_value(&text, &format!("orca_container_memory_limit_bytes{selector}")), f64::from(64 << 20));
     let memory = metric_value(&text, &format!("orca_container_memory_bytes{selector}"));
-    assert!(memory > 0.0 && memory < f64::from(64 << 20), "{memory}");
+    assert!(memory > 0.0, "{memory}");
+    assert!(memory < f64::from(64 << 20), "{memory}");
     assert!(metric_value(&text, &format!("orca_container_pids{selector}")) >= 1.0);
     assert!(text.contains("image=\"busybox\",project=\"shop\",service=\"web\"} 1"), "{text}");
     // An exited container reports its exit code but no resource usage.
@@ -108,5 +109,7 @@ fn metrics_port_serves_only_metrics_and_port_conflict_is_reported() {
     daemon.arg("daemon").arg("--data-dir").arg(data).arg("--run-dir").arg(run).args(["--metrics-addr", ADDRESS]);
     let output = daemon.output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && stderr.contains(ADDRESS) && stderr.contains("--metrics-addr"), "{stderr}");
+    assert!(!output.status.success(), "{stderr}");
+    assert!(stderr.contains(ADDRESS), "{stderr}");
+    assert!(stderr.contains("--metrics-addr"), "{stderr}");
 }

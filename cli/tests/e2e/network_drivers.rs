@@ -68,10 +68,8 @@ fn macvlan_network_supports_full_lifecycle() {
         node.ok(&["network", "rm", "thin"]);
     } else {
         let error = String::from_utf8(created.stderr).unwrap();
-        assert!(
-            error.contains("create ipvlan interface") && !node.in_host(&["ip", "link"]).contains("orcatry"),
-            "{error}"
-        );
+        assert!(error.contains("create ipvlan interface"), "{error}");
+        assert!(!node.in_host(&["ip", "link"]).contains("orcatry"), "{error}");
     }
     let file = node.file(
         "compose.yml",
@@ -81,7 +79,8 @@ fn macvlan_network_supports_full_lifecycle() {
     assert!(error.contains("services.web.ports: its ports cannot be published: on network lan"), "{error}");
 
     let error = node.fails(125, &["run", "--rm", "--network", "lan", "-p", "80:80", "busybox", "true"]);
-    assert!(error.contains("lan") && error.contains("--publish"), "{error}");
+    assert!(error.contains("lan"), "{error}");
+    assert!(error.contains("--publish"), "{error}");
     for (options, expected) in [
         (&["-o", "parent=nowhere0"][..], "nowhere0 does not exist"),
         (&[], "parent=eth0"),
@@ -92,7 +91,9 @@ fn macvlan_network_supports_full_lifecycle() {
     }
     node.reset();
     let left = node.in_host(&["ip", "-d", "link"]);
-    assert!(left.contains("lan0") && !left.contains("macvlan") && !left.contains("lan0.50"), "{left}");
+    assert!(left.contains("lan0"), "{left}");
+    assert!(!left.contains("macvlan"), "{left}");
+    assert!(!left.contains("lan0.50"), "{left}");
 }
 
 const PROJECT: &str = r#"
@@ -154,7 +155,8 @@ fn endpoint_options_are_applied_to_interface() {
     let settings = "cat /proc/sys/net/ipv4/conf/lan.7/log_martians /proc/sys/net/ipv4/conf/lan.7/proxy_arp";
     let check = |node: &Node| {
         let addresses = exec(node, "told", "ip addr show dev lan.7");
-        assert!(addresses.contains("169.254.7.8/16") && addresses.contains("fe80::7/64"), "{addresses}");
+        assert!(addresses.contains("169.254.7.8/16"), "{addresses}");
+        assert!(addresses.contains("fe80::7/64"), "{addresses}");
         assert_eq!(exec(node, "told", settings), "1\n1\n");
     };
     check(&node);
@@ -163,10 +165,8 @@ fn endpoint_options_are_applied_to_interface() {
         "{\"bare\":\"\",\"kind\":\"flag\",\"team\":\"blue\"}\n"
     );
     let shown = node.ok(&["inspect", "-f", "{{json .NetworkSettings.Networks.front}}", "told"]);
-    assert!(
-        shown.contains("net.ipv4.conf.IFNAME.proxy_arp=1") && shown.contains("\"LinkLocalIPs\":[\"169.254.7.8\""),
-        "{shown}"
-    );
+    assert!(shown.contains("net.ipv4.conf.IFNAME.proxy_arp=1"), "{shown}");
+    assert!(shown.contains("\"LinkLocalIPs\":[\"169.254.7.8\""), "{shown}");
     // The settings survive a daemon restart and a container restart.
     node.kill_daemon();
     node.start_daemon();
@@ -191,10 +191,9 @@ services:
     node.file("compose.yml", file);
     node.ok(&["compose", "-p", "shop", "up", "-d"]);
     let shown = exec(&node, "shop-web-1", "ip addr show dev wan; cat /proc/sys/net/ipv4/conf/wan/log_martians");
-    assert!(
-        shown.contains("02:42:00:00:00:09") && shown.contains("169.254.7.9/16") && shown.ends_with("\n1\n"),
-        "{shown}"
-    );
+    assert!(shown.contains("02:42:00:00:00:09"), "{shown}");
+    assert!(shown.contains("169.254.7.9/16"), "{shown}");
+    assert!(shown.ends_with("\n1\n"), "{shown}");
     for (flag, value, expected) in [
         ("--link-local-ip", "10.0.0.1", "not link-local"),
         (

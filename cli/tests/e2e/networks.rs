@@ -78,7 +78,8 @@ fn exposed_ports_are_listed_and_published_with_publish_all() {
     let shown = node.ok(&["ps", "--filter", "expose=80", "--format", "{{.Names}} {{.Ports}}"]);
     assert_eq!(shown, "shown 80/tcp, 7000-7001/udp\n");
     let ports = node.ok(&["inspect", "-f", "{{json .NetworkSettings.Ports}} {{json .Config.ExposedPorts}}", "shown"]);
-    assert!(ports.contains("\"80/tcp\":null") && ports.contains("\"7001/udp\":{}"), "{ports}");
+    assert!(ports.contains("\"80/tcp\":null"), "{ports}");
+    assert!(ports.contains("\"7001/udp\":{}"), "{ports}");
     run(&["--name", "published", "-P", "-p", "8085:80", "busybox", "httpd", "-f", "-h", "/etc"]);
     assert!(node.get("http://127.0.0.1:8085/passwd").is_some());
     assert_eq!(node.ok(&["port", "published"]).lines().filter(|line| line.contains("/udp")).count(), 2);

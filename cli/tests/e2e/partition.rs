@@ -67,16 +67,16 @@ fn check_partition_heals(cluster: &Cluster) {
     cluster.unplug(2);
     let started = Instant::now();
     while started.elapsed() < length {
-        assert!(
-            resolves("db") && resolves("early") && !reaches(worker, "client", "early"),
-            "after {:?}",
-            started.elapsed()
-        );
+        assert!(resolves("db"), "after {:?}", started.elapsed());
+        assert!(resolves("early"), "after {:?}", started.elapsed());
+        assert!(!reaches(worker, "client", "early"), "after {:?}", started.elapsed());
         std::thread::sleep(length.saturating_sub(started.elapsed()).min(Duration::from_secs(10)));
     }
     leader.ok(&["service", "rm", "early"]);
     create("late");
-    assert!(resolves("db") && resolves("early") && !resolves("late"));
+    assert!(resolves("db"));
+    assert!(resolves("early"));
+    assert!(!resolves("late"));
 
     cluster.plug(2);
     let names = cluster

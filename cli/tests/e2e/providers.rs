@@ -64,7 +64,8 @@ fn provider_plugin_is_invoked_and_sets_variables_for_dependents() {
     assert_eq!(calls(), "compose --project-name=cloudy up --size=small db REGION=north\n");
     assert!(std::fs::read_to_string(node.files().join("bin/config")).unwrap().contains("testcloud"));
     let env = |service: &str| node.ok(&["exec", &format!("cloudy-{service}-1"), "env"]);
-    assert!(env("web").contains("DB_URL=cloud://db?a=b\n") && env("web").contains("PLAIN=1\n"));
+    assert!(env("web").contains("DB_URL=cloud://db?a=b\n"));
+    assert!(env("web").contains("PLAIN=1\n"));
     assert!(!env("other").contains("PLAIN"), "only dependents get the provider's variables");
     let ids = node.ok(&["ps", "-q"]);
     ok(&["up", "-d"]);
@@ -73,20 +74,21 @@ fn provider_plugin_is_invoked_and_sets_variables_for_dependents() {
     assert!(calls().ends_with("compose --project-name=cloudy stop db REGION=north\n"), "{}", calls());
     node.file("bin/broken", "");
     let (code, error) = run(&["up", "-d"]);
-    assert!(code == Some(1) && error.contains("service db: no quota left"), "{error}");
+    assert!(code == Some(1), "{error}");
+    assert!(error.contains("service db: no quota left"), "{error}");
     ok(&["down"]);
     assert!(calls().ends_with("compose --project-name=cloudy down db REGION=north\n"), "{}", calls());
     assert_eq!(node.ok(&["ps", "-aq"]), "");
 
     node.file("compose.yml", &FILE.replace("testcloud", "nosuchcloud"));
     let (code, error) = run(&["up", "-d"]);
-    assert!(
-        code == Some(1) && error.contains("there is no orca-nosuchcloud, docker-nosuchcloud or nosuchcloud in PATH"),
-        "{error}"
-    );
+    assert!(code == Some(1), "{error}");
+    assert!(error.contains("there is no orca-nosuchcloud, docker-nosuchcloud or nosuchcloud in PATH"), "{error}");
     node.file("compose.yml", &FILE.replace("provider:", "tty: true\n    provider:"));
     let (code, error) = run(&["up", "-d"]);
-    assert!(code == Some(1) && error.contains("services.db.tty") && error.contains("has no container"), "{error}");
+    assert!(code == Some(1), "{error}");
+    assert!(error.contains("services.db.tty"), "{error}");
+    assert!(error.contains("has no container"), "{error}");
 }
 
 const MODEL_RUNNER: &str = r#"#!/bin/sh
@@ -114,7 +116,9 @@ models:
     );
     let bare = node.orca(&["up", "-d"]);
     let error = String::from_utf8_lossy(&bare.stderr).into_owned();
-    assert!(!bare.status.success() && error.contains("models.small-one") && error.contains("docker-model"), "{error}");
+    assert!(!bare.status.success(), "{error}");
+    assert!(error.contains("models.small-one"), "{error}");
+    assert!(error.contains("docker-model"), "{error}");
     let path = install_executable(&node, "docker-model", MODEL_RUNNER);
     let up = node.orca_command(&["up", "-d"]).env("PATH", &path).output().unwrap();
     assert!(up.status.success(), "{}", String::from_utf8_lossy(&up.stderr));
@@ -185,7 +189,9 @@ volumes: {{marks: {{}}}}
         assert_eq!(code, Some(0), "{args:?}: {error}\n{}", node.daemon_log());
     };
     let (code, error) = run(&["create"]);
-    assert!(code == Some(1) && error.contains("service middle") && error.contains("(base)"), "{error}");
+    assert!(code == Some(1), "{error}");
+    assert!(error.contains("service middle"), "{error}");
+    assert!(error.contains("(base)"), "{error}");
     ok(&["up", "-d"]);
     assert_eq!(recorded(), "up: base \n");
     assert!(node.ok(&["exec", "between-web-1", "env"]).contains("MIDDLE_READY=1\n"));

@@ -113,7 +113,8 @@ fn proxy_is_unprivileged_and_is_replaced_after_a_crash() {
     assert!(client.0.wait().unwrap().success());
 
     node.reset();
-    assert!(node.proxy_pids().is_empty() && !node.data_dir().join("proxy").exists());
+    assert!(node.proxy_pids().is_empty());
+    assert!(!node.data_dir().join("proxy").exists());
 }
 
 #[test]
@@ -211,7 +212,8 @@ fn port_conflicts_are_rejected_reported_and_retried() {
     node.wait_for("the conflict is reported", || {
         format!("{:?}", node.orca(&["route", "ls"])).contains("cannot listen on port 8080")
     });
-    assert!(serves(&node, HTTPS) && !serves(&node, HTTP));
+    assert!(serves(&node, HTTPS));
+    assert!(!serves(&node, HTTP));
     drop(listener);
     node.wait_for("the new port is served", || serves(&node, "http://plain.localhost:8080/"));
 

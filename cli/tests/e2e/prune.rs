@@ -52,12 +52,14 @@ fn system_prune_removes_unused_objects() {
     for kind in ["Containers", "Networks", "Volumes", "Images"] {
         assert!(text.contains(&format!("Deleted {kind}:\n")), "{kind}: {text}");
     }
-    assert!(text.contains("Networks:\nspare\n") && !text.ends_with(" 0B\n"), "{text}");
+    assert!(text.contains("Networks:\nspare\n"), "{text}");
+    assert!(!text.ends_with(" 0B\n"), "{text}");
     assert_eq!(node.ok(&["ps", "-a", "--format", "{{.Names}}"]), "kept\nruns\n");
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "named\nused\n");
     assert!(node.ok(&["images"]).contains("made"));
     let all = node.ok(&["system", "prune", "-af"]);
-    assert!(all.contains("untagged: made:latest\n") && !all.contains("busybox"), "{all}");
+    assert!(all.contains("untagged: made:latest\n"), "{all}");
+    assert!(!all.contains("busybox"), "{all}");
     assert_eq!(node.ok(&["ps", "-a", "--format", "{{.Names}}"]), "runs\n");
     let freed = node.ok(&["container", "prune", "-f"]);
     assert_eq!(freed, "Total reclaimed space: 0B\n");

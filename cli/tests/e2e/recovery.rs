@@ -53,7 +53,8 @@ fn backup_is_verified_and_restored_on_another_machine() {
     }
     let verify = ["swarm", "backup", "--verify", "--key-file", &key_file, &backup];
     let message = cluster.host(3).ok(&verify);
-    assert!(message.contains("Nodes:    2 (1 managers)") && message.contains("Services: 1 (2 tasks)"), "{message}");
+    assert!(message.contains("Nodes:    2 (1 managers)"), "{message}");
+    assert!(message.contains("Services: 1 (2 tasks)"), "{message}");
     // A truncated backup, a wrong key and a file that is not a backup each give a distinct error.
     let truncated = path("cut");
     let other = path("other");
@@ -95,7 +96,8 @@ fn backup_is_verified_and_restored_on_another_machine() {
     assert!(third.ok(&["swarm", "backup", "--force", "--key-file", &key_file, &backup]).contains("Nodes:    2"));
     // Rotate back to a built-in CA. The external CA cross-signs the new CA and is not needed afterwards.
     let builtin_cert = third.ok(&["swarm", "ca", "--rotate"]);
-    assert!(builtin_cert.starts_with("-----BEGIN CERTIFICATE") && builtin_cert != external_cert);
+    assert!(builtin_cert.starts_with("-----BEGIN CERTIFICATE"));
+    assert!(builtin_cert != external_cert);
     drop(cfssl);
     assert!(has_container_with_pid(&cluster, 2, &before), "nothing was restarted");
     let second = cluster.host(2);
@@ -177,7 +179,8 @@ fn interrupted_restore_is_completed_or_discarded() {
     sys::fs::rename(data.join("lone"), data.join("raft")).unwrap();
     cluster.start_daemon(2);
     let second = cluster.host(2);
-    assert!(second.ok(&["info"]).contains(" Swarm: inactive") && second.ok(&["secret", "ls"]).contains("key"));
+    assert!(second.ok(&["info"]).contains(" Swarm: inactive"));
+    assert!(second.ok(&["secret", "ls"]).contains("key"));
     second.ok(&init);
 }
 
@@ -212,7 +215,8 @@ fn force_new_cluster_recovers_quorum_and_changes_address() {
     cluster.wait_for("host1 is unreachable", || node_ls(cluster.host(2)).contains(&unreachable));
     let left = cluster.host(2).orca(&["swarm", "leave", "--force"]);
     let message = String::from_utf8_lossy(&left.stderr);
-    assert!(left.status.success() && message.contains("until these respond: host1 ("), "{left:?}");
+    assert!(left.status.success(), "{left:?}");
+    assert!(message.contains("until these respond: host1 ("), "{left:?}");
     let third = cluster.host(3);
     cluster.wait_for("force-new-cluster succeeds once there is no leader", || {
         let output = third.orca(&force);
@@ -224,10 +228,8 @@ fn force_new_cluster_recovers_quorum_and_changes_address() {
         node_ls(third) == ["host3 Ready Active Leader", "host4 Ready Active"]
     });
     cluster.wait_for("the tasks are rescheduled", || task_nodes(third) == ["host3", "host3", "host4", "host4"]);
-    assert!(
-        has_container_with_pid(&cluster, 3, &before.0) && has_container_with_pid(&cluster, 4, &before.1),
-        "nothing was restarted"
-    );
+    assert!(has_container_with_pid(&cluster, 3, &before.0), "nothing was restarted");
+    assert!(has_container_with_pid(&cluster, 4, &before.1), "nothing was restarted");
     // A lost manager that comes back is locked out, and can rejoin as a new node.
     cluster.boot(1);
     let first = cluster.host(1);

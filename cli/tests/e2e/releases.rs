@@ -44,7 +44,8 @@ fn saved_plan_is_applied_exactly_or_rejected() {
     );
     assert_eq!(node.ok(&["service", "ls", "-q"]), "", "planning changes nothing");
     let saved = std::fs::read_to_string(node.files().join("first")).unwrap();
-    assert!(!saved.contains("hunter2") && saved.contains("shop_web"), "{saved}");
+    assert!(!saved.contains("hunter2"), "{saved}");
+    assert!(saved.contains("shop_web"), "{saved}");
     let document: Value = serde_json::from_str(&saved).unwrap();
     let sealed = STANDARD.decode(document["sealed"].as_str().unwrap()).unwrap();
     assert!(!sealed.windows(7).any(|bytes| bytes == b"hunter2"), "the plan is encrypted, not just encoded");
@@ -84,11 +85,13 @@ fn saved_plan_is_applied_exactly_or_rejected() {
         assert_eq!(exit_code(&deployed), Some(0), "{}", combined_output(&deployed));
         let stderr = String::from_utf8_lossy(&deployed.stderr).into_owned();
         let is_object = |line: &str| serde_json::from_str::<Value>(line).is_ok_and(|line| line.is_object());
-        assert!(stderr.lines().all(is_object) && stderr.contains("\"level\":\"warning\""), "{stderr}");
+        assert!(stderr.lines().all(is_object), "{stderr}");
+        assert!(stderr.contains("\"level\":\"warning\""), "{stderr}");
     }
     let history = node.ok(&["stack", "history", "shop", "--format", "{{.Release}} {{.By}} {{.Changes}}"]);
     let lines: Vec<&str> = history.lines().collect();
-    assert!(lines.len() == 3 && lines[0].contains("web (image app:1 -> busybox:latest)"), "{history}");
+    assert!(lines.len() == 3, "{history}");
+    assert!(lines[0].contains("web (image app:1 -> busybox:latest)"), "{history}");
     assert!(lines[2].starts_with("1 root@"), "{history}");
     node.ok(&["stack", "rollback", "-q", "shop", "2"]);
     let image = ["service", "ls", "--format", "{{.Image}} {{.Replicas}}"];
@@ -96,7 +99,8 @@ fn saved_plan_is_applied_exactly_or_rejected() {
     assert!(node.fails(125, &["stack", "rollback", "shop", "9"]).contains("has no release 9"));
     let audit =
         node.ok(&["system", "audit", "--filter", "kind=service", "--format", "{{.By}} {{.Action}} {{.Changes}}"]);
-    assert!(audit.lines().all(|line| line.starts_with("root@")) && audit.contains("update replicas 1 -> 2"), "{audit}");
+    assert!(audit.lines().all(|line| line.starts_with("root@")), "{audit}");
+    assert!(audit.contains("update replicas 1 -> 2"), "{audit}");
     assert!(!audit.contains("hunter2"), "{audit}");
     assert!(node.ok(&["why", "shop_web"]).contains("root@"));
 }
@@ -109,11 +113,8 @@ fn compose_plan_predicts_changes_made_by_up() {
         "name: shop\nservices:\n  web:\n    image: busybox\n    command: sleep 600\n    network_mode: none\n",
     );
     let planned = node.orca(&["plan", "-o", "plan"]);
-    assert!(
-        exit_code(&planned) == Some(2) && combined_output(&planned).contains("Create service shop-web"),
-        "{}",
-        combined_output(&planned)
-    );
+    assert!(exit_code(&planned) == Some(2), "{}", combined_output(&planned));
+    assert!(combined_output(&planned).contains("Create service shop-web"), "{}", combined_output(&planned));
     node.ok(&["apply", "plan"]);
     assert_eq!(node.ok(&["compose", "ps", "--format", "{{.Name}}"]), "shop-web-1\n");
     assert_eq!(node.ok(&["plan"]), "Nothing would change in shop\n");
@@ -140,11 +141,8 @@ fn compose_plan_predicts_changes_made_by_up() {
     assert!(combined_output(&up).contains(" Container shop-web-1 Recreated"), "{}", combined_output(&up));
     node.file("compose.yml", "name: shop\nservices: {web: {image: 'app:9', command: 'true'}}\n");
     let refused = node.orca(&["plan", "-o", "plan"]);
-    assert!(
-        exit_code(&refused) == Some(1) && combined_output(&refused).contains("Image app:9 Pulled"),
-        "{}",
-        combined_output(&refused)
-    );
+    assert!(exit_code(&refused) == Some(1), "{}", combined_output(&refused));
+    assert!(combined_output(&refused).contains("Image app:9 Pulled"), "{}", combined_output(&refused));
     node.ok(&["compose", "-p", "shop", "down"]);
 }
 
@@ -163,14 +161,12 @@ fn example_pipeline_deploys_and_rolls_back() {
     };
     let page = || node.get("http://127.0.0.1:8080/");
     let first = run("1", &[]);
-    assert!(
-        exit_code(&first) == Some(0) && combined_output(&first).contains("version 1 is deployed"),
-        "{}",
-        combined_output(&first)
-    );
+    assert!(exit_code(&first) == Some(0), "{}", combined_output(&first));
+    assert!(combined_output(&first).contains("version 1 is deployed"), "{}", combined_output(&first));
     assert!(combined_output(&run("1", &[])).contains("nothing to deploy"));
     let bad = run("2", &[("URL", "http://127.0.0.1:8080/nothing")]);
-    assert!(exit_code(&bad) == Some(1) && combined_output(&bad).contains("== rollback"), "{}", combined_output(&bad));
+    assert!(exit_code(&bad) == Some(1), "{}", combined_output(&bad));
+    assert!(combined_output(&bad).contains("== rollback"), "{}", combined_output(&bad));
     assert_eq!(page().as_deref(), Some("version 1\n"));
 }
 
@@ -196,7 +192,8 @@ fn command_of_a_service_does_not_run_twice_on_its_volume() {
     let words = |line: &'static str| Vec::from_iter(line.split(' '));
     let assert_refused = |line| {
         let output = node.orca(&words(line));
-        assert!(!output.status.success() && combined_output(&output).contains("same program"), "{line}: {output:?}");
+        assert!(!output.status.success(), "{line}: {output:?}");
+        assert!(combined_output(&output).contains("same program"), "{line}: {output:?}");
     };
     node.file(
         "compose.yml",

@@ -107,15 +107,14 @@ fn remote_container_is_accessible_from_every_manager() {
     // Cluster events record the user who made the change.
     let swarm_events = second.ok(&["events", "--until", "0s", "--filter", "scope=swarm"]);
     let has = |fields: &[&str]| swarm_events.lines().any(|line| fields.iter().all(|word| line.contains(word)));
-    assert!(
-        has(&["service create", "name=shop_web", "by=root@host1"]) && has(&["node create", "name=host3"]),
-        "{swarm_events}"
-    );
+    assert!(has(&["service create", "name=shop_web", "by=root@host1"]), "{swarm_events}");
+    assert!(has(&["node create", "name=host3"]), "{swarm_events}");
     // `rm` is not forwarded to other nodes, and workers cannot access remote containers.
     assert!(first.fails(&["rm", &name]).contains("No such container"));
     assert!(first.fails(&["exec", "nobody", "true"]).contains("No such container: nobody"));
     let error = third.fails(&["exec", &local_task, "true"]);
-    assert!(error.contains("No such container") && error.contains("not a manager"), "{error}");
+    assert!(error.contains("No such container"), "{error}");
+    assert!(error.contains("not a manager"), "{error}");
     // As on the local node, an exec process gets EOF on stdin when its client disconnects.
     let mut client = second.orca_command(&["exec", "-i", &name, "cat"]);
     let mut client = client.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
@@ -179,10 +178,12 @@ fn commands_report_that_node_is_down() {
     let error = first.fails(&["exec", &lost, "true"]);
     assert!(error.contains("node host3 is not responding") || error.contains("node host3 is down"), "{error}");
     let (code, _, error) = wait_for_output(long_exec);
-    assert!(code == Some(1) && error.contains("node host3"), "{code:?} {error}");
+    assert!(code == Some(1), "{code:?} {error}");
+    assert!(error.contains("node host3"), "{code:?} {error}");
     cluster.wait_for("host3 is down", || node_ls(first).contains(&"host3 Down Active".to_owned()));
     let down = first.ok(&["events", "--since", "10m", "--until", "0s", "--filter", "node=host3"]);
-    assert!(down.contains("node update") && down.contains("state.new=down"), "{down}");
+    assert!(down.contains("node update"), "{down}");
+    assert!(down.contains("state.new=down"), "{down}");
     cluster.wait_for("host3's task is rescheduled", || {
         let why = first.ok(&["why", "host3"]);
         why.contains("Node host3 (worker) is down:") && why.contains(" moved to host")
@@ -203,8 +204,10 @@ fn commands_report_that_node_is_down() {
     // `service logs -f` also warns about the lost node, and prints the logs of the replacement task.
     let lines = || std::fs::read_to_string(lines.path()).unwrap();
     cluster.wait_for("the replacement task's logs are printed", || lines().ends_with("    | begin\n"));
-    assert!(lines().starts_with("shop_web.") && lines().lines().count() == 1, "{}", lines());
+    assert!(lines().starts_with("shop_web."), "{}", lines());
+    assert!(lines().lines().count() == 1, "{}", lines());
     first.ok(&["stack", "rm", "shop"]);
     let (code, _, warned) = wait_for_output(follower);
-    assert!(code == Some(1) && warned.contains("incomplete log stream: shop_web."), "{code:?} {warned}");
+    assert!(code == Some(1), "{code:?} {warned}");
+    assert!(warned.contains("incomplete log stream: shop_web."), "{code:?} {warned}");
 }

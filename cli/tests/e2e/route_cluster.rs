@@ -216,7 +216,8 @@ services:
     run(first, "node update --availability drain", "host3");
     cluster.wait_for("host3 has no tasks", || task_nodes(first) == ["host1", "host2"]);
     let stats = clients.finish();
-    assert!(stats.lost.is_empty() && stats.succeeded > 0, "{stats:?}");
+    assert!(stats.lost.is_empty(), "{stats:?}");
+    assert!(stats.succeeded > 0, "{stats:?}");
 }
 
 #[test]

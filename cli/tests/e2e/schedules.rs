@@ -67,7 +67,8 @@ fn service_run_prints_the_logs_and_returns_the_exit_code() {
     assert_eq!(node.ok(&["service", "ps", "-q", "job"]), "");
     assert_eq!(node.fails(7, &["service", "run", "job"]).matches("oops").count(), 1);
     let listed = node.ok(&["service", "ls"]);
-    assert!(listed.contains("NEXT RUN") && listed.contains("failed (exit 7)"), "{listed}");
+    assert!(listed.contains("NEXT RUN"), "{listed}");
+    assert!(listed.contains("failed (exit 7)"), "{listed}");
 
     node.ok(&["service", "update", "--args=sleep 600", "--stop-signal=KILL", "job"]);
     assert_eq!(node.ok(&["service", "run", "--detach", "job"]), "2\n");
@@ -84,6 +85,7 @@ fn prune_keeps_the_network_of_an_idle_job() {
     node.ok(&["compose", "-f", file.to_str().unwrap(), "up", "--wait"]);
     node.ok(&["network", "create", "unused"]);
     let pruned = node.ok(&["system", "prune", "-f"]);
-    assert!(pruned.contains("unused") && !pruned.contains("app_default"), "{pruned}");
+    assert!(pruned.contains("unused"), "{pruned}");
+    assert!(!pruned.contains("app_default"), "{pruned}");
     assert_eq!(node.ok(&["service", "run", "app-tick"]), "tock\n");
 }

@@ -50,10 +50,9 @@ fn secret_and_config_commands_match_docker() {
     assert_eq!(host.ok(&["secret", "ls", "-q", "--filter", "label=tier=back"]), "");
     assert_eq!(host.ok(&["config", "inspect", "-f", "{{.Spec.Data}} {{.Spec.Name}}", &config[..5]]), "YTogYgo= conf\n");
     let shown = host.ok(&["secret", "inspect", "key"]) + &host.ok(&["secret", "inspect", "--pretty", "key"]);
-    assert!(
-        shown.contains("\"Name\": \"key\"") && !shown.contains(SECRET_MARKER) && !shown.contains("Data"),
-        "{shown}"
-    );
+    assert!(shown.contains("\"Name\": \"key\""), "{shown}");
+    assert!(!shown.contains(SECRET_MARKER), "{shown}");
+    assert!(!shown.contains("Data"), "{shown}");
     assert!(host.ok(&["config", "inspect", "--pretty", "conf"]).ends_with("Data:\na: b\n"));
     // Errors name the offending object or argument.
     assert!(host.fails(&["secret", "create", "key", "/etc/hostname"]).contains("secret key already exists"));

@@ -64,7 +64,9 @@ fn services_work_on_standalone_node() {
     host.ok(&[&update[..], &["web"]].concat());
     let history = host.ok(&["service", "ps", "web", "--format", "{{.DesiredState}} {{.CurrentState}}"]);
     let history = sorted_lines(&history);
-    assert!(history.len() == 2 && history[0].starts_with("Running Running") && history[1].starts_with("Shutdown Shut"));
+    assert!(history.len() == 2);
+    assert!(history[0].starts_with("Running Running"));
+    assert!(history[1].starts_with("Shutdown Shut"));
     let state = "{{.UpdateStatus.State}} {{index .Spec.TaskTemplate.ContainerSpec.Env 0}}";
     assert_eq!(host.ok(&["service", "inspect", "-f", state, "web"]), "completed A=1\n");
     host.ok(&["service", "rollback", "-q", "web"]);
@@ -74,16 +76,19 @@ fn services_work_on_standalone_node() {
     // A failed update is reported and leaves the running task alone.
     let (exit, error) =
         exit_code_and_stderr(host, &["service", "update", "-q", "--no-resolve-image", "--image", "nope:1", "web"]);
-    assert!(exit == Some(122) && error.contains("update paused due to failure"), "{exit:?} {error}");
+    assert!(exit == Some(122), "{exit:?} {error}");
+    assert!(error.contains("update paused due to failure"), "{exit:?} {error}");
     assert_eq!(running_nodes(host, "web").len(), 1, "the old task keeps running until the new one starts");
     let bad = ["service", "update", "-q", "--update-failure-action", "rollback", "--rollback-monitor", "200ms"];
     let (exit, error) =
         exit_code_and_stderr(host, &[&bad[..], &["--no-resolve-image", "--image", "nope:2", "web"]].concat());
-    assert!(exit == Some(123) && error.contains("rolled back"), "{exit:?} {error}");
+    assert!(exit == Some(123), "{exit:?} {error}");
+    assert!(error.contains("rolled back"), "{exit:?} {error}");
     // A finished rollback does not affect the result of the next command.
     host.ok(&["service", "scale", "-q", "web=2"]);
     let (exit, error) = exit_code_and_stderr(host, &["service", "scale", "-q", "web=2", "nope=2"]);
-    assert!(exit == Some(122) && error.contains("No such service: nope"), "{exit:?} {error}");
+    assert!(exit == Some(122), "{exit:?} {error}");
+    assert!(error.contains("No such service: nope"), "{exit:?} {error}");
     // Of two concurrent updates, the later one wins. The first command must not report the later update's outcome as
     // its own.
     let mut first =
@@ -94,7 +99,8 @@ fn services_work_on_standalone_node() {
     host.ok(&[&bad[..], &["-d", "--no-resolve-image", "--image", "nope:3", "web"]].concat());
     let output = first.wait_with_output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.code() == Some(122) && error.contains("was changed again by root@"), "{output:?}");
+    assert!(output.status.code() == Some(122), "{output:?}");
+    assert!(error.contains("was changed again by root@"), "{output:?}");
     assert!(error.contains("the update failed and was rolled back"), "{error}");
     host.ok(&["service", "rm", "web"]);
     // A task that becomes unhealthy after its rollout is replaced by a task with a fresh file system.
@@ -107,7 +113,8 @@ fn services_work_on_standalone_node() {
     let why = host.ok(&["why", "frail.1"]);
     let tasks = host.ok(&["service", "ps", "frail", "--no-trunc"]);
     assert!(why.contains("1 earlier attempt failed: its health check fails"), "{why}");
-    assert!(tasks.contains("Failed") && tasks.contains("its health check fails"), "{tasks}");
+    assert!(tasks.contains("Failed"), "{tasks}");
+    assert!(tasks.contains("its health check fails"), "{tasks}");
     host.ok(&["service", "rm", "frail"]);
     cluster.wait_for("the service's containers are removed", || host.ok(&["ps", "-aq"]).is_empty());
     assert!(host.fails(&["service", "ps", "web"]).contains("No such service"));
@@ -122,7 +129,8 @@ fn job_exits_with_code_of_failed_task() {
     assert_eq!(host.ok(&["service", "ls", "--format", "{{.Replicas}}"]), "0/0 (3/3 completed)\n");
     let flags = ["--mode", "replicated-job", "--restart-condition", "none", "--name", "bad", "-q"];
     let (exit, error) = exit_code_and_stderr(host, &[&CREATE, &flags[..], &["busybox", "sh", "-c", "exit 7"]].concat());
-    assert!(exit == Some(7) && error.contains("job bad failed"), "{exit:?} {error}");
+    assert!(exit == Some(7), "{exit:?} {error}");
+    assert!(error.contains("job bad failed"), "{exit:?} {error}");
     // `--force` runs the job again.
     host.ok(&["service", "update", "-q", "--force", "good"]);
     assert_eq!(host.ok(&["service", "ps", "good", "-q"]).lines().count(), 6);
@@ -148,7 +156,8 @@ fn placement_follows_constraints_and_global_mode() {
     let flags = ["--name", "none", "--timeout", "1s", "--constraint", "node.labels.disk==tape"];
     let (exit, error) = exit_code_and_stderr(first, &[&CREATE, &flags[..], &["busybox", "sleep", "600"]].concat());
     let why = "3 nodes: constraint node.labels.disk==tape not met";
-    assert!(exit == Some(124) && error.matches(why).count() >= 2, "{error}");
+    assert!(exit == Some(124), "{error}");
+    assert!(error.matches(why).count() >= 2, "{error}");
     assert!(first.ok(&["service", "ps", "none", "--no-trunc", "--format", "{{.Error}}"]).contains(why));
     create(first, &["--name", "tapes", "--mode", "global", "--constraint", "node.labels.disk==tape", "-q"], &["true"]);
     // When the label moves to another node, the tasks follow. A drained node loses its tasks.
@@ -196,7 +205,8 @@ fn stack_deploy_reports_outcome_and_is_idempotent() {
     let run = |args: Vec<String>| host.orca(&args.iter().map(String::as_str).collect::<Vec<_>>());
     let output = run(deploy(&first));
     let out = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success() && out.contains("Creating service shop_web"), "{output:?}");
+    assert!(output.status.success(), "{output:?}");
+    assert!(out.contains("Creating service shop_web"), "{output:?}");
     assert_eq!(host.ok(&["stack", "ls", "--format", "{{.Name}} {{.Services}}"]), "shop 2\n");
     let rows = host.ok(&["stack", "services", "shop", "--format", "{{.Name}} {{.Replicas}}"]);
     assert_eq!(sorted_lines(&rows), ["shop_once 0/0 (1/1 completed)", "shop_web 2/2", "shop_web-pre_start-0 0/1"]);
@@ -207,7 +217,8 @@ fn stack_deploy_reports_outcome_and_is_idempotent() {
     assert_eq!(sorted_lines(&host.ok(&["ps", "-q"])), sorted_lines(&before));
     let bad = file("nope:1", 2);
     let bad = run([deploy(&bad), vec!["--resolve-image".into(), "never".into()]].concat());
-    assert!(!bad.status.success() && String::from_utf8_lossy(&bad.stderr).contains("paused"), "{bad:?}");
+    assert!(!bad.status.success(), "{bad:?}");
+    assert!(String::from_utf8_lossy(&bad.stderr).contains("paused"), "{bad:?}");
     let config = host.ok(&["stack", "config", "-c", first.path().to_str().unwrap()]);
     assert!(config.contains("order: start-first"), "{config}");
     host.ok(&["stack", "rm", "shop"]);
@@ -221,7 +232,8 @@ fn interrupted_wait_is_reported_and_operation_continues() {
     let sick = ["--health-cmd", "false", "--health-interval", "1s", "--health-retries", "100"];
     let slow = [&CREATE[..], &["--name", "slow", "--timeout", "1s"], &sick, &["busybox", "sleep", "600"]].concat();
     let (exit, error) = exit_code_and_stderr(host, &slow);
-    assert!(exit == Some(124) && error.contains("not converged within 1s"), "{exit:?} {error}");
+    assert!(exit == Some(124), "{exit:?} {error}");
+    assert!(error.contains("not converged within 1s"), "{exit:?} {error}");
     assert!(error.contains("run `orca service ps slow` to check progress"), "{error}");
     assert_eq!(running_nodes(host, "slow").len(), 1);
     // A daemon restart does not end the wait, but Ctrl-C does.
@@ -251,6 +263,7 @@ fn interrupted_wait_is_reported_and_operation_continues() {
     ] {
         let args = [&CREATE[..], &["-q", "--update-monitor", "1s"], flags, &["busybox", "sh", "-c", command]].concat();
         let (exit, error) = exit_code_and_stderr(host, &args);
-        assert!(exit == Some(122) && error.contains(why), "{exit:?} {error}");
+        assert!(exit == Some(122), "{exit:?} {error}");
+        assert!(error.contains(why), "{exit:?} {error}");
     }
 }

@@ -95,7 +95,8 @@ fn container_lifecycle_emits_events_in_order() {
     assert_eq!(actions(&node, &["label=tier=back"]), Vec::<String>::new());
     let text =
         node.ok(&["events", "--since", "1", "--until", "0s", "--filter", "event=create", "--filter", "type=container"]);
-    assert!(text.contains(" container create ") && text.contains("image=busybox, name=cu, tier=front)"), "{text}");
+    assert!(text.contains(" container create "), "{text}");
+    assert!(text.contains("image=busybox, name=cu, tier=front)"), "{text}");
     let error = node.fails(1, &["events", "--filter", "colour=red"]);
     assert!(error.contains("colour"), "{error}");
 }
@@ -188,7 +189,8 @@ fn stats_reports_resource_usage() {
     assert!(rows[0]["MemUsage"].as_str().unwrap().ends_with(" / 64MiB"), "{rows:?}");
     assert_eq!(rows[1]["PIDs"], "1");
     let all = node.ok(&["stats", "--no-stream", "-a"]);
-    assert!(all.starts_with("CONTAINER ID   NAME") && all.contains("0B / 0B"), "{all}");
+    assert!(all.starts_with("CONTAINER ID   NAME"), "{all}");
+    assert!(all.contains("0B / 0B"), "{all}");
     assert_eq!(json_lines(&node.ok(&["stats", "--no-stream", "--format", "json", "idle"])).len(), 1);
     let error = node.fails(1, &["stats", "no-such"]);
     assert!(error.contains("no-such"), "{error}");

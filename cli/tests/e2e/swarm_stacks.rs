@@ -34,7 +34,8 @@ fn swarm_stack_file_runs_unchanged() {
     let warnings = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{warnings}");
     for part in ["container_name has no effect", "elsewhere has no effect", "app.env is read literally"] {
-        assert!(warnings.contains(part) && !warnings.contains("word"), "{part}: {warnings}");
+        assert!(warnings.contains(part), "{part}: {warnings}");
+        assert!(!warnings.contains("word"), "{part}: {warnings}");
     }
     let script = r#"echo "$STACK $A $B $C""#;
     assert_eq!(node.ok(&["exec", "MyShop_member.1", "sh", "-c", script]), "MyShop pa$word x #y \"q\n");

@@ -86,7 +86,8 @@ fn check_udp_and_tcp(node: &Node) {
         let mut datagram = [0; 1024];
         let count = datagrams.recv(&mut datagram).unwrap();
         let text = String::from_utf8_lossy(&datagram[..count]);
-        assert!(text.starts_with("<30>") && text.trim_end().ends_with(&format!(": {line}")), "{text}");
+        assert!(text.starts_with("<30>"), "{text}");
+        assert!(text.trim_end().ends_with(&format!(": {line}")), "{text}");
     }
     log(format!("tcp://{}", listener.local_addr().unwrap()));
     let mut text = String::new();
@@ -108,7 +109,8 @@ fn syslog_delivers_over_udp_tcp_and_tls() {
     let output = run(&node, &log_options(port, &dir, &trusting), script);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = lines.recv().unwrap().unwrap();
-    assert!(text.contains(": line 1\n") && text.contains(": line 3\n"), "{}", &text[..200]);
+    assert!(text.contains(": line 1\n"), "{}", &text[..200]);
+    assert!(text.contains(": line 3\n"), "{}", &text[..200]);
     assert_eq!(text.matches('x').count(), 300_000);
 
     // RFC 5425 prefixes each message with its length in bytes.
@@ -117,8 +119,10 @@ fn syslog_delivers_over_udp_tcp_and_tls() {
     let text = lines.recv().unwrap().unwrap();
     let (count, rest) = text.split_once(' ').unwrap();
     let (first, second) = rest.split_at(count.parse().unwrap());
-    assert!(first.starts_with("<30>1 20") && first.ends_with(" - one"), "{first}");
-    assert!(second.ends_with(" - two") && !text.contains('\n'), "{second}");
+    assert!(first.starts_with("<30>1 20"), "{first}");
+    assert!(first.ends_with(" - one"), "{first}");
+    assert!(second.ends_with(" - two"), "{second}");
+    assert!(!text.contains('\n'), "{second}");
 
     // An untrusted server is rejected unless verification is skipped. A client without a certificate is rejected too.
     run(&node, &log_options(port, &dir, &CLIENT_CERT_OPTIONS), "echo lost");
@@ -147,7 +151,8 @@ fn invalid_syslog_options_fail_before_container_starts() {
         let options: Vec<String> = options.iter().flat_map(|option| ["--log-opt".into(), (*option).into()]).collect();
         let output = run(&node, &options, "true");
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(!output.status.success() && error.contains(expected), "{error}");
+        assert!(!output.status.success(), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
     assert_eq!(node.ok(&["ps", "-aq"]), "", "no container is left behind");
 }

@@ -137,7 +137,9 @@ fn tcp_listener_requires_mutual_tls() {
     // Each kind of failure has its own error message.
     let assert_rejected = |dir: &Path, host: &str, expected: &str| {
         let (code, text) = by_flags(dir, host);
-        assert!(code == Some(1) && text.contains(expected) && text.contains("127.0.0"), "{expected}: {code:?} {text}");
+        assert!(code == Some(1), "{expected}: {code:?} {text}");
+        assert!(text.contains(expected), "{expected}: {code:?} {text}");
+        assert!(text.contains("127.0.0"), "{expected}: {code:?} {text}");
     };
     let address = "tcp://127.0.0.1:2376";
     assert_rejected(&ca.issue(&dir("distrusting"), &other, VALID), address, "was not issued by the trusted CA");
@@ -146,13 +148,15 @@ fn tcp_listener_requires_mutual_tls() {
     assert_rejected(&ca.issue(&dir("late"), &ca, expired_cert), address, "this client's certificate has expired");
     assert_rejected(&client, "tcp://127.0.0.2:2376", "onnection refused");
     let (code, text) = orca(&node, &[("ORCA_HOST", address)], &["ps"]);
-    assert!(code == Some(1) && text.contains("TLS certificates are required"), "{text}");
+    assert!(code == Some(1), "{text}");
+    assert!(text.contains("TLS certificates are required"), "{text}");
     let (_, text) = orca(&node, &[], &["context", "create", "bare", "--docker", "host=tcp://127.0.0.1:2376"]);
     assert!(text.contains("specify ca=FILE"), "{text}");
 
     // A client without TLS gets no response and does not affect other clients.
     let plain = node.host_command("curl").args(["-s", "--max-time", "5", "http://127.0.0.1:2376/"]).output().unwrap();
-    assert!(!plain.status.success() && plain.stdout.is_empty());
+    assert!(!plain.status.success());
+    assert!(plain.stdout.is_empty());
     assert_eq!(by_flags(&client, "tcp://127.0.0.1").0, Some(0));
 }
 
@@ -179,7 +183,8 @@ fn invalid_daemon_certificate_is_rejected() {
             ("ORCA_HOST", "tcp://127.0.0.1:2376"),
         ];
         let (code, text) = orca(&node, &certs, &["ps"]);
-        assert!(code == Some(1) && text.contains(expected), "{expected}: {text}");
+        assert!(code == Some(1), "{expected}: {text}");
+        assert!(text.contains(expected), "{expected}: {text}");
         node.ok(&["system", "reset", "--force"]);
         daemon.wait().unwrap();
     }
@@ -193,6 +198,7 @@ fn invalid_daemon_certificate_is_rejected() {
         daemon.arg("daemon").args(args).arg("--data-dir").arg(node.data_dir()).arg("--run-dir").arg(node.run_dir());
         let output = daemon.output().unwrap();
         let text = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && text.contains(expected), "{args:?}: {text}");
+        assert!(!output.status.success(), "{args:?}: {text}");
+        assert!(text.contains(expected), "{args:?}: {text}");
     }
 }

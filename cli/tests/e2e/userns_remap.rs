@@ -99,7 +99,8 @@ fn container_root_is_unprivileged_on_host() {
 
     // `diff`, `cp` in both directions, and `commit`.
     let changes = node.ok(&["diff", "web"]);
-    assert!(changes.contains("A /made") && changes.contains("C /etc/passwd"), "{changes}");
+    assert!(changes.contains("A /made"), "{changes}");
+    assert!(changes.contains("C /etc/passwd"), "{changes}");
     let file = node.file("in", "copied");
     node.ok(&["cp", file.to_str().unwrap(), "web:/copied"]);
     assert_eq!(node.ok(&["exec", "web", "sh", "-c", "cat /copied; stat -c %u:%g /copied"]), "copied0:0\n");
@@ -152,7 +153,8 @@ fn container_root_is_unprivileged_on_host() {
         let link = |args: &[&str]| node.ok(&[args, &["readlink", path]].concat());
         link(&["run", "--rm", "--network=container:web", "busybox"]) == link(&["exec", "web"])
     };
-    assert!(same("/proc/self/ns/user") && same("/proc/self/ns/net"));
+    assert!(same("/proc/self/ns/user"));
+    assert!(same("/proc/self/ns/net"));
     node.ok(&["restart", "-t", "0", "web"]);
     assert_eq!(node.ok(&["exec", "web", "cat", "/made"]), "x\n");
     node.ok(&["stop", "-t", "0", "web"]);
@@ -198,10 +200,12 @@ fn userns_remap_rejects_incompatible_flags_and_allows_userns_host() {
         (&["--group-add", "70000"], "is not mapped"),
     ] {
         let error = node.fails(125, &[&["run", "--rm"], flags, &["busybox", "true"]].concat());
-        assert!(error.contains(why) && error.contains("--userns host"), "{flags:?}: {error}");
+        assert!(error.contains(why), "{flags:?}: {error}");
+        assert!(error.contains("--userns host"), "{flags:?}: {error}");
     }
     let info = node.ok(&["info", "-f", "{{json .SecurityOptions}}"]);
-    assert!(info.contains("name=userns") && info.contains("name=seccomp,profile=builtin"), "{info}");
+    assert!(info.contains("name=userns"), "{info}");
+    assert!(info.contains("name=seccomp,profile=builtin"), "{info}");
     assert_eq!(info.contains("name=apparmor"), Path::new("/sys/kernel/security/apparmor").exists());
 
     // With `--idmap-binds`, IDs in a bind mount are the same inside the container and on the host.

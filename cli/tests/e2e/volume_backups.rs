@@ -29,7 +29,8 @@ fn volume_of_a_worker_is_backed_up_and_restored_from_a_manager() {
     }
     ok(first, "volume snapshot rm data good");
     let kept = ok(first, "volume snapshot ls -q data");
-    assert!(kept.starts_with("before-restore-2") && kept.contains("\nbefore-import-2"), "{kept}");
+    assert!(kept.starts_with("before-restore-2"), "{kept}");
+    assert!(kept.contains("\nbefore-import-2"), "{kept}");
 
     let import = format!("volume import copy {}", archive.display());
     ok(first, &import);
@@ -55,7 +56,8 @@ fn snapshot_of_a_running_writer_is_consistent() {
     ok(host, "volume snapshot create data one");
     let a = size("snapshots/one/_data/a");
     let z = size("snapshots/one/_data/z");
-    assert!(z > 0 && (z..=z + 1).contains(&a), "{a} {z}");
+    assert!(z > 0, "{a} {z}");
+    assert!((z..=z + 1).contains(&a), "{a} {z}");
     cluster.wait_for("the container continues", || size("_data/z") > a);
     ok(host, "rm -f writer");
 }

@@ -159,10 +159,14 @@ fn bind_and_tmpfs_options_are_applied() {
     let text = |output: std::process::Output| String::from_utf8_lossy(&output.stdout).into_owned();
     let options = |output: String| output.split_whitespace().nth(5).unwrap_or_default().to_owned();
     let tmpfs = options(text(run("--tmpfs", "/t:exec,size=1m,uid=7,mode=750", "mount | grep ' /t '")));
-    assert!(tmpfs.contains("size=1024k") && tmpfs.contains("uid=7") && !tmpfs.contains("noexec"), "{tmpfs}");
-    assert!(tmpfs.contains("mode=750") && tmpfs.contains("nosuid"), "{tmpfs}");
+    assert!(tmpfs.contains("size=1024k"), "{tmpfs}");
+    assert!(tmpfs.contains("uid=7"), "{tmpfs}");
+    assert!(!tmpfs.contains("noexec"), "{tmpfs}");
+    assert!(tmpfs.contains("mode=750"), "{tmpfs}");
+    assert!(tmpfs.contains("nosuid"), "{tmpfs}");
     let long = options(text(run("--mount", "type=tmpfs,target=/t,tmpfs-size=2m,readonly", "mount | grep ' /t '")));
-    assert!(long.contains("size=2048k") && long.contains("ro,"), "{long}");
+    assert!(long.contains("size=2048k"), "{long}");
+    assert!(long.contains("ro,"), "{long}");
     // By default, submounts of a read-only bind are visible and read-only.
     let dir = node.files().join("dir");
     fs::create_dir(dir.join("below")).unwrap();
@@ -209,7 +213,8 @@ fn bind_and_tmpfs_options_are_applied() {
     // A relabel option warns that it has no effect when SELinux is not active.
     let output = run("-v", &format!("{}:/b:z", dir.display()), "true");
     let warning = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success() && warning.contains("SELinux is not active"), "{warning}");
+    assert!(output.status.success(), "{warning}");
+    assert!(warning.contains("SELinux is not active"), "{warning}");
 }
 
 #[test]
@@ -222,13 +227,16 @@ fn volumes_are_listed_filtered_and_pruned() {
     node.ok(&["run", "--name", "left", "-v", "/anon", "busybox", "sh", "-c", "head -c 100000 /dev/zero > /anon/zeros"]);
     node.ok(&["rm", "left"]);
     let sizes = node.ok(&["system", "df", "-v", "--format", "{{range .Volumes}}{{.Name}}={{.Size}} {{end}}"]);
-    assert!(sizes.matches("=100kB").count() == 1 && sizes.contains("spare=0B"), "{sizes}");
+    assert!(sizes.matches("=100kB").count() == 1, "{sizes}");
+    assert!(sizes.contains("spare=0B"), "{sizes}");
     assert_eq!(node.ok(&["volume", "ls", "-q", "-f", "label=tier=db"]), "named\n");
     assert_eq!(node.ok(&["volume", "ls", "-q", "-f", "dangling=false"]), "named\n");
     assert_eq!(node.ok(&["volume", "ls", "-q", "-f", "dangling=true"]).lines().count(), 3);
     node.fails(1, &["volume", "ls", "-f", "color=red"]);
     let pruned = node.ok(&["volume", "prune", "-f"]);
-    assert!(pruned.contains("Deleted Volumes:") && !pruned.contains("spare") && !pruned.contains(" 0B"), "{pruned}");
+    assert!(pruned.contains("Deleted Volumes:"), "{pruned}");
+    assert!(!pruned.contains("spare"), "{pruned}");
+    assert!(!pruned.contains(" 0B"), "{pruned}");
     assert!(node.ok(&["volume", "prune", "-f", "-a", "--filter", "label!=tier"]).contains("spare"));
     assert_eq!(node.ok(&["volume", "prune", "-f", "-a"]), "Total reclaimed space: 0B\n");
     node.ok(&["rm", "user"]);
@@ -294,7 +302,8 @@ volumes:
         expected.iter().all(|line| logs.contains(line))
     });
     let mounts = node.ok(&["exec", "app-first-1", "mount"]);
-    assert!(mounts.contains(" /scratch ") && mounts.contains(" /fast "), "{mounts}");
+    assert!(mounts.contains(" /scratch "), "{mounts}");
+    assert!(mounts.contains(" /fast "), "{mounts}");
     assert!(is_mounted(&node, "volumes/app_fast/_data"));
     node.ok(&["down", "-v"]);
     assert_eq!(node.ok(&["volume", "ls", "-q"]), "");

@@ -159,7 +159,9 @@ mod tests {
     #[test]
     fn parses_short_volume_syntax() {
         let volume = parse("./a:/b:ro,rshared,unknown").unwrap();
-        assert!(volume.is_bind() && volume.read_only && volume.propagation.as_deref() == Some("rshared"));
+        assert!(volume.is_bind());
+        assert!(volume.read_only);
+        assert!(volume.propagation.as_deref() == Some("rshared"));
         assert_eq!(parse("v:/v").unwrap().target, "v:/v");
         assert_eq!(parse("data:/v").unwrap().source, "data");
         assert!(!parse("data:/v").unwrap().is_bind());

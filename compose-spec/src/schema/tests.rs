@@ -34,7 +34,8 @@ fn checks_enums_ranges_and_patterns() {
         ("environment: {A: [1]}", "services.web.environment.A must be"),
     ] {
         let found = errors(&format!("services:\n  web:\n    {attribute}\n"));
-        assert!(found.len() == 1 && found[0].contains(expected), "{attribute}: {found:?}");
+        assert!(found.len() == 1, "{attribute}: {found:?}");
+        assert!(found[0].contains(expected), "{attribute}: {found:?}");
     }
     assert!(errors("services: {web: {x-any: [1], deploy: {x-y: 1}, container_name: bad name, pull_policy: every_12h}}\nx-top: 1\n").is_empty());
 }

@@ -130,7 +130,8 @@ fn translates_complete_project() {
     assert_eq!(web.container.healthcheck.as_ref().unwrap().test, Some(HealthTest::Shell("curl -f localhost".into())));
     assert_eq!(web.container.labels["com.docker.compose.depends_on"], "db:service_healthy:true");
     assert_eq!(stack.networks.iter().map(|n| n.name.as_str()).collect::<Vec<_>>(), ["shop_front", "backbone"]);
-    assert!(stack.networks[1].internal && stack.networks[1].subnets.len() == 1);
+    assert!(stack.networks[1].internal);
+    assert!(stack.networks[1].subnets.len() == 1);
 }
 
 #[test]
@@ -256,7 +257,8 @@ networks:
     assert_eq!(dual.ipam, expected);
     let options = DriverOptions::parse(&dual.driver, &dual.options).unwrap();
     assert_eq!((options.mtu, options.disable_icc), (Some(1400), true));
-    assert!(stack.networks[1].ipam.no_ipv4 && stack.networks[1].ipam.ipv6);
+    assert!(stack.networks[1].ipam.no_ipv4);
+    assert!(stack.networks[1].ipam.ipv6);
 }
 
 #[test]
@@ -497,26 +499,22 @@ fn pre_start_hooks_become_services_that_their_owner_depends_on() {
     );
     for (step, image, user) in [(first, "web", Some("7")), (second, "other", None)] {
         assert_eq!((step.container.image.as_str(), step.container.user.as_deref(), step.owner()), (image, user, "app"));
-        assert!(
-            step.ports.is_empty()
-                && step.container_name.is_none()
-                && step.container.labels["com.docker.compose.service"] == "app"
-        );
+        assert!(step.ports.is_empty());
+        assert!(step.container_name.is_none());
+        assert!(step.container.labels["com.docker.compose.service"] == "app");
         let targets: Vec<&str> = step.container.mounts.iter().map(|mount| mount.target.as_str()).collect();
         assert_eq!(targets, ["/d", "/b"], "hooks get only the mounts that all replicas share");
         let attachment = &step.network.attachments()[0];
-        assert!(attachment.aliases.is_empty() && attachment.ipv4_address.is_none());
+        assert!(attachment.aliases.is_empty());
+        assert!(attachment.ipv4_address.is_none());
     }
     assert_eq!((first.container.env["A"].as_str(), first.container.env["B"].as_str()), ("1", "3"));
     assert_eq!((second.container.command.as_ref(), second.container.privileged), (None, true));
     let rendered = translation_errors(
         "services:\n  a: {image: x, pre_start: [{command: c, per_replica: true}]}\n  a-pre_start-0: {image: x}\n",
     );
-    assert!(
-        rendered.iter().any(|line| line.contains("name conflicts with service"))
-            && rendered.iter().any(|line| line.contains("per_replica")),
-        "{rendered:?}"
-    );
+    assert!(rendered.iter().any(|line| line.contains("name conflicts with service")), "{rendered:?}");
+    assert!(rendered.iter().any(|line| line.contains("per_replica")), "{rendered:?}");
 }
 
 #[test]

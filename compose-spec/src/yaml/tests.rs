@@ -158,7 +158,8 @@ fn syntax_errors_name_the_position_and_cause() {
         ("a: 1\nb: \x01\n", "2:1", "control characters"),
     ] {
         let error = parse_error(text);
-        assert!(error.starts_with(&format!("line {position}: ")) && error.contains(cause), "{text:?}: {error}");
+        assert!(error.starts_with(&format!("line {position}: ")), "{text:?}: {error}");
+        assert!(error.contains(cause), "{text:?}: {error}");
     }
 }
 

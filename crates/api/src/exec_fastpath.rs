@@ -195,7 +195,8 @@ mod tests {
     #[tokio::test]
     async fn unredeemed_pipes_are_closed() {
         let (broker, offer) = offered().await;
-        assert!(broker.redeem(&[]).is_none() && broker.redeem(&[0; 32]).is_none());
+        assert!(broker.redeem(&[]).is_none());
+        assert!(broker.redeem(&[0; 32]).is_none());
         assert!(offer.into_streams().await.is_none());
         assert!(broker.0.lock().is_empty());
     }

@@ -254,7 +254,8 @@ mod tests {
         let other = NodeKey::generate().unwrap();
         let request = own.csr().unwrap();
         assert!(is_signed_by(&request, &own.public));
-        assert!(!is_signed_by(&request, &other.public) && !is_signed_by(&request, b"x"));
+        assert!(!is_signed_by(&request, &other.public));
+        assert!(!is_signed_by(&request, b"x"));
         for bad in ["", "x", &pem("CERTIFICATE REQUEST", b"x"), &pem("CERTIFICATE REQUEST", &[0x30, 0])] {
             assert!(!is_signed_by(bad, &own.public), "{bad}");
         }

@@ -331,6 +331,7 @@ mod tests {
     #[test]
     fn malformed_pem_error_has_no_debug_output() {
         let error = certificates("CA", "-----BEGIN CERTIFICATE-----\n").unwrap_err().to_string();
-        assert!(error.contains("a section is malformed") && !error.contains(['{', '[']), "{error}");
+        assert!(error.contains("a section is malformed"), "{error}");
+        assert!(!error.contains(['{', '[']), "{error}");
     }
 }

@@ -114,8 +114,10 @@ mod tests {
         for call in ["Reset", "CreateContainer", "StartContainer", "RemoveContainer", "LoadImage", "RemoveVolume"] {
             assert!(!is_proxied(&format!("/orca.node.v1.Node/{call}")), "{call}");
         }
-        assert!(!is_proxied("/orca.files.v1.Files/Commit") && !is_proxied("/orca.swarm.v1.Swarm/Leave"));
-        assert!(!is_proxied("/orca.image.v1.Builder/Build") && !is_proxied("/orca.image.v1.Builder/PruneBuildCache"));
+        assert!(!is_proxied("/orca.files.v1.Files/Commit"));
+        assert!(!is_proxied("/orca.swarm.v1.Swarm/Leave"));
+        assert!(!is_proxied("/orca.image.v1.Builder/Build"));
+        assert!(!is_proxied("/orca.image.v1.Builder/PruneBuildCache"));
         assert!(is_proxied("/orca.node.v1.Node/Exec"));
     }
 }

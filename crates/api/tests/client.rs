@@ -79,7 +79,8 @@ async fn missing_socket_is_reported() {
     let error = client::connect_unix(&path).await.unwrap_err();
     assert!(matches!(error, Error::NoSocket { .. }), "{error:?}");
     let message = error.to_string();
-    assert!(message.contains(&path.display().to_string()) && message.contains("orca daemon"), "{message}");
+    assert!(message.contains(&path.display().to_string()), "{message}");
+    assert!(message.contains("orca daemon"), "{message}");
 }
 
 #[tokio::test]

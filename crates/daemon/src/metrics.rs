@@ -191,8 +191,10 @@ mod tests {
     #[tokio::test]
     async fn only_get_requests_for_metrics_path_are_served() {
         let scrape = exchange("GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await;
-        assert!(scrape.starts_with("HTTP/1.1 200") && scrape.ends_with("\r\n\r\nup 1\n"), "{scrape}");
-        assert!(scrape.contains(CONTENT_TYPE) && scrape.contains("connection: close"), "{scrape}");
+        assert!(scrape.starts_with("HTTP/1.1 200"), "{scrape}");
+        assert!(scrape.ends_with("\r\n\r\nup 1\n"), "{scrape}");
+        assert!(scrape.contains(CONTENT_TYPE), "{scrape}");
+        assert!(scrape.contains("connection: close"), "{scrape}");
         assert!(exchange("POST /metrics HTTP/1.1\r\nHost: a\r\n\r\n").await.starts_with("HTTP/1.1 405"));
         assert!(exchange("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.starts_with("HTTP/1.1 404"));
     }

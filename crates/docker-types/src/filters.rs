@@ -179,7 +179,9 @@ mod tests {
     #[test]
     fn any_name_matches_but_all_labels_must_match() {
         let filters = filters(&["name=^web", "name=db$", "label=a", "label=b=2"]);
-        assert!(filters.matches("name", "web-1") && filters.matches("name", "my-db") && !filters.matches("name", "x"));
+        assert!(filters.matches("name", "web-1"));
+        assert!(filters.matches("name", "my-db"));
+        assert!(!filters.matches("name", "x"));
         assert!(filters.matches("id", "anything"), "an unfiltered key always matches");
         let labels = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         assert!(filters.matches_labels(&labels(&[("a", ""), ("b", "2")])));

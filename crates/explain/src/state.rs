@@ -201,7 +201,9 @@ mod tests {
         assert_eq!((state.waiting(pending.id), state.tasks_on(node).count()), (None, 1));
         assert_eq!(state.tasks_of(pending.service).count(), 1);
         state.remove_task(pending.id);
-        assert!(state.tasks.is_empty() && state.by_node.is_empty() && state.by_service.is_empty());
+        assert!(state.tasks.is_empty());
+        assert!(state.by_node.is_empty());
+        assert!(state.by_service.is_empty());
     }
 
     #[test]

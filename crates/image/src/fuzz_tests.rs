@@ -202,7 +202,8 @@ fn copy_from_a_container_writes_only_the_requested_name() {
         assert!(error.contains("only \"logs\" was requested"), "{error}");
     }
     copy(entry("logs/today", Kind::File(1))).unwrap();
-    assert!(dir.path().join("logs/today").exists() && !dir.path().join(".profile").exists());
+    assert!(dir.path().join("logs/today").exists());
+    assert!(!dir.path().join(".profile").exists());
     assert_eq!(std::fs::read(dir.path().join("logs.key")).unwrap(), b"private");
 }
 

@@ -71,8 +71,10 @@ fn child_error_is_reported_and_leaves_no_files() {
     let store = Store::open_with(dir.path(), Limits { entries: 0, bytes: 1 << 20 }).expect("open");
     let image = store.get("app").expect("image");
     let error = store.prepare(&image, &child_unpacker()).expect_err("the limit");
-    assert!(error.is_invalid() && error.to_string().contains("limit of 0 entries"), "{error}");
-    assert!(is_empty(&dir.path().join("image/staging")) && is_empty(&dir.path().join("image/snapshots")));
+    assert!(error.is_invalid(), "{error}");
+    assert!(error.to_string().contains("limit of 0 entries"), "{error}");
+    assert!(is_empty(&dir.path().join("image/staging")));
+    assert!(is_empty(&dir.path().join("image/snapshots")));
 }
 
 fn child_exit_without_report_is_an_error() {
@@ -119,6 +121,7 @@ fn invalid_requests_are_rejected() {
             Command::new(std::env::current_exe().expect("own path")).arg("unpack").args(args).output().expect("run");
         assert_eq!(output.status.code(), Some(1));
         let report = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(report.starts_with("{\"invalid\":") && report.lines().count() == 1, "{report}");
+        assert!(report.starts_with("{\"invalid\":"), "{report}");
+        assert!(report.lines().count() == 1, "{report}");
     }
 }

@@ -68,8 +68,12 @@ mod tests {
             32 25 0:26 /sub /elsewhere rw - cgroup cgroup rw,cpu,cpuacct\n\
             33 25 0:28 /outer/container /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd\n";
         let [cpu, unified, systemd] = &hierarchies(text)[..] else { panic!("expected three hierarchies") };
-        assert!(cpu.has("cpu") && cpu.has("cpuacct") && !cpu.is_for_systemd());
-        assert!(unified.is_v2() && unified.mount_point == Path::new("/sys/fs/cgroup/unified"));
-        assert!(systemd.is_for_systemd() && !systemd.is_v2());
+        assert!(cpu.has("cpu"));
+        assert!(cpu.has("cpuacct"));
+        assert!(!cpu.is_for_systemd());
+        assert!(unified.is_v2());
+        assert!(unified.mount_point == Path::new("/sys/fs/cgroup/unified"));
+        assert!(systemd.is_for_systemd());
+        assert!(!systemd.is_v2());
     }
 }

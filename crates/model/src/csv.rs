@@ -42,6 +42,7 @@ mod tests {
     fn quoted_fields_may_contain_commas() {
         assert_eq!(fields("a=1,,b").unwrap(), ["a=1", "", "b"]);
         assert_eq!(fields("\"a=1,2\",\"say \"\"b\"\"\"").unwrap(), ["a=1,2", "say \"b\""]);
-        assert!(fields("a\"b").is_err() && fields("\"open").is_err());
+        assert!(fields("a\"b").is_err());
+        assert!(fields("\"open").is_err());
     }
 }

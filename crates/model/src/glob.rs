@@ -156,7 +156,11 @@ mod tests {
 
     #[test]
     fn glob_wildcards_do_not_match_slashes() {
-        assert!(is_match("busy*", "busybox") && is_match("b?sybox:[0-9]*", "busybox:1.36") && is_match("*/*", "a/b"));
-        assert!(!is_match("*", "a/b") && !is_match("busy", "busybox") && !is_match("[", "["));
+        assert!(is_match("busy*", "busybox"));
+        assert!(is_match("b?sybox:[0-9]*", "busybox:1.36"));
+        assert!(is_match("*/*", "a/b"));
+        assert!(!is_match("*", "a/b"));
+        assert!(!is_match("busy", "busybox"));
+        assert!(!is_match("[", "["));
     }
 }

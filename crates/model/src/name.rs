@@ -52,7 +52,8 @@ mod tests {
         for bad in ["", "x", "-a", "a b", "a/b", "ü1"] {
             assert!(check_object_name("container", bad).is_err(), "{bad}");
         }
-        assert!(check_object_name("network", "n").is_ok() && check_object_name("network", "").is_err());
+        assert!(check_object_name("network", "n").is_ok());
+        assert!(check_object_name("network", "").is_err());
         assert_eq!(check_object_name("service", "a"), Ok(()));
         assert!(check_project_name("a b").is_err());
         assert!(check_project_name("").is_err());

@@ -312,6 +312,7 @@ mod tests {
             assert!(error.contains(expected), "{text}: {error}");
         }
         let value = "node.labels.a==b!=c".parse::<Constraint>().unwrap();
-        assert!(value.equal && value.value == "b!=c");
+        assert!(value.equal);
+        assert!(value.value == "b!=c");
     }
 }

@@ -186,7 +186,8 @@ mod tests {
     #[test]
     fn dates_that_do_not_exist_are_rejected() {
         for bad in ["2026-02-31T00:00:00Z", "2100-02-29T00:00:00Z", "2026-04-31T00:00:00Z", "2026-01-01T24:00:00Z"] {
-            assert!(parse(bad.as_bytes()).is_err() && parse_utc(bad).is_none(), "{bad}");
+            assert!(parse(bad.as_bytes()).is_err(), "{bad}");
+            assert!(parse_utc(bad).is_none(), "{bad}");
         }
         assert_eq!(parse_utc("1970-01-01T00:00:60Z"), Some(60), "a leap second is accepted");
     }

@@ -320,8 +320,10 @@ mod tests {
             assert_eq!(text.parse::<IpcMode>().unwrap().to_string(), text);
         }
         assert_eq!("private".parse(), Ok(CgroupnsMode::Private));
-        assert!("container:".parse::<PidMode>().is_err() && "none".parse::<PidMode>().is_err());
-        assert!("container:x".parse::<NamespaceMode>().is_err() && "x".parse::<CgroupnsMode>().is_err());
+        assert!("container:".parse::<PidMode>().is_err());
+        assert!("none".parse::<PidMode>().is_err());
+        assert!("container:x".parse::<NamespaceMode>().is_err());
+        assert!("x".parse::<CgroupnsMode>().is_err());
     }
 
     #[test]

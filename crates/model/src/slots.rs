@@ -57,7 +57,9 @@ mod tests {
         let numbers = |slots: &SlotHistory, replicas| slots.numbers(replicas).collect::<Vec<_>>();
         slots.remove(1, 2);
         assert_eq!(numbers(&slots, 2), [2, 3]);
-        assert!(!slots.contains(2, 1) && slots.contains(2, 3) && !slots.contains(2, 4));
+        assert!(!slots.contains(2, 1));
+        assert!(slots.contains(2, 3));
+        assert!(!slots.contains(2, 4));
         slots.scale(2, 3);
         assert_eq!((numbers(&slots, 3), &slots.added), (vec![2, 3, 4], &BTreeSet::from([4])));
         slots.remove(3, 2);

@@ -98,7 +98,8 @@ fn manual_changes_are_reported_and_repaired() {
     ] {
         let found = inject_drift(&t, &network, &plan, &script);
         let named = found.iter().any(|one| one.kind == kind && one.message.contains(what));
-        assert!(named && found.len() <= 2, "{script}: {found:?}");
+        assert!(named, "{script}: {found:?}");
+        assert!(found.len() <= 2, "{script}: {found:?}");
         assert_eq!(t.request("b", "tcp", Ipv4Addr::new(10, 1, 0, 5), 80), "a 10.1.0.6", "after {script}");
         assert_eq!(t.request("c", "tcp", OUTSIDE, 99), format!("outside {HOST}"), "after {script}");
     }
@@ -187,7 +188,8 @@ fn networks_do_not_override_host_routes() {
     t.ip("host", "route add 10.1.0.0/24 via 192.0.2.2");
     let report = t.on_host(|| network.apply(&plan).unwrap());
     let failed: Vec<_> = report.failures.iter().map(|failure| failure.error.to_string()).collect();
-    assert!(failed.len() == 1 && failed[0].contains("10.1.0.0/24 through interface uplink0"), "{failed:?}");
+    assert!(failed.len() == 1, "{failed:?}");
+    assert!(failed[0].contains("10.1.0.0/24 through interface uplink0"), "{failed:?}");
     t.serve("outside", OUTSIDE, 99);
     assert_eq!(t.request("c", "tcp", OUTSIDE, 99), format!("outside {HOST}"));
     t.ip("host", "route del 10.1.0.0/24 via 192.0.2.2");

@@ -84,7 +84,8 @@ fn bridge_network_containers_share_a_link() {
     assert!(!t.request("d", "tcp", ip("10.3.0.6"), 80).starts_with("b "), "the detached address must be unreachable");
     t.on_host(|| kernel.teardown_all().unwrap());
     let left = links(&t, "host");
-    assert!(!left.contains("bridge") && !left.contains("br-shop"), "{left}");
+    assert!(!left.contains("bridge"), "{left}");
+    assert!(!left.contains("br-shop"), "{left}");
     assert!(t.run("host", "nft", &["list", "ruleset"]).stdout.is_empty());
 }
 
@@ -151,7 +152,9 @@ fn macvlan_container_joins_the_host_lan() {
     assert_eq!(ifindex(&t), before, "a desired interface must be kept");
     prune(&[]);
     let left = links(&t, "m");
-    assert!(!left.contains("eth0") && left.contains("own0") && left.contains("lo:"), "{left}");
+    assert!(!left.contains("eth0"), "{left}");
+    assert!(left.contains("own0"), "{left}");
+    assert!(left.contains("lo:"), "{left}");
     apply(&t, &Network::new(key()), &plan);
     // Detach a running container.
     plan.attachments.retain(|attached| attached.container != crate::topology::container(21));
@@ -170,7 +173,8 @@ fn vlan_device_is_created_and_removed_with_its_network() {
         let error = t.on_host(|| net::netlink::ensure_parent(&key(), "uplink0.50").unwrap_err().to_string());
         assert!(error.contains("create interface uplink0.50 for VLAN 50"), "{error}");
         t.on_host(|| net::netlink::ensure_parent(&key(), "uplink0").unwrap());
-        assert!(links(&t, "host").contains("uplink0") && !links(&t, "host").contains("alias orca"));
+        assert!(links(&t, "host").contains("uplink0"));
+        assert!(!links(&t, "host").contains("alias orca"));
         return;
     }
     t.ip("outside", "addr add 198.51.100.1/24 dev tagged");

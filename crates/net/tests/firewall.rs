@@ -124,7 +124,8 @@ fn host_firewall_denials_apply_to_published_ports() {
     let host = |script: &str| {
         t.sh("host", script);
         let report = t.on_host(|| network.repair_drift(&plan).unwrap());
-        assert!(report.failures.is_empty() && report.drift.is_empty(), "{script}: {report:?}");
+        assert!(report.failures.is_empty(), "{script}: {report:?}");
+        assert!(report.drift.is_empty(), "{script}: {report:?}");
     };
     // Probes TCP 8080, TCP 8081, UDP 8081, and TCP 8081 over IPv6. Each probe must either time out or reach the
     // container with the client's source address.

@@ -71,7 +71,8 @@ fn connections_survive_default_route_change() {
     let assert_default_route = |device: &str| {
         for family in ["-4", "-6"] {
             let routes = String::from_utf8(t.run("c", "ip", &[family, "route", "show", "default"]).stdout).unwrap();
-            assert!(routes.lines().count() == 1 && routes.contains(device), "{routes}");
+            assert!(routes.lines().count() == 1, "{routes}");
+            assert!(routes.contains(device), "{routes}");
         }
     };
     assert_default_route("dev eth0");

@@ -166,7 +166,8 @@ fn check_spoofing_fails(link: NetworkDriver) {
         check("after");
     }
     let routes = String::from_utf8(t.run("host", "ip", &["-6", "route", "show", "table", "all"]).stdout).unwrap();
-    assert!(!routes.contains("bad") && !routes.contains("proto ra"), "{routes}");
+    assert!(!routes.contains("bad"), "{routes}");
+    assert!(!routes.contains("proto ra"), "{routes}");
 }
 
 #[test]

@@ -262,7 +262,8 @@ fn ports_are_reserved_and_conflict_error_names_port_and_process() {
     let report = block_on(async { start(&t).await.set_tables(&tables).await.unwrap() });
     let [failure] = report.ports.as_slice() else { panic!("{report:?}") };
     assert_eq!(failure.reservation.port, 8081);
-    assert!(failure.message.contains("8081/tcp") && failure.message.contains("python3 (pid "), "{}", failure.message);
+    assert!(failure.message.contains("8081/tcp"), "{}", failure.message);
+    assert!(failure.message.contains("python3 (pid "), "{}", failure.message);
     let taken = |port: u16| t.on_host(|| std::net::TcpListener::bind((HOST, port)).is_err());
     assert!(taken(8080));
     assert!(t.on_host(|| std::net::UdpSocket::bind((HOST, 9000)).is_err()));

@@ -143,10 +143,8 @@ fn networks_are_isolated_and_ports_are_published() {
 
     // VIPs.
     let responses = t.request_many("a", "tcp", ip("10.1.0.2"), 80, 40);
-    assert!(
-        responses.iter().any(|x| x == "a 10.1.0.1") && responses.iter().any(|x| x == "b 10.1.0.5"),
-        "{responses:?}"
-    );
+    assert!(responses.iter().any(|x| x == "a 10.1.0.1"), "{responses:?}");
+    assert!(responses.iter().any(|x| x == "b 10.1.0.5"), "{responses:?}");
     assert!(t.request_many("host", "udp", ip("10.1.0.2"), 80, 4).iter().all(|x| x.ends_with("10.1.0.1")));
 
     // With affinity, each client stays with one backend, and different clients reach both backends.
@@ -446,7 +444,8 @@ fn check_constant_cost(link: model::NetworkDriver) {
     plan.attachments.pop();
     plan.ports.pop();
     let report = apply(&t, &network, &plan);
-    assert!(!report.table_replaced && report.netlink_bytes < costs[0], "{report:?}");
+    assert!(!report.table_replaced, "{report:?}");
+    assert!(report.netlink_bytes < costs[0], "{report:?}");
     // Consume the change notification that every removal triggers. A drift check that finds nothing must change
     // nothing.
     t.on_host(|| network.may_have_drifted());

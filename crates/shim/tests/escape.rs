@@ -79,7 +79,8 @@ fn created_process_has_no_host_file_open_and_no_privileges() {
         assert!(link.starts_with("pipe:") || (link.starts_with("socket:") && !of_shim.contains(link)), "{link}");
     }
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    assert!(status.contains("Uid:\t33\t33\t33\t33") && status.contains("CapEff:\t00000000a80425fb"), "{status}");
+    assert!(status.contains("Uid:\t33\t33\t33\t33"), "{status}");
+    assert!(status.contains("CapEff:\t00000000a80425fb"), "{status}");
 }
 
 /// CVE-2016-9962: the container cannot inspect a runtime process that has joined its PID namespace.

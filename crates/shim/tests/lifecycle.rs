@@ -14,9 +14,11 @@ fn exit_keeps_logs_and_exit_code_and_cleans_up() {
     let mut sandbox = Sandbox::new(&["sh", "-c", "echo out; echo err >&2; echo -n tail; exit 37"]);
     let record = sandbox.run();
     assert_eq!((record.exit_code, record.signal, record.oom_killed, record.run_generation), (37, None, false, 1));
-    assert!(record.started_at > 0 && record.finished_at >= record.started_at);
+    assert!(record.started_at > 0);
+    assert!(record.finished_at >= record.started_at);
     let log = sandbox.log();
-    assert!(log.contains(&("stdout".into(), "out\n".into())) && log.contains(&("stderr".into(), "err\n".into())));
+    assert!(log.contains(&("stdout".into(), "out\n".into())));
+    assert!(log.contains(&("stderr".into(), "err\n".into())));
     assert!(log.contains(&("stdout".into(), "tail".into())));
     assert_eq!(sandbox.container_cgroups(), Vec::<std::path::PathBuf>::new());
     for name in ["state", SOCKET_FILE, ERROR_FILE, SHIM_LOG_FILE, ".exit.json.tmp"] {
@@ -189,7 +191,8 @@ fn resource_limits_apply_and_privileges_are_dropped() {
     let pid = sandbox.start();
     let Reply::Stats(stats) = sandbox.connect().request(&Request::Stats) else { panic!() };
     assert_eq!((stats.memory_limit, stats.pids_limit, stats.pids), (Some(64 << 20), Some(50), Some(1)));
-    assert!(stats.cpu_total.is_some() && stats.memory_usage.is_some());
+    assert!(stats.cpu_total.is_some());
+    assert!(stats.memory_usage.is_some());
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().to_owned();
     assert_eq!(field("NoNewPrivs:"), "1");
@@ -294,7 +297,8 @@ fn cleanup_removes_container_of_killed_shim() {
             .unwrap()
     };
     let refused = cleanup(&sandbox);
-    assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("running shim"));
+    assert!(!refused.status.success());
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("running shim"));
     sandbox.kill_shim();
     let done = cleanup(&sandbox);
     assert!(done.status.success(), "{done:?}");

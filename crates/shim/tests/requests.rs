@@ -29,7 +29,8 @@ fn exec_runs_in_the_container_with_its_limits() {
         run(&sandbox, exec(&["sh", "-c", "ps | grep -c sleep; echo err >&2; pwd; grep Cap /proc/self/status; exit 9"]));
     assert_eq!(last, Reply::ExecExit { exit_code: 9 });
     assert_eq!(err, "err\n");
-    assert!(out.contains("\n/\n") && out.contains("CapEff:\t00000000a80425fb"), "{out}");
+    assert!(out.contains("\n/\n"), "{out}");
+    assert!(out.contains("CapEff:\t00000000a80425fb"), "{out}");
     let mut request = exec(&["sh", "-c", "id -u; id -G; echo $A $HOME; pwd"]);
     request.user = Some("web".into());
     request.env = vec!["A=b".into()];
@@ -105,7 +106,8 @@ fn exec_supports_stdin_terminal_and_signals() {
     request.terminal_size = Some(TerminalSize { rows: 11, cols: 22 });
     let (out, _, last) = run(&sandbox, request);
     assert_eq!(last, Reply::ExecExit { exit_code: 0 });
-    assert!(out.contains("/dev/pts/") && out.contains("11 22"), "{out}");
+    assert!(out.contains("/dev/pts/"), "{out}");
+    assert!(out.contains("11 22"), "{out}");
     let mut client = sandbox.connect();
     assert!(matches!(client.request(&Request::Exec(exec(&["sleep", "1000"]))), Reply::ExecStarted { .. }));
     client.send(&Request::Kill { signal: 15, all: false });
@@ -208,7 +210,8 @@ fn malformed_requests_get_errors_without_affecting_container() {
     assert_eq!(mode, 0o600);
     let mut client = sandbox.connect_raw();
     let Reply::Error(failure) = client.request(&Request::Hello { version: 77 }) else { panic!() };
-    assert!(failure.message.contains("77") && failure.message.contains(&PROTOCOL_VERSION.to_string()), "{failure:?}");
+    assert!(failure.message.contains("77"), "{failure:?}");
+    assert!(failure.message.contains(&PROTOCOL_VERSION.to_string()), "{failure:?}");
     assert!(client.frame().is_none());
     let mut client = sandbox.connect_raw();
     assert!(matches!(client.request(&Request::State), Reply::Error(Failure { class: ErrorClass::Protocol, .. })));

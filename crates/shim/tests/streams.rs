@@ -24,9 +24,12 @@ fn logs_are_rotated() {
     sandbox.spec.log.max_files = 3;
     assert_eq!(sandbox.run().log_lines_lost, 0);
     let newest = sandbox.output();
-    assert!(newest.ends_with("9999\n10000\n") && fs::metadata(sandbox.path().join("c.log")).unwrap().len() <= 100_200);
+    assert!(newest.ends_with("9999\n10000\n"));
+    assert!(fs::metadata(sandbox.path().join("c.log")).unwrap().len() <= 100_200);
     let file = |number: u32| sandbox.path().join(format!("c.log.{number}"));
-    assert!(file(1).exists() && file(2).exists() && !file(3).exists());
+    assert!(file(1).exists());
+    assert!(file(2).exists());
+    assert!(!file(3).exists());
 }
 
 #[test]
@@ -50,7 +53,8 @@ fn full_disk_drops_log_lines_but_container_keeps_running() {
     let unmounted = Command::new("umount").arg(&disk).status().unwrap();
     assert!(unmounted.success());
     assert_eq!(record.exit_code, 3);
-    assert!(record.log_lines_lost > 0 && lines > 0);
+    assert!(record.log_lines_lost > 0);
+    assert!(lines > 0);
     assert_eq!(record.log_lines_lost + lines, 20_000);
 }
 
@@ -134,7 +138,8 @@ fn terminal_is_allocated_sized_and_resized() {
     let (out, _, last) = client.read_until_exit();
     assert!(matches!(last, Reply::Exit(ExitRecord { exit_code: 0, .. })), "{last:?}");
     for text in ["/dev/pts/0", "30 90", "31 91", "got word"] {
-        assert!(out.contains(text) && sandbox.output().contains(text), "{text}: {out:?}");
+        assert!(out.contains(text), "{text}: {out:?}");
+        assert!(sandbox.output().contains(text), "{text}: {out:?}");
     }
     sandbox.wait();
 }

@@ -166,11 +166,8 @@ fn endless_loops_and_oversized_values_fail_with_limit_errors() {
         (format!("{{{{len (printf \"{}\"{})}}}}", "%999999d".repeat(1000), " 1".repeat(1000)), "maximum work"),
     ] {
         let output = run(&text, &data(), MissingField::Key);
-        assert!(
-            output.starts_with("ERROR") && output.contains(expected),
-            "{expected}: {}",
-            &output[..output.len().min(300)]
-        );
+        assert!(output.starts_with("ERROR"), "{expected}: {}", &output[..output.len().min(300)]);
+        assert!(output.contains(expected), "{expected}: {}", &output[..output.len().min(300)]);
     }
     let wide = format!("{{{{printf \"%999999s\" (split \"{}\" \",\")}}}}", ",".repeat(1000));
     assert_eq!(run(&wide, &data(), MissingField::Key), "%!(BADWIDTH)");

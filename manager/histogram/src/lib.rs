@@ -172,7 +172,8 @@ mod tests {
         let stats = histogram.percentile_stats();
         assert_eq!(stats.samples, 1000);
         for (found, wanted) in [(stats.p1, 10), (stats.p50, 500), (stats.p99, 990)] {
-            assert!(found <= wanted && found * 4 >= wanted * 3, "got {found}, expected about {wanted}");
+            assert!(found <= wanted, "got {found}, expected about {wanted}");
+            assert!(found * 4 >= wanted * 3, "got {found}, expected about {wanted}");
         }
     }
 }

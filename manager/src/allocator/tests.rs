@@ -179,7 +179,8 @@ fn scheduler_skips_node_with_overlapping_subnet() {
     let refused = scheduler::schedule(&world.state).unschedulable;
     let why = &refused[&world.task("last").id];
     assert!(why.contains(&format!("subnet {taken} of network {NET} overlaps with {taken}")), "{why}");
-    assert!(why.contains("device tun0") && why.contains("device eth1"), "{why}");
+    assert!(why.contains("device tun0"), "{why}");
+    assert!(why.contains("device eth1"), "{why}");
 }
 
 #[test]
@@ -190,7 +191,8 @@ fn small_subnets_fit_vips_and_containers() {
         world.converge();
         let network = net(&world, NET);
         let address = vip(&world, "web");
-        assert!(network.subnets[0].contains(address) && address != network.subnets[0].network());
+        assert!(network.subnets[0].contains(address));
+        assert!(address != network.subnets[0].network());
         let leased: u128 = network.leases[&node(1)].iter().map(IpSubnet::size).sum();
         assert_eq!(leased, node_part, "{text}");
         let part = super::node_blocks::vip_block(&network.subnets[0]).unwrap();
@@ -225,10 +227,8 @@ fn static_addresses_are_not_allocated_as_vips() {
     world.converge();
     let addresses: BTreeSet<String> = ["a", "b", "c"].map(|key| vip(&world, key).to_string()).into();
     assert_eq!(addresses.len(), 3);
-    assert!(
-        !addresses.contains(&held) && !addresses.contains("10.1.0.130"),
-        "static addresses take precedence: {addresses:?}"
-    );
+    assert!(!addresses.contains(&held), "static addresses take precedence: {addresses:?}");
+    assert!(!addresses.contains("10.1.0.130"), "static addresses take precedence: {addresses:?}");
 }
 
 #[test]
@@ -245,7 +245,8 @@ fn blocks_with_static_addresses_are_leased_last() {
     let leases = &net(&world, NET).leases;
     let firsts: BTreeSet<IpSubnet> = leases.values().map(|blocks| blocks[0]).collect();
     assert!(firsts.contains(&subnet("10.1.0.72/29")), "{firsts:?}");
-    assert!(!firsts.contains(&subnet("10.1.0.64/29")) && !firsts.contains(&subnet("10.1.0.80/29")), "{firsts:?}");
+    assert!(!firsts.contains(&subnet("10.1.0.64/29")), "{firsts:?}");
+    assert!(!firsts.contains(&subnet("10.1.0.80/29")), "{firsts:?}");
 }
 
 #[test]
@@ -305,7 +306,9 @@ fn dual_stack_allocation_respects_ipam_options() {
     assert_eq!(dual.subnets[0], subnet("10.1.0.0/24"));
     let six = &net(&world, "shop_six").subnets;
     assert_eq!((six.len(), dual.subnets.len()), (1, 2));
-    assert!(six[0].prefix() == 64 && six[0].to_string().starts_with("fd") && six[0] != dual.subnets[1]);
+    assert!(six[0].prefix() == 64);
+    assert!(six[0].to_string().starts_with("fd"));
+    assert!(six[0] != dual.subnets[1]);
     for (node, blocks) in &dual.leases {
         for v4 in [true, false] {
             assert!(blocks.iter().any(|block| block.is_ipv4() == v4), "{node} has {blocks:?}");

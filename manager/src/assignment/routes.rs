@@ -64,7 +64,8 @@ mod tests {
         change(world);
         let affected = AffectedNodes::between(&before, &world.state);
         due.merge(&affected, node(2));
-        assert!(affected.contains(node(2)) && !due.everything);
+        assert!(affected.contains(node(2)));
+        assert!(!due.everything);
         shared.invalidate(&affected);
         tracker.update(&world.state, &mut shared, node(2), &due, |_| ());
         assert!(tracker.complete(node(2)).diff(&assignments(&world.state, node(2))).is_empty());

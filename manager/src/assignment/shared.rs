@@ -116,7 +116,8 @@ mod tests {
         let (_, agents) = swarm();
         let [first, second] = [0, 1].map(|at| &agents.sessions[at].1);
         assert!(first.tables().iter().map(Arc::as_ptr).eq(second.tables().iter().map(Arc::as_ptr)));
-        assert!(first.own().peers.is_empty() && first.own().endpoints.is_empty());
+        assert!(first.own().peers.is_empty());
+        assert!(first.own().endpoints.is_empty());
         assert!(first.own().networks.values().all(|network| network.remote_prefixes.is_empty()));
     }
 

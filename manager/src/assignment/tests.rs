@@ -49,7 +49,10 @@ fn node_receives_only_what_its_tasks_need() {
     assert!(result.networks.values().all(|network| !network.blocks.is_empty() && !network.subnets.is_empty()));
     assert_eq!(result.endpoints.keys().copied().collect::<Vec<_>>(), [world.service("a").id]);
     let idle = assignments(&world.state, node(3));
-    assert!(idle.tasks.is_empty() && idle.secrets.is_empty() && idle.configs.is_empty() && idle.endpoints.is_empty());
+    assert!(idle.tasks.is_empty());
+    assert!(idle.secrets.is_empty());
+    assert!(idle.configs.is_empty());
+    assert!(idle.endpoints.is_empty());
 }
 
 #[test]
@@ -100,10 +103,8 @@ fn assignments_include_static_addresses() {
     world.converge();
     let result = (1..=3).flat_map(|id| assignments(&world.state, node(id)).networks.into_values().collect::<Vec<_>>());
     let result: Vec<_> = result.filter(|network| network.name == "shop_lan").collect();
-    assert!(
-        !result.is_empty()
-            && result.iter().all(|network| network.fixed == ["10.9.0.7".parse::<std::net::IpAddr>().unwrap()])
-    );
+    assert!(!result.is_empty());
+    assert!(result.iter().all(|network| network.fixed == ["10.9.0.7".parse::<std::net::IpAddr>().unwrap()]));
 }
 
 #[test]
@@ -293,11 +294,10 @@ fn swarm_nodes_receive_peer_endpoints_and_addresses() {
     assert_eq!(assignments(&state, node(1)).peer_endpoints, BTreeMap::from([(node(2), vec![attached(lan.id, own)])]));
     assert!(assignments(&state, node(2)).peer_endpoints.is_empty(), "a node does not receive its own containers");
     let result = AffectedNodes::between(&before, &state);
-    assert!(result.contains(node(1)) && !result.contains(node(3)));
+    assert!(result.contains(node(1)));
+    assert!(!result.contains(node(3)));
     let before = state.clone();
     state.nodes.modify(node(2), |it| it.state = model::NodeState::Down);
-    assert!(
-        assignments(&state, node(1)).peer_endpoints.is_empty()
-            && AffectedNodes::between(&before, &state).contains(node(1))
-    );
+    assert!(assignments(&state, node(1)).peer_endpoints.is_empty());
+    assert!(AffectedNodes::between(&before, &state).contains(node(1)));
 }

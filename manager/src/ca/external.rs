@@ -283,7 +283,8 @@ mod tests {
             |tamper: Tamper| Some(Arc::new(Server { external: external.clone(), cluster, tamper }) as Arc<dyn Signer>);
         let at = ("https://ca/sign", external.ca.as_str());
         let next = prepare_rotation(&server(|_| ()), &identity, at, (node, cluster), now).await.unwrap();
-        assert!(next.ca_key.reveal().is_empty() && next.signer == at.0);
+        assert!(next.ca_key.reveal().is_empty());
+        assert!(next.signer == at.0);
         let rotating = RootCa { next: Some(next), ..identity.clone() };
         let key = NodeKey::generate().unwrap();
         let request_cert = async |tamper: Tamper, role, csr: &str| {
@@ -294,7 +295,8 @@ mod tests {
         let issued = request_cert(|_| (), NodeRole::Worker, &csr).await.unwrap();
         // The server decides the validity period.
         let life = issued.expires_at.since(now);
-        assert!(life > Duration::from_secs(7100) && life <= Duration::from_secs(7201), "{life:?}");
+        assert!(life > Duration::from_secs(7100), "{life:?}");
+        assert!(life <= Duration::from_secs(7201), "{life:?}");
         let tampers: [(Tamper, &str); 3] = [
             (|fields| fields.key = NodeKey::generate().unwrap().public, "is for another key"),
             (|fields| fields.role = NodeRole::Manager, "manager.orca, and not for"),
@@ -302,7 +304,8 @@ mod tests {
         ];
         for (tamper, expected) in tampers {
             let error = request_cert(tamper, NodeRole::Worker, &csr).await.unwrap_err();
-            assert!(error.contains(expected) && error.contains("https://ca/sign"), "{error}");
+            assert!(error.contains(expected), "{error}");
+            assert!(error.contains("https://ca/sign"), "{error}");
         }
         assert!(request_cert(|_| (), NodeRole::Worker, "").await.unwrap_err().contains("upgrade the node"));
         // The server signs with a different CA than the one specified.

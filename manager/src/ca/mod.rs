@@ -253,7 +253,8 @@ mod tests {
             let issued = issue(&identity, request, now).unwrap();
             assert_eq!(issued.expires_at, now.plus(validity));
             let tls = Identity { ca: identity.ca.clone(), cert: issued.chain, key: key.pem.clone() };
-            assert!(tls.client().is_ok() && tls.server(ClientAuth::Optional).is_ok());
+            assert!(tls.client().is_ok());
+            assert!(tls.server(ClientAuth::Optional).is_ok());
             assert_eq!(tls.names(), names(node, role, cluster));
         }
         let request = |public_key| Request { node, role: NodeRole::Worker, cluster, public_key, validity: EXPIRY_MIN };
@@ -305,6 +306,7 @@ mod tests {
         for (one, other) in [(&before, &between), (&between, &before), (&between, &after), (&after, &between)] {
             assert!(trusts(one, other), "{} {}", one.cert, other.cert);
         }
-        assert!(!trusts(&before, &after) && !trusts(&after, &before));
+        assert!(!trusts(&before, &after));
+        assert!(!trusts(&after, &before));
     }
 }

@@ -112,7 +112,8 @@ mod tests {
         assert!(admitted.iter_mut().all(|write| write.now_or_never().is_none()));
 
         let refusal = create(MAX_WRITES).now_or_never().unwrap().unwrap_err();
-        assert!(api::overload::is_refusal(&refusal) && api::client::retry::is_transient(&refusal), "{refusal}");
+        assert!(api::overload::is_refusal(&refusal), "{refusal}");
+        assert!(api::client::retry::is_transient(&refusal), "{refusal}");
         assert!(model::exposition(&manager.metrics()).contains("orca_overload_refusals_total 1\n"));
         store.propose(vec![Command::ReportStatuses { node: node(1), reports: Vec::new() }]).await.unwrap();
         let deployer = control.for_request(&claim("shop", "data"));

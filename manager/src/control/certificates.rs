@@ -129,10 +129,13 @@ mod tests {
             let [directory, email, ca] = values.map(|value| Some(value.to_owned()));
             update_command(UpdateAcmeRequest { directory, email, ca }).is_ok()
         };
-        assert!(accepts(["https://ca:14000/dir", "a+b@example.com", ""]) && accepts(["", "", ""]));
+        assert!(accepts(["https://ca:14000/dir", "a+b@example.com", ""]));
+        assert!(accepts(["", "", ""]));
         for directory in ["http://ca/dir", "ca", "https://a b", "https://user:password@ca/"] {
             assert!(!accepts([directory, "", ""]), "{directory}");
         }
-        assert!(!accepts(["", "a@b,c@d", ""]) && !accepts(["", "admin", ""]) && !accepts(["", "", "garbage"]));
+        assert!(!accepts(["", "a@b,c@d", ""]));
+        assert!(!accepts(["", "admin", ""]));
+        assert!(!accepts(["", "", "garbage"]));
     }
 }

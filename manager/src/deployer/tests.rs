@@ -75,7 +75,8 @@ fn deploy(world: &mut TestCluster, stack: Stack) -> Result<(), Refusal> {
 #[track_caller]
 fn assert_denied(result: Result<(), Refusal>, expected: &str) {
     let error = result.expect_err(expected);
-    assert!(!matches!(error, Refusal::Invalid(_)) && error.to_string().contains(expected), "{expected}: {error}");
+    assert!(!matches!(error, Refusal::Invalid(_)), "{expected}: {error}");
+    assert!(error.to_string().contains(expected), "{expected}: {error}");
 }
 
 #[test]

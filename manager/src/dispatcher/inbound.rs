@@ -251,6 +251,8 @@ mod tests {
         let status = TaskStatus { at: tomorrow, revision: 3, ..TaskStatus::default() };
         let report = TaskReport { task: TaskId::from_random(1).to_string(), status: Some(status.into()) };
         let (_, taken) = parse_report(report).unwrap();
-        assert!(taken.at < tomorrow && taken.at > Timestamp(0) && taken.revision == 3);
+        assert!(taken.at < tomorrow);
+        assert!(taken.at > Timestamp(0));
+        assert!(taken.revision == 3);
     }
 }

@@ -241,7 +241,8 @@ mod tests {
         let mut world = TestCluster::new(2);
         let first = world.apply_command(shop("a", 2), |_| ());
         let created = summarize(&world, first);
-        assert!(created.len() == 2 && created[0].starts_with("shop-db Created [] [\"Started 0-"), "{created:?}");
+        assert!(created.len() == 2, "{created:?}");
+        assert!(created[0].starts_with("shop-db Created [] [\"Started 0-"), "{created:?}");
         world.up(shop("a", 2)).unwrap();
         world.finish();
         let same = world.apply_command(shop("a", 2), |apply| apply.start_stopped = true);
@@ -253,7 +254,8 @@ mod tests {
         let other = world.apply_command(shop("b", 2), |_| ());
         let updated = summarize(&world, other);
         assert!(updated[0].starts_with("shop-web Updated [\"image\"] [\"Replaced "), "{updated:?}");
-        assert!(updated.len() == 1 && updated[0].ends_with("kept 0"), "{updated:?}");
+        assert!(updated.len() == 1, "{updated:?}");
+        assert!(updated[0].ends_with("kept 0"), "{updated:?}");
         // The real update places the tasks where the dry run predicted.
         let command = world.apply_command(shop("b", 2), |_| ());
         let plan = dry_run(&world.state, STACK, command, world.now, &mut IdSource::new(99)).unwrap();
@@ -352,7 +354,8 @@ mod tests {
             world.finish();
             let command = world.apply_command(app(make_spec, "b"), |_| ());
             let lines = summarize(&world, command);
-            assert!(lines.len() == 2 && lines[1] == expected, "{lines:?}");
+            assert!(lines.len() == 2, "{lines:?}");
+            assert!(lines[1] == expected, "{lines:?}");
         }
     }
 

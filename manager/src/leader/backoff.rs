@@ -41,7 +41,9 @@ mod tests {
     fn delay_grows_to_limit_and_resets() {
         let mut backoff = Backoff::default();
         let waits: Vec<Duration> = (0..40).map(|_| backoff.next()).collect();
-        assert!(waits.is_sorted() && waits[0] == INITIAL_DELAY && waits[39] == MAX_DELAY);
+        assert!(waits.is_sorted());
+        assert!(waits[0] == INITIAL_DELAY);
+        assert!(waits[39] == MAX_DELAY);
         backoff.reset();
         assert_eq!(backoff.next(), INITIAL_DELAY);
     }

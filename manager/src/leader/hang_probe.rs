@@ -88,6 +88,7 @@ mod tests {
         assert!(is_open(&stream));
         drop(listener);
         stream.readable().await.unwrap();
-        assert!(!is_open(&stream) && connect(address).await.is_none());
+        assert!(!is_open(&stream));
+        assert!(connect(address).await.is_none());
     }
 }

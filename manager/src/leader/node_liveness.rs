@@ -285,7 +285,8 @@ mod tests {
             watch.orphan_delays(&world.state)[&task.id].remaining
         };
         // The new leader's clock may be off by a day.
-        assert!(wait(world.now) > seconds(60) && wait(world.now.plus(day)) > seconds(60));
+        assert!(wait(world.now) > seconds(60));
+        assert!(wait(world.now.plus(day)) > seconds(60));
         assert!(wait(world.now.plus(3 * day)) < seconds(30), "the longer lease must eventually stop applying");
     }
 

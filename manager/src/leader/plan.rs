@@ -324,7 +324,8 @@ mod tests {
             world.run_agents();
         }
         assert!(world.live("web").iter().all(|task| task.spec.container.image == "next" && task.status.is_serving()));
-        assert!(sizes.contains(&0) && sizes.last() < Some(&16), "{sizes:?}");
+        assert!(sizes.contains(&0), "{sizes:?}");
+        assert!(sizes.last() < Some(&16), "{sizes:?}");
     }
 
     #[test]
@@ -348,7 +349,8 @@ mod tests {
             world.state.tasks.values().map(|task| (task.name.clone(), task.node)).collect::<BTreeMap<_, _>>()
         };
         let whole = spread(MAX_COMMANDS);
-        assert!(whole.len() == 6 && whole.values().all(Option::is_some), "{whole:?}");
+        assert!(whole.len() == 6, "{whole:?}");
+        assert!(whole.values().all(Option::is_some), "{whole:?}");
         for limit in 1..6 {
             assert_eq!(spread(limit), whole, "{limit} at a time");
         }

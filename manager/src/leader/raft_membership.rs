@@ -222,7 +222,8 @@ mod tests {
         let unreachable = Member { is_reachable: false, ..member(30, "c", true) };
         let mut members = [member(10, "a", true), member(20, "b", true), unreachable];
         let error = check_demotion(&three, &members, node(2)).unwrap_err().to_string();
-        assert!(error.contains("web3") && error.contains("does not respond"), "{error}");
+        assert!(error.contains("web3"), "{error}");
+        assert!(error.contains("does not respond"), "{error}");
         assert!(check_demotion(&three, &members, node(1)).is_err(), "the leader counts like any other voter");
         assert!(check_demotion(&three, &members, node(3)).is_ok(), "an unreachable manager can be demoted");
         three.nodes.modify(node(2), |it| it.spec.role = NodeRole::Worker);

@@ -286,7 +286,8 @@ mod tests {
         let mut world = first_node_down(2, true);
         world.apply([Command::RemoveStack { stack: "shop".into(), services: Vec::new() }]);
         world.reconcile();
-        assert!(world.state.services.is_empty() && world.state.tasks.is_empty());
+        assert!(world.state.services.is_empty());
+        assert!(world.state.tasks.is_empty());
     }
 
     /// Builds five nodes with one replica each. The first `lost` nodes last sent a heartbeat at time zero, and the

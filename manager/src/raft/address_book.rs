@@ -101,7 +101,8 @@ mod tests {
     fn each_outage_is_reported_once() {
         let book = AddressBook::new(1);
         for _ in 0..2 {
-            assert!(!book.record_failure(1) && !book.record_response(1));
+            assert!(!book.record_failure(1));
+            assert!(!book.record_response(1));
             assert_eq!((0..100).filter(|_| book.record_failure(1)).count(), 1);
             assert!(book.record_response(1));
         }

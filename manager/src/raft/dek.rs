@@ -245,7 +245,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(FILE);
         let error = || RaftKey::load_or_create(dir.path(), true, None, None).err().unwrap().to_string();
-        assert!(error().contains("missing") && error().contains(path.to_str().unwrap()));
+        assert!(error().contains("missing"));
+        assert!(error().contains(path.to_str().unwrap()));
         write_durably(&path, b"orca-raft-key 2\n").unwrap();
         assert!(error().contains("newer release"));
         write_durably(&path, b"orca-raft-key 1\nkind other\n").unwrap();

@@ -146,7 +146,8 @@ async fn wrong_or_missing_key_fails_startup() {
         .map(|line| if line.starts_with("key ") { format!("key {}\n", "0".repeat(64)) } else { format!("{line}\n") });
     std::fs::write(&path, other.collect::<String>()).unwrap();
     let error = start_error(dir.path(), 1).await.to_string();
-    assert!(error.contains("log.redb") && error.contains("key file"), "{error}");
+    assert!(error.contains("log.redb"), "{error}");
+    assert!(error.contains("key file"), "{error}");
     std::fs::remove_file(&path).unwrap();
     let error = start_error(dir.path(), 1).await.to_string();
     assert!(error.contains("missing"), "{error}");
@@ -307,7 +308,8 @@ async fn full_disk_rejects_proposals_until_space_is_freed() {
     let (raft, entries) = start(&disk.0.path().join("raft")).await;
     let ballast = disk.fill(1 << 20);
     let error = raft.propose(b"x".to_vec()).await.err().unwrap();
-    assert!(matches!(error, Error::DiskFull { .. }) && error.is_full_disk(), "{error}");
+    assert!(matches!(error, Error::DiskFull { .. }), "{error}");
+    assert!(error.is_full_disk(), "{error}");
     std::fs::remove_file(ballast).unwrap();
     raft.propose(b"y".to_vec()).await.unwrap();
     assert_eq!(entries.get(), ["y"]);

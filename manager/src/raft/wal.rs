@@ -207,7 +207,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("intake");
         let mut wal = Wal::new(path.clone(), 1);
-        assert!(!wal.try_append(batch(0..1, FILE_SIZE).iter()) && !wal.is_used() && !path.exists());
+        assert!(!wal.try_append(batch(0..1, FILE_SIZE).iter()));
+        assert!(!wal.is_used());
+        assert!(!path.exists());
         wal.open(|| Ok::<(), ()>(())).unwrap();
         let taken = (0..).take_while(|&index| wal.try_append(batch(index..index + 1, FILE_SIZE / 8).iter())).count();
         assert_eq!((taken, read(&path, 1, true).unwrap()), (7, batch(0..7, FILE_SIZE / 8)));

@@ -297,7 +297,8 @@ mod tests {
         let response: AppendEntriesResponse<Types> = assert_round_trip::<AppendResponse, _>("2206 0804 100a 1801");
         assert!(matches!(response, AppendEntriesResponse::HigherVote(vote) if vote.leader_id.term == 4));
         let vote: VoteRequest<Types> = assert_round_trip::<VoteMessage, _>("0a04 0803 1009  1206 0803 1009 1806  1801");
-        assert!(vote.leadership_transfer && !vote.vote.committed);
+        assert!(vote.leadership_transfer);
+        assert!(!vote.vote.committed);
         let vote: VoteResponse<Types> =
             assert_round_trip::<VoteResponseMessage, _>("0a04 0803 1009  1001  1a06 0803 1009 1806");
         assert!(vote.vote_granted);

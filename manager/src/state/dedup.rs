@@ -34,12 +34,10 @@ mod tests {
     fn only_latest_request_ids_are_kept() {
         let mut requests = AppliedRequests::default();
         (0..=CAPACITY as u64 + 1).for_each(|id| requests.add(id));
-        assert!(
-            !requests.contains(0)
-                && !requests.contains(1)
-                && requests.contains(2)
-                && requests.contains(CAPACITY as u64 + 1)
-        );
+        assert!(!requests.contains(0));
+        assert!(!requests.contains(1));
+        assert!(requests.contains(2));
+        assert!(requests.contains(CAPACITY as u64 + 1));
         assert_eq!(requests.ids().count(), CAPACITY);
         assert!(requests.ids().all(|id| requests.contains(id)));
     }

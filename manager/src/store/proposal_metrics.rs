@@ -77,7 +77,8 @@ mod tests {
         proposals.record(&Ok(()), Duration::from_millis(1_500));
         proposals.record::<()>(&Err(Error::NotLeader), Duration::from_secs(9));
         let text = model::exposition(&proposals.metrics());
-        assert!(text.contains("{result=\"applied\"} 1\n") && text.contains("{result=\"failed\"} 1\n"), "{text}");
+        assert!(text.contains("{result=\"applied\"} 1\n"), "{text}");
+        assert!(text.contains("{result=\"failed\"} 1\n"), "{text}");
         assert!(text.contains("orca_proposal_seconds_total 1.5\n"), "{text}");
         assert!(text.contains("orca_last_plan_time_seconds 0\n"), "{text}");
         proposals.record_plan(Timestamp(2_500_000_000));

@@ -114,7 +114,9 @@ fn long_errors_are_truncated_not_rejected() {
     let world = cluster(vec![on(NET)]);
     let sent = TaskStatus { error: Some(format!("a\n\u{1b}[2J{}", "é".repeat(1 << 20))), ..running(1, Vec::new()) };
     let error = validate_status(&world.state, worker(1), task_on(&world, 1).id, sent).unwrap().error.unwrap();
-    assert!(error.starts_with("a\n?[2Jé") && error.ends_with("é...") && error.len() <= 8 << 10);
+    assert!(error.starts_with("a\n?[2Jé"));
+    assert!(error.ends_with("é..."));
+    assert!(error.len() <= 8 << 10);
 }
 
 #[test]
@@ -299,13 +301,15 @@ fn is_in_private_network(world: &TestCluster, number: u128) -> bool {
 #[test]
 fn worker_leaves_network_after_its_last_task_stops() {
     let mut world = cluster_with_private_network();
-    assert!(is_in_private_network(&world, 1) && !is_in_private_network(&world, 2));
+    assert!(is_in_private_network(&world, 1));
+    assert!(!is_in_private_network(&world, 2));
 
     world.update("web", |spec| spec.placement.constraints = vec![format!("node.id=={}", node(2)).parse().unwrap()]);
     world.reconcile();
     assert!(is_in_private_network(&world, 1), "a stopping task still needs its network");
     world.converge();
-    assert!(!is_in_private_network(&world, 1) && is_in_private_network(&world, 2));
+    assert!(!is_in_private_network(&world, 1));
+    assert!(is_in_private_network(&world, 2));
     assert!(assignments(&world.state, node(1)).endpoints.values().all(|endpoint| endpoint.networks.is_empty()));
 }
 

@@ -124,7 +124,8 @@ fn paths_are_extracted_from_backticks() {
 fn line_width_check_exempts_urls_and_tables() {
     let filler = "x".repeat(MAX_COLUMNS);
     assert!(is_too_long(&format!("// {filler}")));
-    assert!(!is_too_long(&format!("//! | {filler} |")) && !is_too_long(&format!("// https://{filler}")));
+    assert!(!is_too_long(&format!("//! | {filler} |")));
+    assert!(!is_too_long(&format!("// https://{filler}")));
 }
 
 #[test]

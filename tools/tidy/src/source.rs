@@ -158,6 +158,8 @@ fn comments_literals_and_tests_are_stripped() {
     let text = "a // std::fs\nr#\"std::fs\"#; '\"' 'x' 'b: \"\\\"std::fs\" /* std::fs */ r#type\n#[cfg(test)]\nmod t { fn f() { std::fs } }\nz";
     let code = without_tests(&blank(text));
     assert!(!code.contains("std::fs"), "{code}");
-    assert!(code.contains("'b:") && code.contains("r#type") && code.ends_with("\nz"), "{code}");
+    assert!(code.contains("'b:"), "{code}");
+    assert!(code.contains("r#type"), "{code}");
+    assert!(code.ends_with("\nz"), "{code}");
     assert_eq!(code.lines().count(), text.lines().count());
 }

@@ -255,13 +255,15 @@ mod tests {
     #[test]
     fn completes_commands_flags_values_and_files() {
         let words = |line: &str| candidates(line).words.into_iter().map(|(word, _)| word).collect::<Vec<_>>();
-        assert!(words("").contains(&"volume".to_owned()) && !words("").contains(&"man".to_owned()));
+        assert!(words("").contains(&"volume".to_owned()));
+        assert!(!words("").contains(&"man".to_owned()));
         assert!(words("volume ").contains(&"prune".to_owned()));
         assert!(words("run --").contains(&"--memory".to_owned()));
         assert!(words("completion ").contains(&"fish".to_owned()));
-        assert!(words("ps --all --x=").is_empty() && words("nothing --").is_empty() == words("--").is_empty());
-        assert!(
-            candidates("run --env-file ").files && candidates("run busybox ").files && !candidates("run --name ").files
-        );
+        assert!(words("ps --all --x=").is_empty());
+        assert!(words("nothing --").is_empty() == words("--").is_empty());
+        assert!(candidates("run --env-file ").files);
+        assert!(candidates("run busybox ").files);
+        assert!(!candidates("run --name ").files);
     }
 }

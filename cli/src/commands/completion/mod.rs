@@ -109,11 +109,10 @@ mod tests {
     #[test]
     fn completion_supports_custom_command_name() {
         let docker = script(Shell::Bash, "docker");
-        assert!(docker.contains("complete -F _docker docker") && docker.contains("orca __complete"), "{docker}");
-        assert!(
-            parse_command_name("docker").is_ok()
-                && parse_command_name("a; b").is_err()
-                && parse_command_name("").is_err()
-        );
+        assert!(docker.contains("complete -F _docker docker"), "{docker}");
+        assert!(docker.contains("orca __complete"), "{docker}");
+        assert!(parse_command_name("docker").is_ok());
+        assert!(parse_command_name("a; b").is_err());
+        assert!(parse_command_name("").is_err());
     }
 }

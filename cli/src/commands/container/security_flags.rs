@@ -144,7 +144,8 @@ mod tests {
         assert_eq!(bytes("/dev/sda:1mb"), Ok(ThrottleDevice { path: "/dev/sda".into(), rate: 1 << 20 }));
         assert_eq!(operations("/dev/sda:100"), Ok(ThrottleDevice { path: "/dev/sda".into(), rate: 100 }));
         for bad in ["/dev/sda", "sda:1", "/dev/sda:x", ":1"] {
-            assert!(bytes(bad).is_err() && operations(bad).is_err(), "{bad}");
+            assert!(bytes(bad).is_err(), "{bad}");
+            assert!(operations(bad).is_err(), "{bad}");
         }
     }
 }

@@ -112,7 +112,8 @@ mod tests {
         assert!(logged.contains("/run/orca\" --log-driver local --log-opt \"tag=a %%\\\"b\\\"\"\n"), "{logged}");
         let log = LogConfig::default();
         let unit = unit(&log);
-        assert!(unit.contains("\nKillMode=process\n") && unit.contains("\nDelegate=yes\n"));
+        assert!(unit.contains("\nKillMode=process\n"));
+        assert!(unit.contains("\nDelegate=yes\n"));
         assert!(
             unit.contains(
                 "\nExecStart=\"/usr/bin/orca\" daemon \"--data-dir=/var/lib/orca\" \"--run-dir=/run/orca\"\n"

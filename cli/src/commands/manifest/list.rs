@@ -162,7 +162,8 @@ mod tests {
             os_features: vec!["x".into(), "x".into()],
             ..Annotation::default()
         };
-        assert!(list.annotate("host/b:1", annotation) && !list.annotate("host/c:1", Annotation::default()));
+        assert!(list.annotate("host/b:1", annotation));
+        assert!(!list.annotate("host/c:1", Annotation::default()));
         let platform = &list.index().1["manifests"][1]["platform"];
         let expected =
             serde_json::json!({ "architecture": "arm64", "os": "linux", "os.features": ["x"], "variant": "v8" });

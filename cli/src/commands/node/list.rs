@@ -99,7 +99,10 @@ mod tests {
         let matches = |filter: &str| {
             node_matches(&Filters::parse(&[filter.to_owned()], &["label", "node.label"]).unwrap(), &node)
         };
-        assert!(matches("label=rack") && matches("label=rack=7"));
-        assert!(!matches("label=rack=8") && !matches("label=disk") && !matches("node.label=rack"));
+        assert!(matches("label=rack"));
+        assert!(matches("label=rack=7"));
+        assert!(!matches("label=rack=8"));
+        assert!(!matches("label=disk"));
+        assert!(!matches("node.label=rack"));
     }
 }

@@ -410,11 +410,14 @@ mod tests {
             edited(ServiceSpec::default(), "--env-add A=1 --env-add B=2 --label-add x=y --publish-add 80:80").unwrap();
         let spec = edited(spec, "--env-rm A --publish-rm 80 --constraint-add node.role==worker --force").unwrap();
         assert_eq!(spec.container.env.keys().collect::<Vec<_>>(), ["B"]);
-        assert!(spec.ports.is_empty() && spec.labels["x"] == "y" && spec.force_update == 1);
+        assert!(spec.ports.is_empty());
+        assert!(spec.labels["x"] == "y");
+        assert!(spec.force_update == 1);
         let spec = edited(spec, "--constraint-rm node.role==worker --cap-add NET_ADMIN").unwrap();
         assert!(spec.placement.constraints.is_empty());
         let spec = edited(spec, "--cap-drop NET_ADMIN").unwrap();
-        assert!(spec.container.cap_add.is_empty() && spec.container.cap_drop == ["NET_ADMIN"]);
+        assert!(spec.container.cap_add.is_empty());
+        assert!(spec.container.cap_drop == ["NET_ADMIN"]);
         let spec = edited(spec, "--network-add back").unwrap();
         let spec = edited(spec, "--network-add front --network-rm back").unwrap();
         assert_eq!(spec.network.attachments()[0].network, "front");

@@ -120,6 +120,8 @@ mod tests {
         let remove = format!("`orca node rm --force {}`", half_joined.id);
         let nodes = [node(2, "web1", 2, NodeState::Ready), node(3, "web2", 1, NodeState::Ready), half_joined];
         let missing = pending_nodes(&nodes, &[2]);
-        assert!(missing.contains("web2") && missing.contains(&remove) && !missing.contains("web1"), "{missing}");
+        assert!(missing.contains("web2"), "{missing}");
+        assert!(missing.contains(&remove), "{missing}");
+        assert!(!missing.contains("web1"), "{missing}");
     }
 }

@@ -82,12 +82,11 @@ mod tests {
         let args = |all, volumes| PruneArgs { all, volumes, filter: Vec::new(), force: false };
         let default = warning(&args(false, false));
         assert!(default.starts_with("\n  - all stopped containers\n  - all networks"), "{default}");
-        assert!(
-            default.ends_with("  - all dangling images\n  - unused build cache") && !default.contains("volumes"),
-            "{default}"
-        );
+        assert!(default.ends_with("  - all dangling images\n  - unused build cache"), "{default}");
+        assert!(!default.contains("volumes"), "{default}");
         let all = warning(&args(true, true));
-        assert!(all.contains("  - all anonymous volumes") && all.contains("  - all images without"), "{all}");
+        assert!(all.contains("  - all anonymous volumes"), "{all}");
+        assert!(all.contains("  - all images without"), "{all}");
         assert!(all.ends_with("  - all build cache"), "{all}");
     }
 }

@@ -65,11 +65,9 @@ mod tests {
         let request = |all, filters: &[&str]| {
             prune_request(all, &filters.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
         };
-        assert!(
-            !request(false, &[]).unwrap().all
-                && request(true, &[]).unwrap().all
-                && request(false, &["all=1"]).unwrap().all
-        );
+        assert!(!request(false, &[]).unwrap().all);
+        assert!(request(true, &[]).unwrap().all);
+        assert!(request(false, &["all=1"]).unwrap().all);
         let found = request(false, &["label=a=1", "label=b", "label!=c=1", "label!=c=2"]).unwrap();
         assert_eq!(
             (found.labels, found.without_labels),

@@ -51,7 +51,8 @@ fn viewer_reads_state_and_logs_but_no_values() {
     ] {
         assert!(node.ok(&words(command)).contains(PASSWORD), "{command}");
         for text in [orca(command), curl(&node, &viewer, path, &[])].map(|client| run(client).unwrap()) {
-            assert!(text.contains(visible) && !text.contains(PASSWORD), "{command}: {text}");
+            assert!(text.contains(visible), "{command}: {text}");
+            assert!(!text.contains(PASSWORD), "{command}: {text}");
         }
     }
     node.wait_for("a space ends the attributes that `docker service logs` parses", || {
@@ -60,7 +61,8 @@ fn viewer_reads_state_and_logs_but_no_values() {
     });
     for path in words("/info /swarm /nodes /tasks /networks /containers/json /system/df") {
         let text = run(curl(&node, &viewer, path, &[])).unwrap();
-        assert!(!text.contains(PASSWORD) && !text.contains("TKN"), "{path}: {text}");
+        assert!(!text.contains(PASSWORD), "{path}: {text}");
+        assert!(!text.contains("TKN"), "{path}: {text}");
     }
     for command in ["exec db env", "cp db:/etc -", "swarm join-token worker", "stop db", "service rm shop_web"] {
         assert_fails(orca(command), "ann has the viewer role");

@@ -190,7 +190,8 @@ fn streams_reach_a_task_on_another_node() {
     let container = text("/Status/ContainerStatus/ContainerID");
     assert_eq!(output(api.call(&format!("GET /containers/{container}/logs?stdout=1")))[0], "ready\n");
     let stats = api.call(&format!("GET /containers/{container}/stats?stream=0")).json(200);
-    assert!(stats["precpu_stats"]["system_cpu_usage"].is_u64() && stats["memory_stats"]["limit"].is_u64(), "{stats}");
+    assert!(stats["precpu_stats"]["system_cpu_usage"].is_u64(), "{stats}");
+    assert!(stats["memory_stats"]["limit"].is_u64(), "{stats}");
     let attached = api.send(&format!("POST /containers/{container}/attach?stream=1&stdout=1"), UPGRADE, b"");
     let exec = create_exec(&api, container, json!({"Cmd": ["touch", "/go"]}));
     api.call_json(&format!("POST /exec/{exec}/start"), &json!({"Detach": true})).json(200);

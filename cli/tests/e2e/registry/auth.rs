@@ -66,7 +66,8 @@ fn registry_ca_and_password_login_work() {
     node.ok(&["tag", "busybox", &name]);
 
     let untrusted = node.fails(1, &["pull", &name]);
-    assert!(untrusted.contains("is not trusted: ") && untrusted.contains("certs.d"), "{untrusted}");
+    assert!(untrusted.contains("is not trusted: "), "{untrusted}");
+    assert!(untrusted.contains("certs.d"), "{untrusted}");
     let certs = trusted.path().join(&registry.address);
     std::fs::create_dir_all(&certs).unwrap();
     std::fs::write(certs.join("ca.crt"), TestCa::new().certificate.pem()).unwrap();
@@ -87,33 +88,37 @@ fn registry_ca_and_password_login_work() {
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };
     let (ok, message) = run(&["pull", &name], "");
-    assert!(!ok && message.contains("may require 'orca login'"), "{message}");
+    assert!(!ok, "{message}");
+    assert!(message.contains("may require 'orca login'"), "{message}");
     let login = ["login", "-u", "user", "--password-stdin", &registry.address];
     let (ok, message) = run(&login, "wrong");
-    assert!(!ok && message.contains("login attempt to") && message.contains("401"), "{message}");
+    assert!(!ok, "{message}");
+    assert!(message.contains("login attempt to"), "{message}");
+    assert!(message.contains("401"), "{message}");
     assert!(!config.join("config.json").exists());
     let (ok, message) = run(&login, "pass:word\n");
-    assert!(
-        ok && message.contains("Login Succeeded") && message.contains("stored unencrypted"),
-        "{message}\n{}",
-        registry.log()
-    );
+    assert!(ok, "{message}\n{}", registry.log());
+    assert!(message.contains("Login Succeeded"), "{message}\n{}", registry.log());
+    assert!(message.contains("stored unencrypted"), "{message}\n{}", registry.log());
     assert!(!message.contains("pass:word"));
     let mode = std::fs::metadata(config.join("config.json")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let (ok, message) = run(&["push", &name], "");
     assert!(ok, "{message}\n{}", registry.log());
     let (ok, message) = run(&["pull", &name], "");
-    assert!(ok && message.contains("Image is up to date"), "{message}");
+    assert!(ok, "{message}");
+    assert!(message.contains("Image is up to date"), "{message}");
     let (ok, message) = run(&["login", &registry.address], "");
-    assert!(ok && message.contains("Authenticating with existing credentials"), "{message}");
+    assert!(ok, "{message}");
+    assert!(message.contains("Authenticating with existing credentials"), "{message}");
 
     // Log in through a credential helper, which keeps the secret out of `config.json`.
     install_credential_helper(&node);
     std::fs::write(config.join("config.json"), r#"{"credsStore": "test", "other": 1}"#).unwrap();
     assert!(run(&login, "pass:word").0);
     let stored = std::fs::read_to_string(config.join("config.json")).unwrap();
-    assert!(stored.contains("\"other\"") && !stored.contains("auth\""), "{stored}");
+    assert!(stored.contains("\"other\""), "{stored}");
+    assert!(!stored.contains("auth\""), "{stored}");
     assert!(run(&["push", &name], "").0);
     let (_, message) = run(&["logout", &registry.address], "");
     assert!(message.contains("Removing login credentials for"), "{message}");
@@ -127,7 +132,8 @@ fn registry_ca_and_password_login_work() {
     assert!(run(&login, "pass:word\n").0);
     std::fs::remove_file(node.files().join("bin/kept")).unwrap();
     let (ok, message) = run(&["logout", &registry.address], "");
-    assert!(ok && message.contains("Removing login credentials for"), "{message}");
+    assert!(ok, "{message}");
+    assert!(message.contains("Removing login credentials for"), "{message}");
     assert!(run(&["logout", &registry.address], "").1.contains("Not logged in to"));
     assert!(!node.daemon_log().contains("pass:word"));
 }
@@ -225,9 +231,11 @@ fn tokens_are_requested_with_required_scopes() {
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };
     let (ok, message) = run(&["push", &name]);
-    assert!(!ok && message.contains("push access denied"), "{message}\n{}", registry.log());
+    assert!(!ok, "{message}\n{}", registry.log());
+    assert!(message.contains("push access denied"), "{message}\n{}", registry.log());
     let (ok, message) = run(&["login", "-u", "user", "-p", "wrong", &registry.address]);
-    assert!(!ok && message.contains("incorrect username or password"), "{message}");
+    assert!(!ok, "{message}");
+    assert!(message.contains("incorrect username or password"), "{message}");
     // Store the credentials as `login` does for a registry without refresh tokens.
     let auth = STANDARD.encode("user:secret");
     node.file("docker/config.json", &json!({"auths": {&registry.address: {"auth": auth}}}).to_string());
@@ -239,9 +247,11 @@ fn tokens_are_requested_with_required_scopes() {
     assert!(run(&["pull", &name]).0, "anonymous pulls are allowed");
 
     let (ok, message) = run(&["login", "-u", "user", "-p", "secret", &registry.address]);
-    assert!(ok && message.contains("Login Succeeded"), "{message}");
+    assert!(ok, "{message}");
+    assert!(message.contains("Login Succeeded"), "{message}");
     let stored = std::fs::read_to_string(config.join("config.json")).unwrap();
-    assert!(stored.contains("\"identitytoken\": \"kept-token\"") && !stored.contains(&auth), "{stored}");
+    assert!(stored.contains("\"identitytoken\": \"kept-token\""), "{stored}");
+    assert!(!stored.contains(&auth), "{stored}");
     run(&["pull", &name]);
     let refreshed = tokens.requests().into_iter().filter(|request| request.method == "POST");
     let forms: Vec<String> = refreshed.map(|request| String::from_utf8(request.body).unwrap()).collect();

@@ -32,13 +32,13 @@ fn up_pulls_according_to_pull_policy() {
     assert!(error.contains("No such image"), "{error}");
     let output = node.orca(&["up", "-d", "-f", file]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(
-        output.status.success() && stderr.contains("/web:1 Pulling\n") && stderr.contains("/db:1 Pulled\n"),
-        "{stderr}"
-    );
+    assert!(output.status.success(), "{stderr}");
+    assert!(stderr.contains("/web:1 Pulling\n"), "{stderr}");
+    assert!(stderr.contains("/db:1 Pulled\n"), "{stderr}");
     let images = node.ok(&["compose", "-f", file, "images"]);
     let row = images.lines().find(|line| line.starts_with("shop-web-1 ")).unwrap_or_default();
-    assert!(row.contains(&registry.name("web")) && row.contains(" linux/"), "{images}");
+    assert!(row.contains(&registry.name("web")), "{images}");
+    assert!(row.contains(" linux/"), "{images}");
     assert_eq!(node.ok(&["compose", "-f", file, "images", "-q"]).lines().count(), 1);
 
     // The pull policies do not require another pull yet, but `--pull always` contacts the registry anyway.

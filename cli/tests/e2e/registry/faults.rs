@@ -50,7 +50,8 @@ fn interrupted_download_resumes_at_offset() {
     });
     let name = format!("{}/x:1", server.address);
     let pulled = node.ok(&["pull", &name]);
-    assert!(pulled.contains("Retrying: ") && pulled.contains("Status: Downloaded newer image"), "{pulled}");
+    assert!(pulled.contains("Retrying: "), "{pulled}");
+    assert!(pulled.contains("Status: Downloaded newer image"), "{pulled}");
     let offsets: Vec<Option<usize>> = server
         .requests()
         .iter()
@@ -199,20 +200,22 @@ fn redirects_drop_credentials_and_pull_selects_platform() {
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };
     let (ok, message) = run(&["pull", &name]);
-    assert!(ok && message.contains(&format!("Digest: {}", index["digest"].as_str().unwrap())), "{message}");
+    assert!(ok, "{message}");
+    assert!(message.contains(&format!("Digest: {}", index["digest"].as_str().unwrap())), "{message}");
     let redirected = blob_server.requests();
-    assert!(redirected.len() >= 3 && redirected.iter().all(|request| request.header("authorization").is_none()));
+    assert!(redirected.len() >= 3);
+    assert!(redirected.iter().all(|request| request.header("authorization").is_none()));
     let platform = || node.ok(&["image", "inspect", &name]).contains("\"platform\": \"linux/amd64\"");
     assert!(platform());
     let (ok, message) = run(&["pull", "--platform", "linux/riscv64", &name]);
-    assert!(ok && !platform(), "{message}");
+    assert!(ok, "{message}");
+    assert!(!platform(), "{message}");
     let (ok, message) = run(&["pull", "--platform", "linux/s390x", &name]);
-    assert!(
-        !ok && message.contains("has no image for platform linux/s390x: it has linux/amd64, linux/riscv64"),
-        "{message}"
-    );
+    assert!(!ok, "{message}");
+    assert!(message.contains("has no image for platform linux/s390x: it has linux/amd64, linux/riscv64"), "{message}");
     let (ok, message) = run(&["push", "--platform", "linux/amd64", &name]);
-    assert!(!ok && message.contains("has no image for platform linux/amd64: it has linux/riscv64"), "{message}");
+    assert!(!ok, "{message}");
+    assert!(message.contains("has no image for platform linux/amd64: it has linux/riscv64"), "{message}");
 }
 
 /// A latch that blocks request handlers until the test opens it.

@@ -98,12 +98,12 @@ fn proxied_registries_work_with_and_without_tls() {
     let secure = requests_with("secure.test");
     // Basic authentication for `ann:word` (RFC 7617).
     let by_ann = "by proxy-authorization: Basic YW5uOndvcmQ=".to_lowercase();
-    assert!(plain.contains("http://plain.test:5001/v2/") && plain.to_lowercase().contains(&by_ann), "{plain}");
-    assert!(
-        secure.contains("CONNECT secure.test:5002 HTTP/1.1") && secure.to_lowercase().contains(&by_ann),
-        "{secure}"
-    );
+    assert!(plain.contains("http://plain.test:5001/v2/"), "{plain}");
+    assert!(plain.to_lowercase().contains(&by_ann), "{plain}");
+    assert!(secure.contains("CONNECT secure.test:5002 HTTP/1.1"), "{secure}");
+    assert!(secure.to_lowercase().contains(&by_ann), "{secure}");
     assert!(!secure.contains("/v2/"), "the proxy cannot see requests inside the tunnel: {secure}");
     let error = node.fails(1, &["pull", "direct.test/a:1"]);
-    assert!(error.contains("direct.test") && requests_with("direct.test").is_empty(), "{error}");
+    assert!(error.contains("direct.test"), "{error}");
+    assert!(requests_with("direct.test").is_empty(), "{error}");
 }

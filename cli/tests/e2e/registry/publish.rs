@@ -91,10 +91,9 @@ fn published_application_runs_from_another_directory() {
     // Load the application by tag, through `include`, and by digest from the cache.
     let remote = format!("oci://{name}");
     let whole = ok(&node, "elsewhere", &["-f", &remote, "config"]);
-    assert!(
-        whole.starts_with("name: shop\n") && whole.contains("FROM_WEB: \"2\"") && whole.contains("second: file"),
-        "{whole}"
-    );
+    assert!(whole.starts_with("name: shop\n"), "{whole}");
+    assert!(whole.contains("FROM_WEB: \"2\""), "{whole}");
+    assert!(whole.contains("second: file"), "{whole}");
     ok(&node, "elsewhere", &["-f", &remote, "up", "-d"]);
     let shown = node.ok(&["exec", "shop-web-1", "sh", "-c", "echo $FROM_BASE $FROM_WEB $TIER"]);
     assert_eq!(shown, "1 2 front\n");
@@ -105,7 +104,8 @@ fn published_application_runs_from_another_directory() {
         &format!("name: other\ninclude: ['{remote}']\nservices: {{web: {{labels: {{own: one}}}}}}\n"),
     );
     let included = ok(&node, "elsewhere", &["config"]);
-    assert!(included.contains("own: one") && included.contains("FROM_BASE: \"1\""), "{included}");
+    assert!(included.contains("own: one"), "{included}");
+    assert!(included.contains("FROM_BASE: \"1\""), "{included}");
     let digest = message.trim().split('@').nth(1).unwrap();
     drop(registry);
     let pinned = format!("oci://127.0.0.1:5000/team/shop@{digest}");
@@ -126,9 +126,11 @@ fn unsafe_publish_and_invalid_remote_projects_are_rejected() {
     let error = |output: Output| String::from_utf8_lossy(&output.stderr).into_owned();
     let bind = "services: {a: {image: busybox, command: sleep 1000, init: true, volumes: ['./data:/data']}}";
     let message = error(publish(bind, &[]));
-    assert!(message.contains("app/data") && message.contains("cancelled"), "the prompt was not confirmed: {message}");
+    assert!(message.contains("app/data"), "the prompt was not confirmed: {message}");
+    assert!(message.contains("cancelled"), "the prompt was not confirmed: {message}");
     let message = error(publish("services: {a: {image: busybox, labels: {DB_PASSWORD: correct-horse}}}", &[]));
-    assert!(message.contains("compose.yml:1: password or key") && message.contains("cancelled"), "{message}");
+    assert!(message.contains("compose.yml:1: password or key"), "{message}");
+    assert!(message.contains("cancelled"), "{message}");
     let message = error(publish("include: [x.yml]\nservices: {a: {image: busybox}}", &["-y"]));
     assert!(message.contains("x.yml"), "{message}");
     node.file("app/x.yml", "services: {b: {image: busybox}}");
@@ -146,7 +148,8 @@ fn unsafe_publish_and_invalid_remote_projects_are_rejected() {
     );
     let remote = format!("oci://{name}");
     let message = fails(&node, ".", &["-f", &remote, "up", "-d"]);
-    assert!(message.contains("needs ./data") && message.contains("--project-directory"), "{message}");
+    assert!(message.contains("needs ./data"), "{message}");
+    assert!(message.contains("--project-directory"), "{message}");
     node.file("mine/data/here", "yes");
     let mine = node.files().join("mine");
     ok(&node, ".", &["-f", &remote, "--project-directory", mine.to_str().unwrap(), "-p", "mine", "up", "-d", "--yes"]);

@@ -47,7 +47,8 @@ fn skopeo_and_buildah_can_push_and_pull() {
         assert_eq!(node.ok(&["run", "--rm", &name(&format!("other/box:{tag}")), "echo", "hi"]), "hi\n");
     }
     let tags = node.in_host(&["skopeo", "list-tags", "--tls-verify=false", &docker("other/box")]);
-    assert!(tags.contains("\"2\"") && tags.contains("\"3\""), "{tags}");
+    assert!(tags.contains("\"2\""), "{tags}");
+    assert!(tags.contains("\"3\""), "{tags}");
     // Run buildah with a separate store.
     let store = node.files().join("buildah");
     let store_path = |part: &str| store.join(part).display().to_string();
@@ -69,7 +70,8 @@ fn skopeo_and_buildah_can_push_and_pull() {
     node.in_host(&["skopeo", "delete", "--tls-verify=false", &docker("built/box:4")]);
     assert!(node.fails(1, &["pull", &name("built/box:4")]).contains("not found"));
     let error = node.fails(1, &["registry", "serve", "--data-dir", &store_path("x"), "--listen", "0.0.0.0:0"]);
-    assert!(error.contains("--htpasswd") && error.contains("--insecure"), "{error}");
+    assert!(error.contains("--htpasswd"), "{error}");
+    assert!(error.contains("--insecure"), "{error}");
 }
 
 #[test]
@@ -90,7 +92,8 @@ fn registry_requires_password_over_tls() {
         let args = ["copy", "-q", "--dest-cert-dir", &certs, "--dest-creds", credentials, &from, &to];
         node.host_command("skopeo").args(args).output().unwrap().status.success()
     };
-    assert!(!push("ana:wrong") && !push("bob:secret"));
+    assert!(!push("ana:wrong"));
+    assert!(!push("bob:secret"));
     assert!(push("ana:secret"));
     let status = |credentials: &[&str]| {
         let url = format!("https://{ADDRESS}/v2/box/manifests/1");
@@ -141,18 +144,23 @@ fn remote_build_cache_inspect_and_search_work() {
     for from in [&format!("{ADDRESS}/cache/app:max"), "type=local,src=kept"] {
         clear_cache();
         let progress = build(&["--cache-from", from]);
-        assert!(!step_ran(&progress) && progress.matches("CACHED").count() >= 5, "{from}: {progress}");
+        assert!(!step_ran(&progress), "{from}: {progress}");
+        assert!(progress.matches("CACHED").count() >= 5, "{from}: {progress}");
         assert_eq!(node.ok(&["run", "--rm", "app", "cat", "/made", "/last"]), "made\nlast\n");
     }
     // An image's inline cache covers its own steps, but not those of other stages.
     clear_cache();
     let progress =
         build(&["--cache-from", &format!("{ADDRESS}/none"), "--cache-from", &format!("{ADDRESS}/team/app:1")]);
-    assert!(step_ran(&progress) && progress.contains("none is not used") && progress.contains("CACHED"), "{progress}");
+    assert!(step_ran(&progress), "{progress}");
+    assert!(progress.contains("none is not used"), "{progress}");
+    assert!(progress.contains("CACHED"), "{progress}");
 
     let found =
         orca(&["image", "inspect", "--remote", "-f", "{{.Id}} {{.Config.Labels.a}}", &format!("{ADDRESS}/team/app:1")]);
-    assert!(found.starts_with("sha256:") && found.ends_with(" b\n") && id.starts_with("sha256:"), "{found}");
+    assert!(found.starts_with("sha256:"), "{found}");
+    assert!(found.ends_with(" b\n"), "{found}");
+    assert!(id.starts_with("sha256:"), "{found}");
     let found = orca(&["search", "--format", "{{.Name}}", &format!("{ADDRESS}/app")]);
     assert_eq!(found, format!("{ADDRESS}/cache/app\n{ADDRESS}/team/app\n"));
 }

@@ -23,7 +23,8 @@ fn push_and_pull_interoperate_with_skopeo() {
         pushed.starts_with(&format!("The push refers to repository [{}]\n", registry.name("team/box"))),
         "{pushed}"
     );
-    assert!(pushed.contains(": Pushed\n") && pushed.contains("\n1: digest: sha256:"), "{pushed}");
+    assert!(pushed.contains(": Pushed\n"), "{pushed}");
+    assert!(pushed.contains("\n1: digest: sha256:"), "{pushed}");
     let digest = pushed.split("digest: ").nth(1).unwrap().split(' ').next().unwrap();
     assert_eq!(inspect(&node, &name)["RepoDigests"][0], format!("{}@{digest}", registry.name("team/box")));
     assert!(node.ok(&["push", &name]).contains(": Layer already exists\n"));
@@ -56,7 +57,8 @@ fn push_and_pull_interoperate_with_skopeo() {
     assert!(pulled.contains("2: Pulling from theirs/box\n"), "{pulled}");
     assert!(pulled.contains(&format!("Status: Downloaded newer image for {theirs}\n{theirs}\n")), "{pulled}");
     let again = node.ok(&["pull", &theirs]);
-    assert!(again.contains("Already exists") && again.contains("Status: Image is up to date"), "{again}");
+    assert!(again.contains("Already exists"), "{again}");
+    assert!(again.contains("Status: Image is up to date"), "{again}");
     assert_eq!(node.ok(&["run", "--rm", &theirs, "echo", "hi"]), "hi\n");
 }
 

@@ -116,7 +116,8 @@ fn instructions_and_onbuild_triggers_cannot_escape_the_image() {
     assert!(!node.files().join("result/link").is_symlink());
     build(&node, "FROM evil:1\nWORKDIR /out/work\nCOPY planted /out/\n", &["-o", "tree"]).unwrap();
     let inside = node.files().join(format!("tree{dir}"));
-    assert!(inside.join("work").is_dir() && inside.join("planted").is_file());
+    assert!(inside.join("work").is_dir());
+    assert!(inside.join("planted").is_file());
     host.assert_untouched();
 
     for (flag, entitlement) in [("--security=insecure", "security.insecure"), ("--network=host", "network.host")] {

@@ -46,7 +46,8 @@ fn hostile_configuration_is_rejected_or_bounded() {
     let node = Node::start();
     let oversized = archive(&node.files(), "large:1", &json!({"Env": vec!["A=b"; 10_001]}), &[]);
     let error = node.fails(1, &["load", "-i", oversized.to_str().unwrap()]);
-    assert!(error.contains("large:1") && error.contains("Env has 10001 entries"), "{error}");
+    assert!(error.contains("large:1"), "{error}");
+    assert!(error.contains("Env has 10001 entries"), "{error}");
     assert_eq!(node.ok(&["images", "-q"]), "");
 
     let check = json!({

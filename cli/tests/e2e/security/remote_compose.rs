@@ -40,7 +40,8 @@ fn combined_output(output: &Output) -> String {
 fn run_unconfirmed(git_server: &GitServer, args: &str) -> String {
     let output = orca(git_server, args).output().unwrap();
     let message = combined_output(&output);
-    assert!(!output.status.success() && message.contains("standard input is not a terminal"), "{args}: {message}");
+    assert!(!output.status.success(), "{args}: {message}");
+    assert!(message.contains("standard input is not a terminal"), "{args}: {message}");
     assert!(!message.contains("canary"), "{args}: {message}");
     message
 }

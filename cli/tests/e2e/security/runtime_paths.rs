@@ -53,7 +53,8 @@ fn working_directory_and_command_cannot_reach_the_host() {
     node.file("context/Dockerfile", "FROM links:1\nWORKDIR /link\nRUN true\n");
     let build = node.orca(&["build", "context"]);
     let output = String::from_utf8_lossy(&[build.stdout, build.stderr].concat()).into_owned();
-    assert!(!build.status.success() && output.contains("cannot enter working directory"), "{output}");
+    assert!(!build.status.success(), "{output}");
+    assert!(output.contains("cannot enter working directory"), "{output}");
 
     // In the host's PID namespace, the `/proc` links of other processes can be followed. The runtime catches this only
     // by checking the resulting working directory.
@@ -90,7 +91,8 @@ fn runtime_files_and_privileges_stay_out_of_the_container() {
     let host = std::fs::metadata("/dev/null").unwrap();
     for stdin in ["/proc/self/fd/0", "/proc/1/fd/0"] {
         let found = node.ok(&["exec", "box", "stat", "-L", "-c", "%t:%T %d:%i", stdin]);
-        assert!(found.starts_with("1:3 ") && found != format!("1:3 {}:{}\n", host.dev(), host.ino()), "{found}");
+        assert!(found.starts_with("1:3 "), "{found}");
+        assert!(found != format!("1:3 {}:{}\n", host.dev(), host.ino()), "{found}");
     }
     node.ok(&["exec", "-t", "box", "true"]);
     for fd in 3..=8 {

@@ -33,7 +33,8 @@ fn run(host: &Host, command: &str) -> String {
 #[track_caller]
 fn assert_rejected<T>(result: Result<T, Status>, code: Code, reason: &str) {
     let Err(status) = result else { panic!("the request was not rejected: {reason}") };
-    assert!(status.code() == code && status.message().contains(reason), "{status}");
+    assert!(status.code() == code, "{status}");
+    assert!(status.message().contains(reason), "{status}");
 }
 
 struct Session {
@@ -120,9 +121,12 @@ fn check_rejoin_creates_new_node(cluster: &mut Cluster, token: &str) -> NodeId {
     assert_eq!(node_id(host), local);
     run(host, &join);
     let second = node_id(host);
-    assert!(first != local && second != local && second != first);
+    assert!(first != local);
+    assert!(second != local);
+    assert!(second != first);
     let nodes = read_cluster_state(manager).nodes;
-    assert!(nodes[&second].spec.labels.is_empty() && !nodes[&first].spec.labels.is_empty());
+    assert!(nodes[&second].spec.labels.is_empty());
+    assert!(!nodes[&first].spec.labels.is_empty());
     assert_eq!(network(), before);
     cluster.kill_daemon(3);
     cluster.start_daemon(3);
@@ -217,8 +221,10 @@ async fn check_false_reports_are_ignored(cluster: &Cluster, channel: &Channel, a
     let stored = task_of("web").status;
     let error = stored.error.unwrap();
     let container = stored.container.unwrap();
-    assert!(error.starts_with("?[2J") && error.len() <= 8 << 10);
-    assert!(container.id == own.id && container.attachments.iter().all(|on| on.addresses.is_empty()));
+    assert!(error.starts_with("?[2J"));
+    assert!(error.len() <= 8 << 10);
+    assert!(container.id == own.id);
+    assert!(container.attachments.iter().all(|on| on.addresses.is_empty()));
     assert_eq!(task_of("bank").status, bank.status);
     assert_eq!(run(manager, &format!("exec {} cat /run/secrets/bank", other.id)), "bank");
     session

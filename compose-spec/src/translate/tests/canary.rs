@@ -38,6 +38,7 @@ fn invalid_canaries_are_reported_with_their_line() {
         (ROUTE, "{}\n      mode: global", 7, "replicated service"),
     ] {
         let error = stack_of(file(setting, canary), &as_stack()).unwrap_err().to_string();
-        assert!(error.contains(&format!("compose.yaml:{line}")) && error.contains(reason), "{error}");
+        assert!(error.contains(&format!("compose.yaml:{line}")), "{error}");
+        assert!(error.contains(reason), "{error}");
     }
 }

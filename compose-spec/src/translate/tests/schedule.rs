@@ -38,6 +38,7 @@ fn invalid_schedules_are_reported_with_their_line() {
         (dependent, 6, "a is a scheduled job"),
     ] {
         let error = stack_of(file(&format!("x-orca-schedule: {value}")), &as_stack()).unwrap_err().to_string();
-        assert!(error.contains(&format!("compose.yaml:{line}")) && error.contains(reason), "{error}");
+        assert!(error.contains(&format!("compose.yaml:{line}")), "{error}");
+        assert!(error.contains(reason), "{error}");
     }
 }

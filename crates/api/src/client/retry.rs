@@ -96,8 +96,10 @@ mod tests {
 
     #[test]
     fn only_connection_and_leader_errors_are_transient() {
-        assert!(is_transient(&broken_pipe()) && is_transient(&Status::unavailable("no leader")));
-        assert!(!is_transient(&Status::not_found("no such service")) && !is_transient(&Status::internal("a bug")));
+        assert!(is_transient(&broken_pipe()));
+        assert!(is_transient(&Status::unavailable("no leader")));
+        assert!(!is_transient(&Status::not_found("no such service")));
+        assert!(!is_transient(&Status::internal("a bug")));
     }
 
     #[tokio::test]
@@ -105,10 +107,8 @@ mod tests {
         let mut window = RetryWindow::new(Duration::ZERO, |_| {});
         window.wait_to_retry(broken_pipe()).await.unwrap();
         let error = window.wait_to_retry(broken_pipe()).await.unwrap_err();
-        assert!(
-            matches!(error, RetryError::TimedOut(_)) && error.to_string().contains("lost the connection"),
-            "{error}"
-        );
+        assert!(matches!(error, RetryError::TimedOut(_)), "{error}");
+        assert!(error.to_string().contains("lost the connection"), "{error}");
         window.reset();
         window.wait_to_retry(broken_pipe()).await.unwrap();
         assert!(matches!(

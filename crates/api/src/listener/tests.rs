@@ -59,7 +59,9 @@ async fn idle_new_connections_do_not_evict_connections_in_later_stages() {
     let blocked = tokio::spawn(async move { oldest.read_u8().await });
     let mut newer = [server.connect(Stage::Connected).await, server.connect(Stage::Connected).await];
     assert!(blocked.await.unwrap().unwrap_err().to_string().contains("evicted"));
-    assert!(works(&mut joining).await && works(&mut newer[0]).await && works(&mut newer[1]).await);
+    assert!(works(&mut joining).await);
+    assert!(works(&mut newer[0]).await);
+    assert!(works(&mut newer[1]).await);
 }
 
 #[tokio::test]
@@ -113,5 +115,6 @@ async fn descriptor_exhaustion_closes_only_unauthenticated_connections() {
     server.admission.recover(&rustix::io::Errno::PERM.into());
     assert!(works(&mut stranger).await);
     server.admission.recover(&rustix::io::Errno::MFILE.into());
-    assert!(!works(&mut stranger).await && works(&mut manager).await);
+    assert!(!works(&mut stranger).await);
+    assert!(works(&mut manager).await);
 }

@@ -73,7 +73,8 @@ fn duplicate_task_id_in_assignments_is_rejected() {
     let mut wire = types::AssignmentsDiff::from(samples::assignments_diff());
     wire.tasks.push(wire.tasks[0].clone());
     let error = model::AssignmentsDiff::try_from(wire).unwrap_err().to_string();
-    assert!(error.contains("assignments.tasks") && error.contains("twice"), "{error}");
+    assert!(error.contains("assignments.tasks"), "{error}");
+    assert!(error.contains("twice"), "{error}");
 }
 
 #[test]
@@ -106,7 +107,8 @@ fn debug_hides_secrets_in_every_message() {
     let bytes = format!("{data:?}");
     for shown in [format!("{request:?}"), format!("{assignments:?}")] {
         assert!(shown.contains("<7 bytes>"), "{shown}");
-        assert!(!shown.contains("hunter2") && !shown.contains(bytes.trim_matches(['[', ']'])), "{shown}");
+        assert!(!shown.contains("hunter2"), "{shown}");
+        assert!(!shown.contains(bytes.trim_matches(['[', ']'])), "{shown}");
     }
     assert!(request.encoded_len() > data.len());
 }

@@ -72,7 +72,8 @@ mod tests {
         let history = [entry(None, false), entry(Some("a"), false), entry(Some("b"), true), entry(Some("c"), false)];
         let found: Vec<Option<u8>> = cached_steps(&history, [0, 1, 2]).into_iter().map(|(_, _, layer)| layer).collect();
         assert_eq!(found, [Some(1), None, Some(2)]);
-        assert!(cached_steps(&history, [0, 1]).is_empty() && cached_steps(&history, [0, 1, 2, 3]).is_empty());
+        assert!(cached_steps(&history, [0, 1]).is_empty());
+        assert!(cached_steps(&history, [0, 1, 2, 3]).is_empty());
         let foreign = History { comment: Some("buildkit.dockerfile.v0".into()), ..History::default() };
         assert!(cached_steps(&[foreign], [0]).is_empty());
     }

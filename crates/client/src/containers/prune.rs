@@ -98,13 +98,12 @@ mod tests {
             let filters: Vec<String> = filters.iter().map(|filter| (*filter).to_owned()).collect();
             PruneFilter::parse(&filters).unwrap().matches(&container)
         };
-        assert!(
-            is_match(&[])
-                && is_match(&["label=tier"])
-                && is_match(&["label=tier=front", "label!=x"])
-                && is_match(&["until=1"])
-        );
-        assert!(!is_match(&["label=tier=back"]) && !is_match(&["label!=tier"]));
+        assert!(is_match(&[]));
+        assert!(is_match(&["label=tier"]));
+        assert!(is_match(&["label=tier=front", "label!=x"]));
+        assert!(is_match(&["until=1"]));
+        assert!(!is_match(&["label=tier=back"]));
+        assert!(!is_match(&["label!=tier"]));
         assert!(!is_match(&["until=0"]), "0 is the Unix epoch");
         let mut running = container.clone();
         running.status.as_mut().unwrap().set_phase(ContainerPhase::Paused);

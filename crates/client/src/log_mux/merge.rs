@@ -100,6 +100,7 @@ mod tests {
         merger.wait_for(0);
         let text = format!("1 {}\n", "x".repeat(MAX_BUFFERED_BYTES / 4));
         (0..4).for_each(|_| merger.push(1, lines(&text)));
-        assert!(merger.next().is_some() && merger.next().is_none());
+        assert!(merger.next().is_some());
+        assert!(merger.next().is_none());
     }
 }

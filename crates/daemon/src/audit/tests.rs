@@ -63,5 +63,6 @@ fn flood_of_denials_is_bounded_and_evicts_no_changes() {
     let lines = lines(&Recorder::new(dir.path()));
     assert_eq!(lines[0], "ann prune image  {}");
     assert_eq!(lines.last().unwrap(), r#"bob deny request Node/Exec {"detail": "no"}"#);
-    assert!(lines.len() > 1000 && !lines[1].contains('\n'));
+    assert!(lines.len() > 1000);
+    assert!(!lines[1].contains('\n'));
 }

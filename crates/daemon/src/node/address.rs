@@ -240,7 +240,8 @@ mod tests {
         let data_path =
             |text: &str| AddressSpec { data_path: text.into(), ..address_flags("10.0.0.1", "") }.resolve(&[], None);
         assert_eq!(data_path("10.0.0.9").unwrap().data_path, Some("10.0.0.9".parse().unwrap()));
-        assert!(data_path("10.0.0.9:1").is_err() && data_path("0.0.0.0").is_err());
+        assert!(data_path("10.0.0.9:1").is_err());
+        assert!(data_path("0.0.0.0").is_err());
     }
 
     #[test]
@@ -252,7 +253,8 @@ mod tests {
         assert_eq!(choose(&["fe80::1", "fd00::1", "10.0.0.1"]).unwrap(), "10.0.0.1");
         assert_eq!(choose(&["fe80::1", "fd00::1"]).unwrap(), "fd00::1");
         assert!(choose(&["10.0.0.1", "10.0.0.2"]).unwrap_err().contains("10.0.0.2"));
-        assert!(choose(&["fe80::1"]).is_err() && choose(&[]).is_err());
+        assert!(choose(&["fe80::1"]).is_err());
+        assert!(choose(&[]).is_err());
     }
 
     #[test]

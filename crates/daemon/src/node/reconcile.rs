@@ -285,6 +285,7 @@ mod tests {
         }
         assert!((100..150).contains(&attempts), "{attempts}");
         let mut with_new_managers = || backoff.try_attempt(start + now, (vec!["10.0.0.9:2377".into()], None));
-        assert!(with_new_managers() && !with_new_managers());
+        assert!(with_new_managers());
+        assert!(!with_new_managers());
     }
 }

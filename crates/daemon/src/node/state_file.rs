@@ -342,12 +342,14 @@ mod tests {
             assert_eq!(mode & 0o777, 0o600, "{name}");
         }
         files.save_encrypted_key(b"sealed").unwrap();
-        assert!(files.key().is_err() && files.encrypted_key().unwrap().unwrap() == b"sealed");
+        assert!(files.key().is_err());
+        assert!(files.encrypted_key().unwrap().unwrap() == b"sealed");
         assert_ne!(files.agent_key().unwrap().public, key.public);
         files.save_plaintext_key(&key).unwrap();
         assert_eq!(files.key().unwrap().public, key.public);
         files.delete_all().unwrap();
-        assert!(files.load().unwrap().is_none() && files.key().unwrap().public != key.public);
+        assert!(files.load().unwrap().is_none());
+        assert!(files.key().unwrap().public != key.public);
         fs::write(dir.path().join(DIR).join(FILE), "{").unwrap();
         assert!(files.load().is_err());
     }

@@ -49,7 +49,8 @@ fn lesser_roles_cannot_stream_input_and_unknown_operations_are_denied() {
         assert!(!streams_input || decide(&deployer("shop"), &path).is_err(), "{path}");
     }
     let admin = Principal::new("root", Role::Admin);
-    assert!(decide(&admin, "/orca.node.v1.Node/Future").is_err() && decide(&admin, "GET /future").is_err());
+    assert!(decide(&admin, "/orca.node.v1.Node/Future").is_err());
+    assert!(decide(&admin, "GET /future").is_err());
 }
 
 fn deployer(stack: &str) -> Principal {

@@ -102,13 +102,16 @@ mod tests {
             users::issue_server(&user_ca, &["m1".into()].into(), now).unwrap().cert,
         ]
         .map(|pem| [certificate(&pem).unwrap()]);
-        assert!(!is_client_of(&node_ca.ca, &user) && !is_client_of(&user_ca.certificate, &node));
-        assert!(!is_client_of(&user_ca.certificate, &server) && !is_server_name("manager.ORCA"));
+        assert!(!is_client_of(&node_ca.ca, &user));
+        assert!(!is_client_of(&user_ca.certificate, &node));
+        assert!(!is_client_of(&user_ca.certificate, &server));
+        assert!(!is_server_name("manager.ORCA"));
 
         let both = format!("{}{}", user_ca.certificate, node_ca.ca);
         let tls = ListenerTls::new(Some(Identity { ca: both.clone(), cert: String::new(), key: String::new() }));
         for chain in [user, node] {
-            assert!(is_client_of(&both, &chain) && !tls.is_operator(&chain));
+            assert!(is_client_of(&both, &chain));
+            assert!(!tls.is_operator(&chain));
         }
     }
 }

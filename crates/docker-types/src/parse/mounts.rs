@@ -170,7 +170,8 @@ mod tests {
         let here = Path::new("/work");
         let parse = |text: &str| parse_mount(text, here);
         let bind = parse("type=bind,src=sub,dst=/b,ro,bind-recursive=readonly,bind-propagation=rshared").unwrap();
-        assert!(bind.read_only && bind.target == "/b");
+        assert!(bind.read_only);
+        assert!(bind.target == "/b");
         let MountSource::Bind { path, create, recursive, propagation, .. } = bind.source else { panic!() };
         assert_eq!((path.as_str(), create), ("/work/sub", false));
         assert_eq!((recursive, propagation), (Recursive::Readonly, Propagation::Rshared));
@@ -215,6 +216,7 @@ mod tests {
             assert!(tmpfs(bad).is_err(), "{bad}");
         }
         assert!(volumes_from("box:ro").unwrap().read_only);
-        assert!(volumes_from("box:zz").is_err() && volumes_from("").is_err());
+        assert!(volumes_from("box:zz").is_err());
+        assert!(volumes_from("").is_err());
     }
 }

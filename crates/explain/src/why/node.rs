@@ -164,7 +164,8 @@ mod tests {
             assert!(text.contains(expected), "{expected}: {text}");
         }
         let text = explain(&other);
-        assert!(text.contains("memory is reserved: web.1 950B.") && !text.contains("also advertises"), "{text}");
+        assert!(text.contains("memory is reserved: web.1 950B."), "{text}");
+        assert!(!text.contains("also advertises"), "{text}");
     }
 
     #[test]

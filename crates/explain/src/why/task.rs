@@ -234,7 +234,8 @@ mod tests {
         assert!(text.ends_with(detail), "{text}");
         assert!(explain(ContainerPhase::Paused, 0).contains("orca unpause"));
         let text = explain(ContainerPhase::Running, 1);
-        assert!(text.contains(" is running (last change ") && text.contains("; restarted 1 time, "), "{text}");
+        assert!(text.contains(" is running (last change "), "{text}");
+        assert!(text.contains("; restarted 1 time, "), "{text}");
     }
 
     #[test]
@@ -249,9 +250,11 @@ mod tests {
             Explainer::new(&cluster, Timestamp(10)).task(&task)
         };
         let pending = explain(TaskState::Pending, "");
-        assert!(pending.contains(" is pending (last change ") && pending.ends_with(why), "{pending}");
+        assert!(pending.contains(" is pending (last change "), "{pending}");
+        assert!(pending.ends_with(why), "{pending}");
         let slow = explain(TaskState::Preparing, doing);
-        assert!(slow.contains(" is preparing (last change ") && slow.ends_with(doing), "{slow}");
+        assert!(slow.contains(" is preparing (last change "), "{slow}");
+        assert!(slow.ends_with(doing), "{slow}");
     }
 
     #[test]

@@ -94,9 +94,11 @@ mod tests {
         for size in [0, 1, CHUNK_SIZE - 1, CHUNK_SIZE, CHUNK_SIZE + 1, 2 * CHUNK_COUNT * CHUNK_SIZE + 7] {
             let bytes: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
             let (read, end) = read_all(&bytes[..]);
-            assert!(read == bytes && end.is_ok(), "{size}");
+            assert!(read == bytes, "{size}");
+            assert!(end.is_ok(), "{size}");
             let (read, end) = read_all(bytes.chain(FailingReader));
-            assert!(read == bytes && end.is_err_and(|error| error.to_string() == "broken"), "{size}");
+            assert!(read == bytes, "{size}");
+            assert!(end.is_err_and(|error| error.to_string() == "broken"), "{size}");
         }
     }
 

@@ -87,7 +87,8 @@ fn sparse_file_error_names_the_entry() {
     header.set_entry_type(tar::EntryType::GNUSparse);
     header.set_cksum();
     let message = read_all(header.as_bytes(), Limits::default()).unwrap_err().to_string();
-    assert!(message.contains("holes") && message.contains("sparse"), "{message}");
+    assert!(message.contains("holes"), "{message}");
+    assert!(message.contains("sparse"), "{message}");
 }
 
 #[test]

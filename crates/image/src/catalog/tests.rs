@@ -163,7 +163,8 @@ fn tagging_moves_tag_between_images() {
     catalog.tag(&name("app"), &id(2), NOW).unwrap();
     assert_eq!(catalog.resolve("app").unwrap(), id(2));
     let before = catalog.get(&id(1)).unwrap();
-    assert!(before.tags.iter().eq(["docker.io/library/app:v1"]) && before.tag_times.keys().eq(&before.tags));
+    assert!(before.tags.iter().eq(["docker.io/library/app:v1"]));
+    assert!(before.tag_times.keys().eq(&before.tags));
     assert!(catalog.tag(&name(&format!("app@{}", id(1))), &id(1), NOW).is_err());
     assert!(catalog.tag(&name("x"), &id(9), NOW).is_err());
 }

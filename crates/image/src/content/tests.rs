@@ -33,7 +33,8 @@ fn digest_mismatch_reports_both_digests_and_stores_nothing() {
     let wrong = Digest::sha256(b"other");
     let right = Digest::sha256(b"hello");
     let message = f.store.put_expected(&b"hello"[..], &wrong, 5).unwrap_err().to_string();
-    assert!(message.contains(&wrong.to_string()) && message.contains(&right.to_string()), "{message}");
+    assert!(message.contains(&wrong.to_string()), "{message}");
+    assert!(message.contains(&right.to_string()), "{message}");
     assert!(f.store.put_expected(&b"hello"[..], &right, 4).is_err());
     assert!(f.store.put_expected(&b"hello"[..], &right, 6).is_err());
     assert!(f.store.list().unwrap().is_empty());

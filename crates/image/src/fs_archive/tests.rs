@@ -252,11 +252,13 @@ fn remove_cannot_escape_root() {
     remove(&open, b"app/up/outside").unwrap();
     remove(&open, b"app/none/deeper").unwrap();
     remove(&open, b"/").unwrap();
-    assert!(!root.join("app/old").exists() && root.join("app/kept").exists());
+    assert!(!root.join("app/old").exists());
+    assert!(root.join("app/kept").exists());
     assert!(dir.path().join("outside").exists());
     // Removing a symlink does not remove its target.
     remove(&open, b"link").unwrap();
-    assert!(!root.join("link").exists() && root.join("app/kept").exists());
+    assert!(!root.join("link").exists());
+    assert!(root.join("app/kept").exists());
     assert!(remove(&open, b"app/../app/kept").is_err());
 }
 

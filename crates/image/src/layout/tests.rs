@@ -31,7 +31,8 @@ fn images_can_be_tagged_found_and_archived() {
     let found = |layout: &Layout, name: LayoutRef| layout.find(Some(&name)).map(|image| image.digest);
     assert_eq!(found(&layout, ref_name("2")).unwrap(), second.digest);
     let several = layout.find(None).unwrap_err().to_string();
-    assert!(several.contains("2 images") && several.contains("1, 2"), "{several}");
+    assert!(several.contains("2 images"), "{several}");
+    assert!(several.contains("1, 2"), "{several}");
     // Reusing a name moves it to the new image.
     let third = image(&layout, b"third", Some(ref_name("2")));
     drop(layout);
@@ -50,7 +51,8 @@ fn images_can_be_tagged_found_and_archived() {
     one.pack(true, &mut archive).unwrap();
     let read = Layout::from_archive(archive.as_slice(), dir.path()).unwrap();
     assert_eq!(found(&read, name.clone()).unwrap(), image.digest);
-    assert!(read.has(&ref_name("team/app:1")) && !read.has(&ref_name("team/app:2")));
+    assert!(read.has(&ref_name("team/app:1")));
+    assert!(!read.has(&ref_name("team/app:2")));
     let old = Layout::from_archive(without(&archive, "oci-layout").as_slice(), dir.path()).unwrap();
     let again = old.find(Some(&name)).unwrap();
     assert_eq!(Manifest::parse("", &old.document(&again).unwrap()).unwrap().layers.len(), 1);
@@ -103,7 +105,8 @@ fn invalid_index_and_mismatched_documents_are_rejected() {
     let image = image(&layout, b"layer", None);
     for bad in ["[2, []]", "{}", "null", r#"{"schemaVersion": 2, "manifests": {}}"#] {
         fs::write(dir.path().join("index.json"), bad).unwrap();
-        assert!(Layout::open(dir.path()).is_err() && Layout::create(dir.path()).is_err(), "{bad}");
+        assert!(Layout::open(dir.path()).is_err(), "{bad}");
+        assert!(Layout::create(dir.path()).is_err(), "{bad}");
     }
     let wrong_size = Descriptor { size: image.size + 1, ..image.clone() };
     assert!(layout.document(&wrong_size).is_err());

@@ -94,7 +94,8 @@ mod tests {
             (json!({"User": "x".repeat(NAME_BYTES + 1)}), "User has 4097 bytes"),
         ] {
             let error = check(run).unwrap_err().to_string();
-            assert!(error.contains("app:1") && error.contains(expected), "{error}");
+            assert!(error.contains("app:1"), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         check(json!({"Env": vec!["A=b"; FIELD_ENTRIES], "Volumes": volumes(VOLUME_LIMIT)})).unwrap();
     }

@@ -27,7 +27,9 @@ fn unknown_properties_are_skipped() {
         r#"{{"schemaVersion":2,"config":{descriptor},"layers":[{descriptor}],"odd":{{}},"subject":{descriptor},"annotations":{{"a":"b"}}}}"#
     );
     let manifest = Manifest::parse("m", manifest.as_bytes()).unwrap();
-    assert!(manifest.is_image() && manifest.layers[0].size == 2 && manifest.layers[0].annotation("a") == Some("b"));
+    assert!(manifest.is_image());
+    assert!(manifest.layers[0].size == 2);
+    assert!(manifest.layers[0].annotation("a") == Some("b"));
     let index = format!(r#"{{"schemaVersion":2,"manifests":[{descriptor}],"odd":1,"artifactType":"x"}}"#);
     assert_eq!(Index::parse("i", index.as_bytes()).unwrap().manifests.len(), 1);
     let config = br#"{"architecture":"amd64","os":"linux","os.features":["x"],"variant":"v2","odd":1,
@@ -60,9 +62,8 @@ fn missing_required_fields_are_rejected() {
         *odd.pointer_mut(pointer).unwrap() = value.into();
         assert!(!parses(&odd), "{pointer} {value}");
     }
-    assert!(
-        Index::parse("i", br#"{"schemaVersion":2}"#).is_err() && Index::parse("i", br#"{"manifests":[]}"#).is_err()
-    );
+    assert!(Index::parse("i", br#"{"schemaVersion":2}"#).is_err());
+    assert!(Index::parse("i", br#"{"manifests":[]}"#).is_err());
 }
 
 #[test]

@@ -60,7 +60,8 @@ fn files_are_read_as_overlayfs_would_show_them() {
 fn metadata_follows_links() {
     let (_dir, root) = fixture();
     let absolute = root.metadata("absolute").unwrap().unwrap();
-    assert!(absolute.is_file && absolute.size == 3);
+    assert!(absolute.is_file);
+    assert!(absolute.size == 3);
     assert_eq!(root.metadata("merged").unwrap().unwrap().uid, 5);
     assert_eq!(root.metadata("gone").unwrap(), None);
 }
@@ -80,7 +81,9 @@ fn trees_are_copied_with_owners_and_hard_links() {
     let whole = dir.path().join("whole");
     fs::create_dir(&whole).unwrap();
     assert!(root.copy_tree("/", &whole).unwrap());
-    assert!(!whole.join("gone").exists() && !whole.join("opaque/old").exists() && whole.join("opaque/new").exists());
+    assert!(!whole.join("gone").exists());
+    assert!(!whole.join("opaque/old").exists());
+    assert!(whole.join("opaque/new").exists());
     assert_eq!(fs::read_link(whole.join("escape")).unwrap().to_str(), Some("../../../../secret"));
     let mut value = [0; 4];
     assert!(rustix::fs::getxattr(whole.join("opaque"), OPAQUE_XATTR, &mut value[..]).is_err());

@@ -97,7 +97,8 @@ fn path_traversal_is_rejected_and_absolute_paths_are_contained() {
     let u = Fixture::new();
     for (case, path) in ["../outside", "a/../../outside", "a/.."].iter().enumerate() {
         let text = message(u.plain(&format!("dots{case}"), Tar::new().file(path, "evil")));
-        assert!(text.contains(path) && text.contains("\"..\""), "{text}");
+        assert!(text.contains(path), "{text}");
+        assert!(text.contains("\"..\""), "{text}");
     }
     u.plain("absolute", Tar::new().file("/etc/passwd", "mine")).unwrap();
     assert_eq!(fs::read_to_string(u.path("absolute/etc/passwd")).unwrap(), "mine");

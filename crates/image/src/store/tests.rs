@@ -129,7 +129,8 @@ fn imported_image_can_be_listed_unpacked_and_removed() {
         store.remove(name, false, ImageUsers::new).unwrap();
     }
     assert_eq!(failed(), None);
-    assert!(is_empty(&store) && !lower[0].exists());
+    assert!(is_empty(&store));
+    assert!(!lower[0].exists());
 }
 
 #[test]
@@ -381,7 +382,8 @@ fn gc_works_when_trash_directory_cannot_be_created() {
     fs::write(&blocked, "").unwrap();
     store.prune(&PruneOptions { all: true, ..PruneOptions::default() }, ImageUsers::new).unwrap();
     fs::remove_file(blocked).unwrap();
-    assert!(is_empty(&store) && store.snapshots.list().unwrap().is_empty());
+    assert!(is_empty(&store));
+    assert!(store.snapshots.list().unwrap().is_empty());
 }
 
 #[test]
@@ -431,7 +433,8 @@ fn slow_operations_do_not_hold_gc_lock() {
     assert!(unpacking.all(|unpacked| unpacked.unwrap().is_some()));
     drop(unpacking);
     let lower = store.lower_dirs(&image);
-    assert!(lower[0].join("hello").exists() && store.list().unwrap().is_empty());
+    assert!(lower[0].join("hello").exists());
+    assert!(store.list().unwrap().is_empty());
     store.collect_garbage(&BTreeSet::new()).unwrap();
     assert!(is_empty(&store));
 }
@@ -453,7 +456,8 @@ fn compression_is_idempotent_and_preserves_image_id() {
     // Services still reference the old manifest, and nodes that lack the image request its original layer.
     store.collect_garbage(&BTreeSet::new()).unwrap();
     assert_eq!(store.by_digest(&before).unwrap(), image);
-    assert!(store.served_manifest(&before).is_some() && store.served_blob(&Digest::sha256(&tar)).is_some());
+    assert!(store.served_manifest(&before).is_some());
+    assert!(store.served_blob(&Digest::sha256(&tar)).is_some());
     let after = Digest::sha256(&store.get_with_manifest("app:1").unwrap().2);
     assert_eq!((store.image_id_for(&before), store.image_id_for(&after)), (Some(id), Some(id)));
     // The tag resolves to the old digest until a registry has the image under a new digest.

@@ -135,7 +135,8 @@ mod tests {
         ];
         for (outcome, expected) in cases {
             let outcome = outcome.unwrap_err().to_string();
-            assert!(outcome.contains(expected) && outcome.contains("far"), "{outcome}");
+            assert!(outcome.contains(expected), "{outcome}");
+            assert!(outcome.contains("far"), "{outcome}");
         }
     }
 }

@@ -115,7 +115,8 @@ mod tests {
             let response = parsed_response(&a_query("web.", edns), 60, transport);
             assert_eq!((response.answers.len(), response.metadata.truncation), (count, count < 60));
             assert_eq!(response.metadata.id, 77);
-            assert!(response.metadata.recursion_desired && response.metadata.recursion_available);
+            assert!(response.metadata.recursion_desired);
+            assert!(response.metadata.recursion_available);
             assert_eq!(response.edns.is_some(), edns.is_some());
         }
         let unique: BTreeSet<_> =

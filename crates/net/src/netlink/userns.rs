@@ -225,7 +225,8 @@ mod tests {
         assert!(!path("user3").exists());
         let bad = IdMap { uids: range(u32::MAX), gids: range(0) };
         assert!(create(&path("net4"), &path("user4"), Owner::New(&bad)).is_err());
-        assert!(!path("net4").exists() && !path("user4").exists(), "a failed create leaves no files behind");
+        assert!(!path("net4").exists(), "a failed create leaves no files behind");
+        assert!(!path("user4").exists(), "a failed create leaves no files behind");
         for name in ["net", "user", "net2", "user2"] {
             remove(&path(name)).unwrap();
         }

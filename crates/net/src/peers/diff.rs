@@ -176,7 +176,8 @@ mod tests {
         let words = ["was added to", "was removed from", "was changed in"];
         let ids = [MeshKey::new([9; 32]).to_string(), applied[0].node.to_string(), applied[1].node.to_string()];
         let is_named = |(found, (what, ids)): (&String, (&str, String))| found.contains(what) && found.contains(&ids);
-        assert!(drift.len() == 3 && drift.iter().zip(words.into_iter().zip(ids)).all(is_named), "{drift:?}");
+        assert!(drift.len() == 3, "{drift:?}");
+        assert!(drift.iter().zip(words.into_iter().zip(ids)).all(is_named), "{drift:?}");
     }
 
     #[test]

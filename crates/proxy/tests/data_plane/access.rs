@@ -28,7 +28,8 @@ async fn basic_auth_accepts_only_the_current_password() {
     let mut site = Fixture::new().await;
     apply_password(&mut site, "old");
     let body = site.get_with(&basic("ana:old")).await.body;
-    assert!(body.contains("x-forwarded-user=ana\n") && !body.contains("authorization"), "{body}");
+    assert!(body.contains("x-forwarded-user=ana\n"), "{body}");
+    assert!(!body.contains("authorization"), "{body}");
     apply_password(&mut site, "new");
     for field in [&basic("ana:old"), &basic("bob:new"), &basic("ana"), "Authorization: Bearer x", "Accept: */*"] {
         let reply = site.get_with(field).await;

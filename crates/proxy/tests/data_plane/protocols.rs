@@ -84,7 +84,8 @@ async fn h2c_route_translates_http1_and_reuses_its_connection() {
     site.apply();
     for version in ["1.0", "1.1"] {
         let reply = site.send(&format!("GET /x HTTP/{version}\nHost: a.test\nTE: gzip, trailers\n\n")).await;
-        assert!(reply.body.starts_with("GET http://a.test/x HTTP/2.0\n") && reply.body.contains("te=trailers\n"));
+        assert!(reply.body.starts_with("GET http://a.test/x HTTP/2.0\n"));
+        assert!(reply.body.contains("te=trailers\n"));
     }
     assert_eq!(site.first.lock().accepted, 1);
 }
@@ -122,7 +123,8 @@ async fn websocket_is_relayed_until_the_client_closes() {
 async fn other_upgrades_open_no_tunnel() {
     let site = Fixture::new().await;
     let reply = site.get_with("Connection: Upgrade\nUpgrade: h2c").await;
-    assert!(reply.status == 200 && !reply.body.contains("upgrade"));
+    assert!(reply.status == 200);
+    assert!(!reply.body.contains("upgrade"));
     assert_eq!(site.send(&WEBSOCKET.replace("WebSocket", "h2c")).await.status, 502);
 }
 

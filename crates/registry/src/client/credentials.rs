@@ -264,7 +264,8 @@ mod tests {
         let again = DockerConfig::parse("x", text.as_bytes()).unwrap();
         assert_eq!(again.find("b.example"), CredentialSource::File(password("u", "s")));
         assert_eq!(again.find("docker.io"), CredentialSource::File(Credentials::IdentityToken("T".into())));
-        assert!(!again.has_entry("a.example") && again.has_entry("b.example"));
+        assert!(!again.has_entry("a.example"));
+        assert!(again.has_entry("b.example"));
         assert_eq!(DockerConfig::parse("x", b" \n").unwrap(), DockerConfig::default());
         assert!(DockerConfig::parse("x", b"[]").is_err());
     }
@@ -276,7 +277,8 @@ mod tests {
             parse_helper(br#"{"Username":"<token>","Secret":"s"}"#).unwrap(),
             Credentials::IdentityToken("s".into())
         );
-        assert!(parse_helper(b"no").is_err() && parse_helper(b"{}").is_err());
+        assert!(parse_helper(b"no").is_err());
+        assert!(parse_helper(b"{}").is_err());
         assert!(helper_input("docker.io", &password("u", "s")).contains("https://index.docker.io/v1/"));
     }
 

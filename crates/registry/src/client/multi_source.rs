@@ -314,7 +314,8 @@ mod tests {
         let mut selector = SourceSelector::default();
         for result in [None, None, Some(Duration::ZERO), None, None] {
             selector.record_partial(result);
-            assert!(selector.next_partial(2).is_some() && !selector.should_compare);
+            assert!(selector.next_partial(2).is_some());
+            assert!(!selector.should_compare);
         }
         selector.record_partial(None);
         assert_eq!(selector.next_partial(2), None);

@@ -100,10 +100,8 @@ mod tests {
         for (status, range) in [(200, None), (200, Some("bytes 8-11/20")), (206, None), (206, Some("bytes 7-11/20"))] {
             assert!(!is_expected_range(status, range, 8, 20), "{status} {range:?}");
         }
-        assert!(
-            !is_expected_range(206, Some("bytes 8-11/21"), 8, 20)
-                && !is_expected_range(206, Some("bytes 8-11/*"), 8, 20)
-        );
+        assert!(!is_expected_range(206, Some("bytes 8-11/21"), 8, 20));
+        assert!(!is_expected_range(206, Some("bytes 8-11/*"), 8, 20));
     }
 
     #[test]

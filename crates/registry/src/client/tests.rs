@@ -186,7 +186,8 @@ async fn diff_id_is_verified_even_if_already_unpacked() {
     };
     for images in [0, 1] {
         let error = pull(&forged).await.unwrap_err();
-        assert!(error.contains("digest mismatch") && error.contains("uncompressed"), "{error}");
+        assert!(error.contains("digest mismatch"), "{error}");
+        assert!(error.contains("uncompressed"), "{error}");
         let snapshots = entry_count(&dir.path().join("image/snapshots"));
         let staged = entry_count(&dir.path().join("image/staging"));
         assert_eq!((store.list().unwrap().len(), snapshots, staged), (images, images, 0));
@@ -208,7 +209,8 @@ async fn copy_survives_faults_and_preserves_digest() {
     let directory = CopyEndpoint::Layout(Arc::clone(&layout), Some(name.clone()));
 
     let corrupt = registries.copy(&from(&[Fault::Corrupt]), &directory, None).await.unwrap_err().to_string();
-    assert!(corrupt.contains("digest mismatch") && !layout.has(&name), "{corrupt}");
+    assert!(corrupt.contains("digest mismatch"), "{corrupt}");
+    assert!(!layout.has(&name), "{corrupt}");
     let other: Platform = "linux/s390x".parse().unwrap();
     let error = registries.copy(&from(&[]), &directory, Some(&other)).await.unwrap_err().to_string();
     assert!(error.contains("no image for platform linux/s390x"), "{error}");
@@ -418,7 +420,8 @@ async fn unreachable_or_slow_node_is_skipped_for_all_layers() {
 
     let endless = std::future::pending::<Result<()>>();
     let error = multi_source::with_timeout(Duration::from_millis(10), &whole[0], endless).await.unwrap_err();
-    assert!(matches!(error, Error::Interrupted { .. }) && whole[0].is_unhealthy(), "{error}");
+    assert!(matches!(error, Error::Interrupted { .. }), "{error}");
+    assert!(whole[0].is_unhealthy(), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -313,11 +313,12 @@ mod tests {
         assert!(may(2, 7, 1, 3), "/dev/null must be allowed");
         assert!(may(2, 1, 10, 200), "mknod must be allowed for any character device");
         assert!(!may(2, 2, 10, 200), "mknod access must not imply read access");
-        assert!(may(1, 2, 8, 17) && !may(1, 6, 8, 17) && !may(1, 4, 8, 17), "disks must be read-only");
-        assert!(
-            !may(2, 4, 1, 9) && !may(2, 5, 1, 9) && may(2, 1, 1, 9),
-            "any access that includes write must be denied"
-        );
+        assert!(may(1, 2, 8, 17), "disks must be read-only");
+        assert!(!may(1, 6, 8, 17), "disks must be read-only");
+        assert!(!may(1, 4, 8, 17), "disks must be read-only");
+        assert!(!may(2, 4, 1, 9), "any access that includes write must be denied");
+        assert!(!may(2, 5, 1, 9), "any access that includes write must be denied");
+        assert!(may(2, 1, 1, 9), "any access that includes write must be denied");
     }
 
     #[test]

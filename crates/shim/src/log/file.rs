@@ -212,7 +212,8 @@ mod tests {
         for number in 0..6 {
             log.write(format!("line{number}\n").as_bytes());
         }
-        assert!(log.is_compressing() && dir.path().join("c.log.1").exists());
+        assert!(log.is_compressing());
+        assert!(dir.path().join("c.log.1").exists());
         drop(log);
         let mut log = LogFile::open(&config).unwrap();
         while log.is_compressing() {

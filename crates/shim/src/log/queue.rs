@@ -369,7 +369,8 @@ mod tests {
         queue.advance(start + STALL_TIMEOUT - Duration::from_millis(1));
         assert!(queue.is_full());
         queue.advance(start + STALL_TIMEOUT);
-        assert!(!queue.is_full() && queue.is_empty());
+        assert!(!queue.is_full());
+        assert!(queue.is_empty());
         for _ in 0..2 {
             queue.push(vec![b'y'; BLOCKING_BUFFER_BYTES]);
         }
@@ -399,7 +400,8 @@ mod tests {
             queue.advance(now);
             now += RECONNECT_DELAY;
         }
-        assert!(queue.is_empty() && queue.dropped() == 0);
+        assert!(queue.is_empty());
+        assert!(queue.dropped() == 0);
     }
 
     #[test]
@@ -412,7 +414,8 @@ mod tests {
             now = queue.deadline().unwrap_or(now);
             queue.advance(now);
         }
-        assert!(queue.is_full() && queue.dropped() == 0);
+        assert!(queue.is_full());
+        assert!(queue.dropped() == 0);
         assert_eq!(queue.deadline(), Some(now + MAX_RETRY_DELAY));
     }
 

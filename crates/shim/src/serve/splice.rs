@@ -103,7 +103,8 @@ mod tests {
         let out = pipe_containing(&large);
         let err = pipe_containing(b"no");
         for waits in [true, false] {
-            assert!(splicer.forward(Kind::Stdout, &out) && splicer.forward(Kind::Stderr, &err));
+            assert!(splicer.forward(Kind::Stdout, &out));
+            assert!(splicer.forward(Kind::Stderr, &err));
             assert_eq!(splicer.blocked().is_some(), waits);
         }
         drop(splicer);

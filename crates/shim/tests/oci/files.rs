@@ -136,7 +136,8 @@ fn mounts_below_dev_bind_do_not_propagate_to_host() {
     let _mount = SharedMount::new(&shared);
     assert_eq!(sandbox.run().exit_code, 0);
     let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
-    assert!(shared.join("shm").is_dir() && !table.contains("/shared/shm "), "{table}");
+    assert!(shared.join("shm").is_dir(), "{table}");
+    assert!(!table.contains("/shared/shm "), "{table}");
 }
 
 #[test]
@@ -217,7 +218,8 @@ fn shared_bind_propagates_mounts_in_both_directions() {
     sandbox.wait();
     assert_eq!(sandbox.output(), "seen\n");
     // The mounts stay on the host after the container exits.
-    assert!(shared.join("own/x").exists() && shared.join("hosts/y").exists());
+    assert!(shared.join("own/x").exists());
+    assert!(shared.join("hosts/y").exists());
 
     let within = json!({"destination": "/s/own", "type": "tmpfs", "source": "tmpfs"});
     mount(within)(&mut sandbox.config);

@@ -97,10 +97,8 @@ fn assert_rejected(changes: Vec<(&'static str, ConfigChange)>) {
     for (name, change) in changes {
         let row = Row { name, change, script: "echo ran".into(), expected: String::new() };
         let output = run_with_crun(&row);
-        assert!(
-            !output.contains("ran\n") && !output.ends_with("=0"),
-            "{name}: crun accepted the configuration: {output}"
-        );
+        assert!(!output.contains("ran\n"), "{name}: crun accepted the configuration: {output}");
+        assert!(!output.ends_with("=0"), "{name}: crun accepted the configuration: {output}");
         let mut sandbox = sandbox(&row);
         match sandbox.launch() {
             model::shim::Report::Failed(failure) => assert!(!failure.message.is_empty(), "{name}"),

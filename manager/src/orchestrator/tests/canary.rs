@@ -221,7 +221,8 @@ fn blue_green_switches_backends_and_routes_in_one_step() {
     assert_eq!(world.service("web").active_routes().next().unwrap().target, 9000);
     for _ in 0..20 {
         let images = balanced(&world);
-        assert!(images.len() >= 2 && images.iter().all(|image| image == "v2"), "{images:?}");
+        assert!(images.len() >= 2, "{images:?}");
+        assert!(images.iter().all(|image| image == "v2"), "{images:?}");
         world.reconcile();
         world.run_agents();
         world.advance_to_deadline();

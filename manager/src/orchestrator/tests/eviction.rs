@@ -96,7 +96,8 @@ fn drain_does_not_wait_for_the_update_delay() {
     world.converge();
     set_availability(&mut world, node(3), Availability::Drain);
     world.converge();
-    assert!(serving(&world).len() == 3 && !serving(&world).contains(&node(3)));
+    assert!(serving(&world).len() == 3);
+    assert!(!serving(&world).contains(&node(3)));
 }
 
 #[test]

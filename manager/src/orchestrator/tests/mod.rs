@@ -106,7 +106,9 @@ fn new_task_waits_for_old_task_removal() {
     world.report(&old, TaskState::Shutdown, |_| ());
     world.reconcile();
     let new = world.task("web");
-    assert!(new.id != old.id && new.spec_version == 2 && new.spec.container.image == "other");
+    assert!(new.id != old.id);
+    assert!(new.spec_version == 2);
+    assert!(new.spec.container.image == "other");
 }
 
 #[test]
@@ -174,12 +176,14 @@ fn stack_removal_deletes_all_its_objects() {
     assert!(task.configs[0].id == world.state.config_named("shop_conf").map(|config| config.id));
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     world.reconcile();
-    assert!(world.state.network_named(NET).is_some() && world.state.secrets.len() == 1, "containers still use them");
+    assert!(world.state.network_named(NET).is_some(), "containers still use them");
+    assert!(world.state.secrets.len() == 1, "containers still use them");
     world.converge();
     let state = &world.state;
-    assert!(
-        state.services.is_empty() && state.tasks.is_empty() && state.secrets.is_empty() && state.configs.is_empty()
-    );
+    assert!(state.services.is_empty());
+    assert!(state.tasks.is_empty());
+    assert!(state.secrets.is_empty());
+    assert!(state.configs.is_empty());
     assert_eq!(state.networks.values().map(|network| network.spec.name.as_str()).collect::<Vec<_>>(), ["bridge"]);
 }
 
@@ -190,7 +194,8 @@ fn unused_stack_network_is_removed() {
     app.networks.push(crate::test_fixture::network("shop_back", &[]));
     world.up(app).unwrap();
     world.converge();
-    assert!(world.state.network_named("shop_back").is_none() && world.state.network_named(NET).is_some());
+    assert!(world.state.network_named("shop_back").is_none());
+    assert!(world.state.network_named(NET).is_some());
 }
 
 #[test]

@@ -140,7 +140,8 @@ fn unassigned_tasks_are_deleted_by_updates_scaling_and_removal() {
     let mut removed = world.clone();
     removed.apply([Command::RemoveStack { stack: crate::test_fixture::STACK.into(), services: Vec::new() }]);
     removed.reconcile();
-    assert!(removed.state.tasks.is_empty() && removed.state.services.is_empty());
+    assert!(removed.state.tasks.is_empty());
+    assert!(removed.state.services.is_empty());
     scale(&mut world, 1);
     world.update("web", |spec| spec.container.resources.reservations.memory = 0);
     world.finish();
@@ -167,6 +168,7 @@ fn retry_delay_and_limit_survive_elections_without_task_history() {
         }
         world.update("web", |spec| spec.force_update += 1);
         world.finish();
-        assert!(world.task("web").status.is_serving() && world.task("web").failed_attempts == 0);
+        assert!(world.task("web").status.is_serving());
+        assert!(world.task("web").failed_attempts == 0);
     }
 }

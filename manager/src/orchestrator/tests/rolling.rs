@@ -147,10 +147,8 @@ fn failure_pauses_update_and_keeps_old_tasks() {
         world.reconcile();
         let update = world.service("web").update.clone().unwrap();
         assert_eq!(update.state, UpdateState::Paused);
-        assert!(
-            update.message.contains(&failed.id.to_string()) && update.message.ends_with("no such image"),
-            "{update:?}"
-        );
+        assert!(update.message.contains(&failed.id.to_string()), "{update:?}");
+        assert!(update.message.ends_with("no such image"), "{update:?}");
         world.converge();
         assert_eq!(serving_with_image(&world, "orca/demo"), 3, "the old tasks keep running");
         // A new spec resumes the update.

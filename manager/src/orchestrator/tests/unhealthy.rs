@@ -52,7 +52,9 @@ fn unhealthy_task_is_replaced_and_dependents_wait() {
     assert!(world.advance_to_deadline());
     world.converge();
     let [next] = <[Task; 1]>::try_from(world.live("web")).unwrap();
-    assert!(next.id != before.id && next.predecessor.is_none() && next.status.is_serving());
+    assert!(next.id != before.id);
+    assert!(next.predecessor.is_none());
+    assert!(next.status.is_serving());
     let left = world.tasks("web").into_iter().find(|task| task.id == before.id).unwrap();
     assert_eq!(
         (left.desired, left.status.state),
@@ -107,7 +109,8 @@ fn permanently_unhealthy_tasks_do_not_block_update() {
         world.converge();
     }
     let update = world.service("web").update.clone().unwrap();
-    assert!(update.state == UpdateState::Completed && update.completed_at > Timestamp::NEVER, "{update:?}");
+    assert!(update.state == UpdateState::Completed, "{update:?}");
+    assert!(update.completed_at > Timestamp::NEVER, "{update:?}");
 }
 
 #[test]

@@ -72,7 +72,8 @@ fn task_returns_to_the_source_if_the_final_copy_does_not_finish() {
         advance_to(&mut world, MovePhase::Verifying);
         report(&mut world, MoveOutcome::Retrying) == MovePhase::Failed
     });
-    assert!(gives_up && nodes(&world, "db") == [Some(node(1))]);
+    assert!(gives_up);
+    assert!(nodes(&world, "db") == [Some(node(1))]);
 }
 
 #[test]

@@ -75,7 +75,8 @@ fn main() {
         change(&mut plan);
         let start = Instant::now();
         let report = network.apply(&plan).unwrap();
-        assert!(!report.table_replaced && report.failures.is_empty(), "{report:?}");
+        assert!(!report.table_replaced, "{report:?}");
+        assert!(report.failures.is_empty(), "{report:?}");
         start.elapsed()
     };
     let kernel = kernel_time();

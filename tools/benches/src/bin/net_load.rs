@@ -76,10 +76,9 @@ impl DnsClient<'_> {
         loop {
             match self.socket.recv(&mut buffer) {
                 Ok(length) => {
-                    assert!(
-                        length > 12 && buffer[3] & 0x0f == 0 && buffer[7] > 0,
-                        "expected a DNS response with an address record"
-                    );
+                    assert!(length > 12, "expected a DNS response with an address record");
+                    assert!(buffer[3] & 0x0f == 0, "expected a DNS response with an address record");
+                    assert!(buffer[7] > 0, "expected a DNS response with an address record");
                     let id = usize::from(u16::from_be_bytes([buffer[0], buffer[1]]));
                     if let Some(sent_at) = self.sent_at[id].take() {
                         self.in_flight -= 1;

@@ -63,7 +63,8 @@ fn dockerignore_is_relative_to_build_context() {
         Rule::new(trigger, false, Some(Arc::new(context.clone()))).unwrap()
     };
     let rule = with("/p/src");
-    assert!(!rule.matches(Path::new("/p/src/gen/x")) && rule.excludes_dir(Path::new("/p/src/gen")));
+    assert!(!rule.matches(Path::new("/p/src/gen/x")));
+    assert!(rule.excludes_dir(Path::new("/p/src/gen")));
     assert!(rule.matches(Path::new("/p/src/a.log")), "the pattern matches only at the context root");
     assert!(!with("/p").matches(Path::new("/p/a.log")));
     assert!(with("/other").matches(Path::new("/other/a.log")));
@@ -83,7 +84,8 @@ fn actions_of_multiple_rules_are_combined() {
     assert_eq!((found.restarts(), found.exec.len()), (vec!["web".to_owned()], 1));
     assert!(found.rebuild.is_empty());
     let built = plan(&[rule(Action::Rebuild, &[], &[]), rule(Action::Restart, &[], &[])], &changed);
-    assert!(built.rebuild.contains("web") && built.restarts().is_empty(), "a rebuilt service needs no restart");
+    assert!(built.rebuild.contains("web"), "a rebuilt service needs no restart");
+    assert!(built.restarts().is_empty(), "a rebuilt service needs no restart");
     let mut late = rule(Action::Sync, &[], &[]);
     late.trigger.initial_sync = false;
     assert!(initial_plan(&[late], &changed).sync.is_empty());

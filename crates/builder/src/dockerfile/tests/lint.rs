@@ -113,7 +113,8 @@ fn clean_dockerfiles_and_skipped_rules_produce_no_findings() {
         assert_eq!(lint_all(text, &[]), Ok(Vec::new()), "{text}");
     }
     let wrong = |text: &str| LintConfig::parse(text).unwrap_err();
-    assert!(wrong("skip").contains("\"skip\"") && wrong("error=maybe").contains("error=maybe"));
+    assert!(wrong("skip").contains("\"skip\""));
+    assert!(wrong("error=maybe").contains("error=maybe"));
     let error = Dockerfile::parse("# syntax=x\n# check=skipp=all\nFROM a\n").unwrap_err();
     assert_eq!((error.span.first, error.message.contains("skipp=all")), (2, true));
 }

@@ -148,7 +148,8 @@ async fn every_view_url_gets_the_page_with_a_new_nonce() {
         let nonce = std::str::from_utf8(page.body()).unwrap().split('"').nth(3).unwrap();
         let policy = page.headers()["content-security-policy"].to_str().unwrap();
         assert!(policy.contains(&format!("script-src 'self'; style-src 'self' 'nonce-{nonce}';")), "{policy}");
-        assert!(policy.contains("frame-ancestors 'none'") && !policy.contains("unsafe"), "{policy}");
+        assert!(policy.contains("frame-ancestors 'none'"), "{policy}");
+        assert!(!policy.contains("unsafe"), "{policy}");
         assert_eq!(page.headers()["cache-control"], "no-store");
         assert!(nonces.insert(nonce.to_owned()));
     }

@@ -36,7 +36,8 @@ mod tests {
         assert_eq!(name("box:1", "tag=").unwrap(), "box:1");
         let digest = format!("sha256:{}", "a".repeat(64));
         assert_eq!(name("box:1", &format!("tag={digest}")).unwrap(), format!("box@{digest}"));
-        assert!(name("box", "tag=a/b").is_err() && name("Box", "").is_err());
+        assert!(name("box", "tag=a/b").is_err());
+        assert!(name("Box", "").is_err());
     }
 
     #[test]

@@ -106,7 +106,8 @@ mod tests {
     fn only_the_creator_finds_an_exec() {
         let table = ExecTable::default();
         table.insert(exec("a", false)).unwrap();
-        assert!(table.get(&user("bob"), "a").is_err() && table.get(&user("ann"), "a").is_ok());
+        assert!(table.get(&user("bob"), "a").is_err());
+        assert!(table.get(&user("ann"), "a").is_ok());
     }
 
     #[test]

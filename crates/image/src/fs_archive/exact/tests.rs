@@ -169,7 +169,8 @@ fn hostile_entries_cannot_leave_the_destination() {
         }
         (0..3).try_for_each(|_| sender.put_end()).and_then(|()| sender.flush()).unwrap();
         let received = Receiver::new(copy.clone()).receive(&mut Connection::new(Halves(&sent[..], io::sink())));
-        assert!(received.is_err() && import(&tar.finish().unwrap()[..], &copy).is_err(), "{attack:?}");
+        assert!(received.is_err(), "{attack:?}");
+        assert!(import(&tar.finish().unwrap()[..], &copy).is_err(), "{attack:?}");
         assert_eq!(state(), before, "{attack:?}");
     }
 }

@@ -66,7 +66,8 @@ fn segments(written: &[u8], mtu: usize) -> Result<Vec<Vec<u8>>, Malformed> {
             6 => 40 + usize::from(big_endian(packet, 4).unwrap()),
             _ => big_endian(packet, 2).unwrap().into(),
         };
-        assert!(packet.len() - length < PADDING && packet[length..].iter().all(|byte| *byte == 0));
+        assert!(packet.len() - length < PADDING);
+        assert!(packet[length..].iter().all(|byte| *byte == 0));
         packets.push(packet[..length].to_vec());
     })?;
     Ok(packets)

@@ -51,7 +51,8 @@ fn private(respond: impl Fn(&Request) -> Vec<u8> + Send + 'static) -> Server {
 fn assert_anonymous(server: &Server) {
     let requests = server.requests();
     let is_anonymous = |request: &Request| request.authorization.is_none() && !request.body.contains("CANARY");
-    assert!(!requests.is_empty() && requests.iter().all(is_anonymous), "{requests:?}");
+    assert!(!requests.is_empty(), "{requests:?}");
+    assert!(requests.iter().all(is_anonymous), "{requests:?}");
 }
 
 async fn pull(settings: Settings, RemoteRef { reference, credentials }: RemoteRef) -> Result<(), String> {
@@ -125,7 +126,8 @@ async fn password_is_not_sent_after_token_service_redirects() {
     assert!(error.contains(&format!("redirected the request to {to}")), "{error}");
     // A 307 redirect asks the client to resend the body, which contains the refresh token.
     let error = pull(settings(), place(&registry, Credentials::IdentityToken("CANARY".into()))).await.unwrap_err();
-    assert!(error.contains("307") && !error.contains("CANARY"), "{error}");
+    assert!(error.contains("307"), "{error}");
+    assert!(!error.contains("CANARY"), "{error}");
     assert!(tokens.requests().iter().any(|request| request.body.contains("CANARY")));
     assert_anonymous(&target);
 }
@@ -180,7 +182,8 @@ async fn link_header_to_another_host_is_not_followed() {
     let registry = private(move |_| response(200, &link, br#"{"tags":["1"]}"#));
     let repository = Registries::new(settings()).repository_client(&place(&registry, password())).unwrap();
     let error = repository.tags().await.unwrap_err().to_string();
-    assert!(error.contains("is on another host") && thief.requests().is_empty(), "{error}");
+    assert!(error.contains("is on another host"), "{error}");
+    assert!(thief.requests().is_empty(), "{error}");
 }
 
 /// Regression test for containerd CVE-2020-15157.

@@ -107,10 +107,8 @@ async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
         .unwrap();
     let digest = all.manifest(&place(copy)).await.unwrap().descriptor.digest;
     let catalog = http_request(address, "GET /v2/_catalog?n=1\n", "").await;
-    assert!(
-        catalog.contains(r#"{"repositories":["other/copy"]}"#)
-            && catalog.contains("link: </v2/_catalog?last=other/copy&n=1>")
-    );
+    assert!(catalog.contains(r#"{"repositories":["other/copy"]}"#));
+    assert!(catalog.contains("link: </v2/_catalog?last=other/copy&n=1>"));
     assert!(http_request(address, "GET /v2/_catalog?n=1&last=other%2Fcopy\n", "").await.contains(r#"["team/app"]"#));
     assert!(
         http_request(address, "GET /v2/team/app/tags/list\n", "").await.contains(r#"{"name":"team/app","tags":["1"]}"#)
@@ -140,7 +138,8 @@ async fn image_can_be_pushed_pulled_copied_deleted_and_garbage_collected() {
     from.tag(&name.to_string(), &reference, 2).unwrap();
     let push = PushRequest { reference, all_tags: false, platform: None, images: Vec::new(), credentials: None };
     all.push(&from, push, &reporter()).await.unwrap();
-    assert!(registry.content.list().unwrap().len() == 3 && !registry.uploads.is_any_open());
+    assert!(registry.content.list().unwrap().len() == 3);
+    assert!(!registry.uploads.is_any_open());
 }
 
 #[test]
@@ -157,13 +156,16 @@ async fn uploads_resume_and_digest_mismatch_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (registry, address) = serve(dir.path()).await;
     let started = http_request(address, "POST /v2/a/blobs/uploads/\n", "").await;
-    assert!(started.starts_with("HTTP/1.1 202") && started.contains("range: 0-0"), "{started}");
+    assert!(started.starts_with("HTTP/1.1 202"), "{started}");
+    assert!(started.contains("range: 0-0"), "{started}");
     let upload = location(&started);
     let first = http_request(address, &format!("PATCH {upload}\nContent-Range: 0-4\r\n"), "hello").await;
-    assert!(first.starts_with("HTTP/1.1 202") && first.contains("range: 0-4"), "{first}");
+    assert!(first.starts_with("HTTP/1.1 202"), "{first}");
+    assert!(first.contains("range: 0-4"), "{first}");
     // A non-contiguous chunk is rejected, and the response reports the current offset.
     let gap = http_request(address, &format!("PATCH {upload}\nContent-Range: 7-9\r\n"), "xyz").await;
-    assert!(gap.starts_with("HTTP/1.1 416") && gap.contains("range: 0-4"), "{gap}");
+    assert!(gap.starts_with("HTTP/1.1 416"), "{gap}");
+    assert!(gap.contains("range: 0-4"), "{gap}");
     assert!(http_request(address, &format!("GET {upload}\n"), "").await.contains("range: 0-4"));
     let wrong_repository = upload.replacen("/v2/a/", "/v2/b/", 1);
     assert!(http_request(address, &format!("PATCH {wrong_repository}\n"), "x").await.starts_with("HTTP/1.1 404"));
@@ -181,7 +183,8 @@ async fn uploads_resume_and_digest_mismatch_is_rejected() {
     );
     // A monolithic upload whose content does not match its digest.
     let mismatch = http_request(address, &format!("POST /v2/a/blobs/uploads/?digest={digest}\n"), "lie").await;
-    assert!(mismatch.starts_with("HTTP/1.1 400") && mismatch.contains("DIGEST_INVALID"), "{mismatch}");
+    assert!(mismatch.starts_with("HTTP/1.1 400"), "{mismatch}");
+    assert!(mismatch.contains("DIGEST_INVALID"), "{mismatch}");
     let mounted = http_request(address, &format!("POST /v2/b/blobs/uploads/?mount={digest}&from=a\n"), "").await;
     assert!(mounted.starts_with("HTTP/1.1 201"), "{mounted}");
     // Deleting the blob from one repository does not affect the other.
@@ -231,7 +234,8 @@ async fn manifests_are_validated_and_tags_and_referrers_are_listed() {
         format!("PUT /v2/a/manifests/{name}\nContent-Type: application/vnd.oci.image.manifest.v1+json\r\n")
     };
     let missing = http_request(address, &put("1"), &manifest).await;
-    assert!(missing.starts_with("HTTP/1.1 404") && missing.contains("MANIFEST_BLOB_UNKNOWN"), "{missing}");
+    assert!(missing.starts_with("HTTP/1.1 404"), "{missing}");
+    assert!(missing.contains("MANIFEST_BLOB_UNKNOWN"), "{missing}");
     assert!(
         http_request(address, &format!("POST /v2/a/blobs/uploads/?digest={empty}\n"), "{}")
             .await
@@ -241,7 +245,8 @@ async fn manifests_are_validated_and_tags_and_referrers_are_listed() {
     // Tags are paginated, and each page links to the next.
     assert!(http_request(address, &put("2"), &manifest).await.starts_with("HTTP/1.1 201"));
     let page = http_request(address, "GET /v2/a/tags/list?n=1\n", "").await;
-    assert!(page.contains(r#""tags":["1"]"#) && page.contains("link: </v2/a/tags/list?last=1&n=1>"), "{page}");
+    assert!(page.contains(r#""tags":["1"]"#), "{page}");
+    assert!(page.contains("link: </v2/a/tags/list?last=1&n=1>"), "{page}");
     assert!(http_request(address, "GET /v2/a/tags/list?last=1&n=1\n", "").await.contains(r#""tags":["2"]"#));
     let other = Digest::sha256(b"other");
     assert!(http_request(address, &put(&other.to_string()), &manifest).await.contains("DIGEST_INVALID"));
@@ -258,7 +263,8 @@ async fn manifests_are_validated_and_tags_and_referrers_are_listed() {
     assert!(pushed.contains(&format!("oci-subject: {subject}")), "{pushed}");
     let listed = |filter: &str| format!("GET /v2/a/referrers/{subject}{filter}\n");
     let all = http_request(address, &listed(""), "").await;
-    assert!(all.contains(r#""artifactType":"x/signature""#) && all.contains(r#""annotations":{"k":"v"}"#), "{all}");
+    assert!(all.contains(r#""artifactType":"x/signature""#), "{all}");
+    assert!(all.contains(r#""annotations":{"k":"v"}"#), "{all}");
     assert!(http_request(address, &listed("?artifactType=x%2Fother"), "").await.contains(r#""manifests":[]"#));
     assert!(http_request(address, &format!("GET /v2/a/referrers/{other}\n"), "").await.contains(r#""manifests":[]"#));
 }

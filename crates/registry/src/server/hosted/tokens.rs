@@ -105,8 +105,10 @@ mod tests {
         let access = Access::parse("repository:team/app:pull,push,own", &["pull"]).unwrap();
         let token = tokens.issue("ana", vec![access], now).unwrap();
         let claims = tokens.verify(&token, now + TOKEN_LIFETIME - Duration::from_secs(1)).unwrap();
-        assert!(claims.sub == "ana" && claims.allows("team/app", "pull"));
-        assert!(!claims.allows("team/app", "push") && !claims.allows("team", "pull"));
+        assert!(claims.sub == "ana");
+        assert!(claims.allows("team/app", "pull"));
+        assert!(!claims.allows("team/app", "push"));
+        assert!(!claims.allows("team", "pull"));
         assert_eq!(tokens.verify(&token, now + TOKEN_LIFETIME), None);
         assert_eq!(
             TokenIssuer::new().unwrap().verify(&token, now),

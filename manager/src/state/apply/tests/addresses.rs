@@ -65,7 +65,8 @@ fn static_ip_stays_with_first_claimant_until_released_or_node_removed() {
     assert_eq!(claim_address(&mut world, 1, [10, 8, 0, 1].into(), 1), None);
     let before = world.state.clone();
     assert_eq!(claim_address(&mut world, 1, at(200), 1), Some(Granted));
-    assert!(is_routed(&world, at(200)) && AffectedNodes::between(&before, &world.state).contains(node(3)));
+    assert!(is_routed(&world, at(200)));
+    assert!(AffectedNodes::between(&before, &world.state).contains(node(3)));
     world.apply([Command::SetNodeState { node: node(1), state: NodeState::Down }]);
     assert_eq!(
         claim_address(&mut world, 2, at(200), 1),

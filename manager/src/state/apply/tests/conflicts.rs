@@ -68,7 +68,8 @@ fn missing_references_are_rejected() {
     let mut secretive = service("web");
     secretive.container.secrets = vec![secret_file("key")];
     assert_eq!(deploy_error(&mut world, stack([secretive])), "no such secret: key");
-    assert!(world.state.services.is_empty() && world.state.network_named(NET).is_none(), "all or nothing");
+    assert!(world.state.services.is_empty(), "all or nothing");
+    assert!(world.state.network_named(NET).is_none(), "all or nothing");
 }
 
 #[test]

@@ -68,7 +68,8 @@ fn other_managers_are_removed_and_blocked_but_workers_stay() {
     force_new_cluster(&mut state, OWN).unwrap();
     force_new_cluster(&mut state, NodeId::from_random(2)).unwrap();
     let cluster = state.cluster.as_ref().unwrap();
-    assert!(cluster.removed.contains_key(&OWN) && !cluster.removed.contains_key(&NodeId::from_random(2)));
+    assert!(cluster.removed.contains_key(&OWN));
+    assert!(!cluster.removed.contains_key(&NodeId::from_random(2)));
     assert_eq!(state.nodes[&NodeId::from_random(2)].spec.role, NodeRole::Manager);
 }
 

@@ -50,7 +50,8 @@ fn removing_object_fails_if_a_service_started_using_it() {
     let service = world.service("web").clone();
     world.apply([Command::RemoveService { service: service.id, expected_version: service.meta.version }]);
     world.apply(removals);
-    assert!(world.state.network_named(NET).is_none() && world.state.secrets.is_empty());
+    assert!(world.state.network_named(NET).is_none());
+    assert!(world.state.secrets.is_empty());
 }
 
 #[test]

@@ -160,7 +160,9 @@ fn release_history_is_limited_and_deleted_with_the_stack() {
     assert_eq!(world.state.configs.len(), 10);
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     world.finish();
-    assert!(world.state.releases.is_empty() && world.state.configs.is_empty() && world.state.secrets.is_empty());
+    assert!(world.state.releases.is_empty());
+    assert!(world.state.configs.is_empty());
+    assert!(world.state.secrets.is_empty());
     // Projects created by `orca up` have no releases.
     world.up(stack([service("web")])).unwrap();
     assert!(world.state.releases.is_empty());

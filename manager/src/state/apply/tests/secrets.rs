@@ -55,7 +55,8 @@ fn unreferenced_secret_versions_are_garbage_collected() {
     world.finish();
     let held: Vec<&[u8]> = world.state.secrets.values().map(|secret| secret.spec.data.reveal()).collect();
     assert_eq!(held.len(), 2, "expected the current version and the rollback target, found {}", held.len());
-    assert!(held.contains(&&b"four"[..]) && held.contains(&&b"three"[..]));
+    assert!(held.contains(&&b"four"[..]));
+    assert!(held.contains(&&b"three"[..]));
 }
 
 #[test]

@@ -125,7 +125,8 @@ fn orphans_are_removed_only_with_remove_orphans() {
     let before = world.state.clone();
     let command = world.apply_command(stack([service("web")]), |apply| apply.remove_orphans = true);
     world.apply([command.clone()]);
-    assert!(world.service("old").removing && !world.service("web").removing);
+    assert!(world.service("old").removing);
+    assert!(!world.service("web").removing);
     let Command::ApplyStack(apply) = command else { unreachable!() };
     let removed =
         StackChanges { unchanged: vec!["web".into()], removed: vec!["old".into()], ..StackChanges::default() };
@@ -154,7 +155,8 @@ fn start_stopped_restarts_stopped_and_exited_tasks() {
     world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Stop, ids }]);
     world.exit(&job, TaskState::Complete, 0);
     world.up(stack([service("web"), service("job")])).unwrap();
-    assert!(world.task("web").intent.stopped && world.task("job").status.state == TaskState::Complete);
+    assert!(world.task("web").intent.stopped);
+    assert!(world.task("job").status.state == TaskState::Complete);
     world.up_with(stack([service("web"), service("job")]), |apply| apply.start_stopped = true).unwrap();
     assert!(!world.task("web").intent.stopped);
     assert_eq!((world.task("web").id, world.task("job").predecessor), (web.id, Some(job.id)));
@@ -185,7 +187,8 @@ fn pre_start_steps_run_once_and_are_removed_with_service() {
     up(&mut world, vec![service("web"), step()]);
     let keys = vec!["web".to_owned()];
     world.apply([Command::RemoveStack { stack: "shop".into(), services: keys }]);
-    assert!(world.service("web-pre_start-0").removing && !world.service("db").removing);
+    assert!(world.service("web-pre_start-0").removing);
+    assert!(!world.service("db").removing);
 }
 
 #[test]
@@ -248,7 +251,8 @@ fn remove_stack_marks_all_or_named_services_for_removal() {
         world.try_apply([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into(), "x".into()] }]);
     assert_eq!(unknown.unwrap_err().to_string(), "no such service: shop/x");
     world.apply([Command::RemoveStack { stack: STACK.into(), services: vec!["web".into()] }]);
-    assert!(world.service("web").removing && !world.service("db").removing);
+    assert!(world.service("web").removing);
+    assert!(!world.service("db").removing);
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     assert!(world.service("db").removing);
     assert_eq!(world.apply([Command::RemoveStack { stack: "unknown".into(), services: Vec::new() }]), []);
@@ -328,23 +332,27 @@ fn no_start_creates_tasks_that_stay_stopped_until_started() {
     let mut world = TestCluster::new(1);
     world.up_with(app("one"), |apply| apply.no_start = true).unwrap();
     world.reconcile();
-    assert!(world.task("web").intent.stopped && world.task("db").intent.stopped);
+    assert!(world.task("web").intent.stopped);
+    assert!(world.task("db").intent.stopped);
     assert_eq!(world.service("web").endpoint.ports, [], "ports are not published before the service starts");
     let ids = world.ids;
     let web = world.task("web");
     world.apply([Command::SetIntent { tasks: vec![web.id], action: IntentAction::Start, ids }]);
     world.reconcile();
-    assert!(!world.service("web").create_only && world.service("db").create_only, "each service is started separately");
+    assert!(!world.service("web").create_only, "each service is started separately");
+    assert!(world.service("db").create_only, "each service is started separately");
     assert_eq!(world.task("web").desired, TaskState::Running, "an explicit start does not wait for db");
     assert_eq!(world.service("web").endpoint.ports.len(), 1);
     world.up_with(app("one"), |apply| apply.start_stopped = true).unwrap();
     world.converge();
-    assert!(!world.service("db").create_only && !world.task("db").intent.stopped);
+    assert!(!world.service("db").create_only);
+    assert!(!world.task("db").intent.stopped);
     assert_eq!(world.task("web").status.state, TaskState::Running);
     // Running services keep running and keep their ports. Changed services are recreated but not started.
     world.up_with(app("two"), |apply| apply.no_start = true).unwrap();
     world.converge();
-    assert!(!world.task("web").intent.stopped && world.task("db").intent.stopped);
+    assert!(!world.task("web").intent.stopped);
+    assert!(world.task("db").intent.stopped);
     assert_eq!((world.task("db").spec_version, world.service("web").endpoint.ports.len()), (2, 1));
 }
 

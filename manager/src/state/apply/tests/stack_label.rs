@@ -34,7 +34,8 @@ fn removing_the_last_service_keeps_the_network_until_the_stack_is_removed() {
     let expected_version = world.service("web").meta.version;
     world.apply([Command::WithdrawService { service, expected_version }]);
     world.converge();
-    assert!(world.state.services.is_empty() && world.state.network_named(NET).is_some());
+    assert!(world.state.services.is_empty());
+    assert!(world.state.network_named(NET).is_some());
     world.apply([Command::RemoveStack { stack: STACK.into(), services: Vec::new() }]);
     world.converge();
     assert!(world.state.network_named(NET).is_none());
